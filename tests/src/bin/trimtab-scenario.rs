@@ -6,7 +6,8 @@ use clap::{Parser, Subcommand, ValueEnum};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use trimtab_tests::scenario::{
-    balance, bench, cluster, demo, finish, hosts, lab, machines, moved, shares, still, turns, vcluster,
+    balance, bench, cluster, demo, exit_status, finish, hosts, lab, machines, moved, shares, still, turns,
+    vcluster,
 };
 use trimtab_tests::{Testbed, testbed};
 
@@ -198,12 +199,8 @@ fn main() -> ExitCode {
         Command::Bench { json, part } => bench::run(json.as_deref(), part),
     };
     testbed::interrupt::wait_if_interrupted();
-    match result {
-        Ok(true) => ExitCode::SUCCESS,
-        Ok(false) => ExitCode::from(1),
-        Err(error) => {
-            eprintln!("error: {error}");
-            ExitCode::from(2)
-        }
+    if let Err(error) = &result {
+        eprintln!("error: {error}");
     }
+    ExitCode::from(exit_status(&result))
 }

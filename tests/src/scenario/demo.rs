@@ -280,3 +280,35 @@ pub fn run(json: Option<&Path>, report_file: &Path) -> Result<bool> {
 fn of(elapsed: Duration, limit: Duration) -> String {
     format!("{:.0} s (promised within {} s)", elapsed.as_secs_f64(), limit.as_secs())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::GuestRates;
+
+    #[test]
+    fn a_gain_needs_a_faster_writer_and_a_kept_decision() {
+        let window = |write_mb_per_s| Window {
+            guests: [GuestRates { cpu_cores: 0.5, write_mb_per_s }; 3],
+            errors: [0.0; 3],
+            burners_error: 0.0,
+            capacity: 2.0,
+        };
+        for (mb_per_s, in_force, is_gain) in
+            [(200.0, vec![1], true), (110.0, vec![1], false), (200.0, vec![], false)]
+        {
+            let tuned = Tuned {
+                window: window(mb_per_s),
+                decisions: Vec::new(),
+                in_force,
+                first_kept: None,
+                waited: Duration::ZERO,
+                seen: Vec::new(),
+            };
+            let measured =
+                Measured { untouched: vec![window(100.0)], tuned: vec![tuned], ..Measured::default() };
+            let demo = measured.result(&Solo { rates: [200.0, 1.0, 1.0], cpu: [1.0; 3] }).unwrap();
+            assert_eq!(demo.no_gain.is_none(), is_gain, "{}", report::story(&demo));
+        }
+    }
+}

@@ -63,3 +63,12 @@ pub enum ScenarioError {
 
 /// The result type of scenarios.
 pub type Result<T, E = ScenarioError> = std::result::Result<T, E>;
+
+/// The exit status for a scenario's result: 0 for a gain or for bounds that are met, 1 if not, 2 for an error.
+pub fn exit_status(result: &Result<bool>) -> u8 {
+    match result {
+        Ok(true) => 0,
+        Ok(false) => 1,
+        Err(_) => 2,
+    }
+}

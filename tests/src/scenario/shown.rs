@@ -95,6 +95,13 @@ impl Shown {
                 serde_json::to_string_pretty(self).map_err(|e| ScenarioError::Failed(e.to_string()))?;
             report::write(file, &(text + "\n"))?;
         }
+        report::write(page, &self.page(story).html())?;
+        progress.say(&format!("\n{}\n\nReport: {}", self.text(), page.display()));
+        Ok(self.no_gain.is_none())
+    }
+
+    /// The table, the decisions and, without a gain, the explanation.
+    pub(super) fn text(&self) -> String {
         let mut said = table(&self.guests) + "\n";
         for d in &self.decisions {
             let _ = write!(said, "\n#{} {} {}: {}\n   {}", d.id, d.verdict, d.knob, d.why, d.outcome);
@@ -102,9 +109,7 @@ impl Shown {
         if let Some(no_gain) = &self.no_gain {
             let _ = write!(said, "\n\n{no_gain}");
         }
-        report::write(page, &self.page(story).html())?;
-        progress.say(&format!("\n{said}\n\nReport: {}", page.display()));
-        Ok(self.no_gain.is_none())
+        said
     }
 
     fn page<const N: usize>(&self, story: Story<'_, N>) -> Page {

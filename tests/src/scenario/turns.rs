@@ -4,6 +4,7 @@ use super::pair::{NAMES, Pair};
 use super::progress::Progress;
 use super::shown::{Compared, NoGain, Shown, Story};
 use super::{Result, rig};
+use crate::trimtab::HeldBack;
 use std::path::Path;
 use std::time::Duration;
 use trimtab_stats::chart::{Axis, Line, Panel};
@@ -67,13 +68,51 @@ pub fn run(json: Option<&Path>, report_file: &Path) -> Result<bool> {
         course: &pair.course,
         parts: &parts,
     };
+    let no_gain = verdict(gain(0), gain(1), tuned.seen);
+    let shown = Shown { guests: guests.to_vec(), decisions: tuned.decisions, no_gain };
+    shown.tell(&progress, story, json, report_file)
+}
+
+/// Explains why there was no gain, if there was none. `job` and `neighbour` are speeds under Trimtab, relative to untouched.
+fn verdict(job: f64, neighbour: f64, seen: Vec<HeldBack>) -> Option<NoGain> {
     let missing = format!(
         "{} should be at least {FASTER} times as fast under Trimtab, and {} keep {:.0} % of its CPU time",
         NAMES[0],
         NAMES[1],
         100.0 * KEEPS
     );
-    let no_gain = NoGain::unless(gain(0) >= FASTER && gain(1) >= KEEPS, missing, tuned.seen);
-    let shown = Shown { guests: guests.to_vec(), decisions: tuned.decisions, no_gain };
-    shown.tell(&progress, story, json, report_file)
+    NoGain::unless(job >= FASTER && neighbour >= KEEPS, missing, seen)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::scenario::course::Course;
+    use crate::scenario::exit_status;
+
+    #[test]
+    fn without_a_gain_the_demo_says_why_and_exits_with_1() {
+        const WHY: &str = "Trimtab is paused.";
+        let (page, course) = (tempfile::NamedTempFile::new().unwrap(), Course::<2>::default());
+        for (job, neighbour, status) in [(2.5, 1.0, 0), (1.3, 0.8, 0), (1.2, 1.0, 1), (2.5, 0.7, 1)] {
+            let (name, bottleneck) = ("mpi".to_owned(), "cpu".to_owned());
+            let seen = vec![HeldBack { name, speed: None, bottleneck, why_nothing: Some(WHY.to_owned()) }];
+            let no_gain = verdict(job, neighbour, seen);
+            let shown = Shown { guests: Vec::new(), decisions: Vec::new(), no_gain };
+            let story = Story {
+                title: "",
+                text: String::new(),
+                chart: "",
+                panels: Vec::new(),
+                course: &course,
+                parts: &[],
+            };
+            let result = shown.tell(&Progress::new(PLANNED), story, None, page.path());
+            assert_eq!(exit_status(&result), status, "{job}, {neighbour}: {result:?}");
+            let text = shown.text();
+            for part in ["No gain: ", "at least 1.3 times as fast", "mpi: bottleneck cpu", WHY] {
+                assert_eq!(text.contains(part), status == 1, "{part} in {text}");
+            }
+        }
+    }
 }

@@ -109,6 +109,37 @@ fn without_libvirt_the_loop_is_alive_and_says_why() {
 }
 
 #[test]
+fn the_status_names_other_tuners_and_the_families_that_they_disable() {
+    let root = tempfile::tempdir().unwrap();
+    for (file, text) in [
+        ("sys/kernel/sched_ext/state", "enabled"),
+        ("sys/kernel/sched_ext/switch_all", "1"),
+        ("sys/kernel/sched_ext/root/ops", "lavd"),
+        ("run/numad.pid", "40"),
+        ("proc/40/comm", "numad"),
+    ] {
+        let file = root.path().join(file);
+        std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+        std::fs::write(file, text).unwrap();
+    }
+    let [proc_root, sys_root, root] = ["proc", "sys", ""].map(|dir| root.path().join(dir));
+    let config = SensorsConfig { proc_root, sys_root, root, perf: false, ..SensorsConfig::default() };
+    let mut rig = Rig::new();
+    rig.control.sensors = Sensors::new(config).unwrap();
+    rig.connect();
+    rig.ticks();
+    let sensors = &rig.view.borrow().status.sensors;
+    for (name, text) in [
+        ("others", "the scheduler lavd, numad"),
+        ("priority", "off: the scheduler lavd ignores weights"),
+        ("gang", "off: the scheduler lavd ignores weights"),
+        ("placement", "off: numad says where threads run"),
+    ] {
+        assert_eq!(sensors.get(name).map(String::as_str), Some(text), "{sensors:?}");
+    }
+}
+
+#[test]
 fn who_wants_which_cpu_is_told_when_asked_for() {
     let mut rig = Rig::new();
     rig.connect();

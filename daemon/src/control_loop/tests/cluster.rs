@@ -5,6 +5,7 @@ use crate::cluster::link::LinkEvent;
 use crate::config::{ClusterMode, ClusterSection, Config};
 use crate::control_loop::cluster::{Cluster, ClusterOptions};
 use crate::handle::{ClusterCommand, KeyStep};
+use crate::libvirt::metadata::of_domain;
 use crate::moves::{MoveEvent, Outcome, Stage};
 use std::net::SocketAddr;
 use trimtab_policy::cluster::link::{LinkCommand, Origin, Report};
@@ -12,6 +13,7 @@ use trimtab_policy::cluster::own::HostSnapshot;
 use trimtab_policy::cluster::peer::HostId;
 use trimtab_policy::cluster::plan::{Move, Plan};
 use trimtab_policy::cluster::promise::MoveId;
+use trimtab_policy::cluster::room::Memory;
 use trimtab_policy::cluster::settle::Mark;
 use trimtab_policy::cluster::summary::Admission;
 
@@ -355,4 +357,37 @@ fn the_daemon_reports_the_end_of_an_evacuation() {
     rig.control.on_guests(Ok(Vec::new()));
     let done = after_plans(&mut rig, 1);
     assert_eq!((done.ended, done.remaining.len(), done.error), (true, 0, None));
+}
+
+#[test]
+fn a_guest_of_another_manager_moves_only_with_move_managed() {
+    const XML: &str = "<domain type='kvm'><metadata>\
+        <instance xmlns='http://openstack.org/xmlns/libvirt/nova/1.1'/></metadata></domain>";
+    let evacuated_with = |toml: &str| {
+        let (mut world, _) = World::pair();
+        let memory = Some(Memory { total_mib: 4096, free_mib: 4096 });
+        let idle = HostSnapshot { cores: Some(4.0), memory, ..HostSnapshot::default() };
+        world.hosts[B].node.as_mut().unwrap().observe(MonoNs(0), idle);
+        world.wait(6);
+        world.command(A, ClusterCommand::Admit(Admission::Evacuating, None)).unwrap();
+        let mut rig = Rig { now: world.now, ..Rig::new() };
+        std::mem::swap(&mut rig.control.cluster, &mut world.hosts[A]);
+        let config = crate::config::from_bytes("trimtab.toml".as_ref(), toml.into()).unwrap();
+        rig.control.reconfigure(MonoNs(rig.now), UnixMs(1), config);
+        rig.connect();
+        rig.answer_all();
+        let guest = rig.control.guests.values_mut().next().unwrap();
+        guest.apply_metadata(Ok((of_domain(XML).unwrap(), nothing().1)));
+        rig.ticks();
+        let (now, mut work) = (MonoNs(rig.now + 1), Vec::new());
+        rig.control.cluster.on_timeout(now, UnixMs(1), &mut work);
+        rig.control.begin_moves(now, UnixMs(1), &mut work);
+        rig.control.cluster
+    };
+    let by_default = evacuated_with("");
+    assert_eq!(by_default.moves.outgoing(), None);
+    let names_it = by_default.plan.rejected.iter().any(|it| it.why.contains("belongs to OpenStack Nova"));
+    assert!(names_it, "{:?}", by_default.plan);
+    let allowed = evacuated_with("[cluster]\nmove_managed = true\n");
+    assert_eq!(allowed.moves.outgoing(), Some("a"), "{:?}", allowed.plan);
 }

@@ -240,7 +240,9 @@ impl World {
                 }
                 Work::QueryGuest(id, _, GuestQuery::Metadata) => {
                     let metadata = if self.all { metadata(self.vcpus) } else { Metadata::default() };
-                    self.counted(|control| control.on_metadata(id, Ok((metadata, Saved::default()))))
+                    self.counted(|control| {
+                        control.on_metadata(now, wall, id, Ok((metadata, Saved::default())))
+                    })
                 }
                 Work::QueryGuest(id, _, GuestQuery::Job) => {
                     self.counted(|control| control.on_job(id, &Ok(false)))

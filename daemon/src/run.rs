@@ -159,12 +159,7 @@ pub async fn run<H: Hypervisor>(mut control: ControlLoop, mut parts: Parts<H>) -
                 control.on_guests(answer)
             }
             Event::Knobs(id, answer) => control.on_knobs(id, answer),
-            Event::Metadata(id, answer) => {
-                let mark = control.mark_in(id, &answer);
-                let mut work = control.on_metadata(id, answer);
-                work.extend(mark.into_iter().flat_map(|mark| control.on_mark(now, wall, id, mark)));
-                work
-            }
+            Event::Metadata(id, answer) => control.on_metadata(now, wall, id, answer),
             Event::Job(id, answer) => control.on_job(id, &answer),
             Event::Libvirt(event) => {
                 if event == LibvirtEvent::Connected {

@@ -267,7 +267,7 @@ impl ControlLoop {
     }
 
     /// Starts the handover for a guest found with a move's mark: an incoming guest, or one left by a previous daemon.
-    pub fn on_mark(&mut self, now: MonoNs, wall: UnixMs, guest: GuestId, mark: Mark) -> Vec<Work> {
+    pub(super) fn on_mark(&mut self, now: MonoNs, wall: UnixMs, guest: GuestId, mark: Mark) -> Vec<Work> {
         let mut work = Vec::new();
         let Some(own) = self.cluster.node.as_ref().map(|node| node.own().host) else { return work };
         let (Some(side), false) = (mark.side(own), self.cluster.moves.open.contains_key(&guest)) else {

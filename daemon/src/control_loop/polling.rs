@@ -7,9 +7,8 @@ use crate::libvirt::{GuestRef, GuestStats, LibvirtError, manager_by_agent};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
-use trimtab_policy::cluster::settle::Mark;
 use trimtab_policy::knob::{Knob, KnobValue};
-use trimtab_policy::units::{GuestId, MonoNs};
+use trimtab_policy::units::{GuestId, MonoNs, UnixMs};
 
 /// Ticks between refreshes of the guest list, in case a lifecycle event was lost.
 const RESYNC_TICKS: u64 = 30;
@@ -101,15 +100,18 @@ impl ControlLoop {
         self.send_next_queries(id)
     }
 
-    /// The move mark in a metadata reply, unless the reply is stale. Call before [`Self::on_metadata`].
-    pub fn mark_in(&self, id: GuestId, answer: &Result<GuestMetadata, LibvirtError>) -> Option<Mark> {
-        answer.as_ref().ok()?.0.mark.filter(|_| !self.query_queue.is_stale(id, GuestQuery::Metadata))
-    }
-
-    /// Applies a guest's metadata. If libvirt refuses to return it, the guest is not tuned, because it might be excluded.
-    pub fn on_metadata(&mut self, id: GuestId, answer: Result<GuestMetadata, LibvirtError>) -> Vec<Work> {
+    /// Applies a guest's metadata, and takes up the move that it is marked with. If libvirt refuses to return the metadata, the guest is
+    /// not tuned, because it might be excluded.
+    pub fn on_metadata(
+        &mut self,
+        now: MonoNs,
+        wall: UnixMs,
+        id: GuestId,
+        answer: Result<GuestMetadata, LibvirtError>,
+    ) -> Vec<Work> {
         let mut work = Vec::new();
         let current = self.query_queue.answered(id, GuestQuery::Metadata);
+        let mark = answer.as_ref().ok().and_then(|(metadata, _)| metadata.mark).filter(|_| current);
         if let Some(guest) = self.guests.get_mut(&id).filter(|_| current) {
             guest.answered(GuestQuery::Metadata, &answer);
             let carried = answer.as_ref().ok();
@@ -120,6 +122,7 @@ impl ControlLoop {
             }
         }
         work.extend(self.send_next_queries(id));
+        work.extend(mark.into_iter().flat_map(|mark| self.on_mark(now, wall, id, mark)));
         work
     }
 

@@ -43,11 +43,6 @@ impl QueryQueue {
         self.in_flight.remove(&(id, query)) != Some(true)
     }
 
-    /// Whether the reply to a query in flight will be out of date.
-    pub(super) fn is_stale(&self, id: GuestId, query: GuestQuery) -> bool {
-        self.in_flight.get(&(id, query)) == Some(&true)
-    }
-
     /// Marks the guest's queries in flight as stale.
     pub(super) fn mark_stale(&mut self, id: GuestId) {
         let of_guest = (id, GuestQuery::Knobs)..=(id, GuestQuery::Job);

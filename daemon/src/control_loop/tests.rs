@@ -52,6 +52,9 @@ impl Rig {
         self.control
             .on_stats(MonoNs(self.now + 1), Ok(vec![GuestStats { blocks: Some(Vec::new()), ..stats }]))
     }
+    fn metadata(&mut self, id: GuestId, answer: Result<GuestMetadata, LibvirtError>) -> Vec<Work> {
+        self.control.on_metadata(MonoNs(self.now), UnixMs(1), id, answer)
+    }
     /// What the last sample had of it.
     fn balloon_kib(&self) -> Option<u64> {
         self.view.borrow().rates.guests.get(&A)?.balloon_kib
@@ -201,7 +204,7 @@ fn a_guest_is_not_tuned_until_its_wishes_are_known() {
 fn an_unanswered_question_marks_the_guest_and_is_asked_again() {
     let mut rig = Rig::new();
     rig.connect();
-    rig.control.on_metadata(A, Ok(nothing()));
+    rig.metadata(A, Ok(nothing()));
     let late = LibvirtError::Timeout { call: "GetVcpuPinInfo", subject: "a".to_owned(), timeout_ms: 1 };
     rig.control.on_knobs(A, Err(late));
     let work = rig.tick();
@@ -233,7 +236,7 @@ fn a_question_that_was_not_made_is_asked_again_and_marks_nobody() {
 fn what_is_read_back_is_never_newer_than_the_host_of_its_sample() {
     let mut rig = Rig::new();
     rig.connect();
-    rig.control.on_metadata(A, Ok(nothing()));
+    rig.metadata(A, Ok(nothing()));
     rig.tick();
     // The tick has read the host; CPUs that vanish now are missing in this answer, but not in that host.
     rig.control.on_knobs(A, Ok([(SHARES, KnobValue::Number(1024))].into()));
@@ -248,7 +251,7 @@ fn what_is_read_back_is_never_newer_than_the_host_of_its_sample() {
 fn what_was_read_back_before_our_change_is_not_taken_for_an_admins() {
     let mut rig = Rig::new();
     rig.connect();
-    rig.control.on_metadata(A, Ok(nothing()));
+    rig.metadata(A, Ok(nothing()));
     let value = |shares| Ok([(SHARES, KnobValue::Number(shares))].into());
     let turn = Turn { guest: A, guest_name: "a".to_owned(), save: None, steps: Vec::new() };
     // An answer that waits for its tick, and one that is on its way while the change is made.
@@ -319,7 +322,7 @@ fn a_crowd_is_asked_one_after_the_other() {
         asked += 1;
         work = match query {
             GuestQuery::Knobs => rig.control.on_knobs(id, Ok(BTreeMap::new())),
-            GuestQuery::Metadata => rig.control.on_metadata(id, Ok(nothing())),
+            GuestQuery::Metadata => rig.metadata(id, Ok(nothing())),
             // Not answered: asked again at the next tick, and not before.
             GuestQuery::Job => rig
                 .control

@@ -276,12 +276,13 @@ fn a_late_read_of_the_mark_does_not_reopen_a_refused_move() {
     let mark = Mark { id: MoveId { host, boot: 1, count: 1 }, to: HostId(host.0 ^ 1), autostart: false };
     let (guest, mut read) = (GuestId([1; 16]), nothing());
     read.0.mark = Some(mark);
-    let read = Ok(read);
-    assert_eq!(rig.control.mark_in(guest, &read), Some(mark));
-    rig.control.on_mark(MonoNs(1), UnixMs(1), guest, mark);
+    let settles = |work: &[Work]| has(work, |work| matches!(work, Work::SpawnMoveTask(..)));
+    assert!(settles(&rig.metadata(guest, Ok(read.clone()))));
+    // A second read is in flight when the move ends.
+    rig.control.on_libvirt(MonoNs(1), LibvirtEvent::Metadata(guest));
     rig.control.on_move(MonoNs(2), UnixMs(2), MoveEvent::Ended(guest, Outcome::Refused("full".to_owned())));
-    assert_eq!(rig.control.mark_in(guest, &read), None);
-    let again = rig.control.on_metadata(guest, read);
+    let again = rig.metadata(guest, Ok(read));
+    assert!(!settles(&again));
     assert!(has(&again, |work| matches!(work, Work::QueryGuest(_, _, GuestQuery::Metadata))));
 }
 

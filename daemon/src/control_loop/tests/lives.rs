@@ -58,7 +58,7 @@ impl Rig {
     }
     /// Everything that is asked after a start is answered.
     pub(super) fn answer_all(&mut self) {
-        self.control.on_metadata(A, Ok(nothing()));
+        self.metadata(A, Ok(nothing()));
         self.control.on_knobs(A, shares(1024));
         self.control.on_job(A, &Ok(false));
     }
@@ -72,14 +72,14 @@ fn wishes_stay_known_when_an_answer_is_late_and_not_when_it_is_refused() {
     rig.ticks();
     assert_eq!(rig.not_tuned(), None);
     let (call, subject) = ("GetXMLDesc", "a".to_owned());
-    rig.control.on_metadata(A, Err(LibvirtError::NoSlot { call, subject: subject.clone(), waited_ms: 1 }));
+    rig.metadata(A, Err(LibvirtError::NoSlot { call, subject: subject.clone(), waited_ms: 1 }));
     assert!(queries(&rig.ticks(), GuestQuery::Metadata), "asked again");
     assert_eq!(rig.not_tuned(), None, "control goes on");
-    rig.control.on_metadata(A, Err(LibvirtError::Refused { call, subject, text: "no".to_owned() }));
+    rig.metadata(A, Err(LibvirtError::Refused { call, subject, text: "no".to_owned() }));
     let asked: Vec<Work> = (0..3).flat_map(|_| rig.ticks()).collect();
     assert_eq!(rig.not_tuned().as_deref(), Some("excluded by its metadata"), "it may have become <off/>");
     assert!(queries(&asked, GuestQuery::Metadata), "asked now and then");
-    rig.control.on_metadata(A, Ok(nothing()));
+    rig.metadata(A, Ok(nothing()));
     rig.ticks();
     assert_eq!(rig.not_tuned(), None);
 }
@@ -102,7 +102,7 @@ fn an_answer_about_the_process_before_is_not_taken_for_this_one() {
     let asked = rig.control.on_guests(present());
     assert!(matches!(asked[..], [Work::QueryGuest(A, _, GuestQuery::Job)]), "each is out once: {asked:?}");
     assert!(queries(&rig.control.on_knobs(A, shares(2048)), GuestQuery::Knobs), "of the new one");
-    assert!(queries(&rig.control.on_metadata(A, Ok(nothing())), GuestQuery::Metadata), "of the new one");
+    assert!(queries(&rig.metadata(A, Ok(nothing())), GuestQuery::Metadata), "of the new one");
     rig.ticks();
     assert!(rig.knobs().is_empty());
     assert_eq!(rig.not_tuned().as_deref(), Some("excluded by its metadata"), "its wishes are not known yet");
@@ -120,7 +120,7 @@ fn an_answer_about_a_guest_that_was_gone_meanwhile_is_not_taken() {
     rig.control.on_guests(Ok(Vec::new()));
     assert!(rig.control.on_guests(present()).is_empty(), "what is out comes back first");
     assert!(queries(&rig.control.on_knobs(A, shares(2048)), GuestQuery::Knobs));
-    rig.control.on_metadata(A, Ok(nothing()));
+    rig.metadata(A, Ok(nothing()));
     rig.ticks();
     assert!(rig.knobs().is_empty());
     assert_eq!(rig.not_tuned().as_deref(), Some("excluded by its metadata"));

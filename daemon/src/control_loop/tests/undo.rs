@@ -27,7 +27,7 @@ impl Pinned {
         for id in [A, B] {
             let (saved, problems) = crate::libvirt::held::parse(id, &xml, &CpuSet::first(2), CpuGroups::None);
             assert_eq!(problems, [""; 0]);
-            two.rig.control.on_metadata(id, Ok((Metadata::default(), saved)));
+            two.rig.metadata(id, Ok((Metadata::default(), saved)));
             let knobs = (0..each).map(|n| (vcpu(n), KnobValue::Cpus(CpuSet::one(0)))).collect();
             two.rig.control.on_knobs(id, Ok(knobs));
         }

@@ -86,13 +86,14 @@ impl ControlLoop {
         let untouched = |guest: &GuestSnapshot| guest.memory_mib.saturating_sub(guest.used_mib.unwrap_or(0));
         let untouched: u64 = guests.iter().map(untouched).sum();
         let factor = self.cluster.around.settings.memory_factor;
-        let memory = total.map(|(total_kib, available_kib)| {
+        let total =
+            total.map(|(total, available)| (total >> 10, (available >> 10).saturating_sub(RESERVE_MIB)));
+        let memory = total.map(|(installed_mib, available_mib)| {
             // The extra capacity that overcommitting adds.
-            let overcommit_mib = ((total_kib >> 10) as f64 * (factor - 1.0)) as u64;
-            let total_mib = (total_kib >> 10) + overcommit_mib;
+            let overcommit_mib = (installed_mib as f64 * (factor - 1.0)) as u64;
+            let total_mib = installed_mib + overcommit_mib;
             let mut free_mib = total_mib.saturating_sub(used);
             if latest.host.huge_kib == 0 {
-                let available_mib = (available_kib >> 10).saturating_sub(RESERVE_MIB);
                 free_mib = free_mib.min((available_mib + overcommit_mib).saturating_sub(untouched));
             }
             Memory { total_mib, free_mib }
@@ -102,9 +103,9 @@ impl ControlLoop {
             others_s: self.cluster.others_s,
             memory,
             used_mib: latest.host.memory_kib.map(|(total, available)| total.saturating_sub(available) >> 10),
-            outside_pool_mib: total
+            normal_pages_mib: total
                 .filter(|_| latest.host.huge_kib > 0)
-                .map(|(_, available_kib)| (available_kib >> 10).saturating_sub(RESERVE_MIB)),
+                .map(|(_, available_mib)| available_mib),
             memory_wait_s: self.cluster.memory_wait_s,
             may_move_guests: self.cluster.around.settings.mode == ClusterMode::Enforce,
             admission: self.cluster.admission(),

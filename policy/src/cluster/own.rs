@@ -32,8 +32,8 @@ pub struct HostSnapshot {
     pub memory: Option<Memory>,
     /// Memory actually in use.
     pub used_mib: Option<u64>,
-    /// See [`Summary::outside_pool_mib`].
-    pub outside_pool_mib: Option<u64>,
+    /// See [`Summary::normal_pages_mib`].
+    pub normal_pages_mib: Option<u64>,
     /// Whether the host is open, cordoned or evacuating.
     pub admission: Admission,
     /// Hash of the host's CPU model.
@@ -172,7 +172,7 @@ impl LocalHost {
             excess_mib: memory.map_or(0, |memory| promised_mib.saturating_sub(memory.total_mib)),
             overcommit_percent: self.snapshot.overcommit_percent,
             memory_wait: self.memory_wait(),
-            outside_pool_mib: self.snapshot.outside_pool_mib,
+            normal_pages_mib: self.snapshot.normal_pages_mib,
             labels: guests.iter().flat_map(|guest| guest.rules.labels()).collect(),
             ..Summary::default()
         }

@@ -56,13 +56,13 @@ pub struct Needs {
     /// When room is made for another host's blocker: that host, and what it still has to fit once the blocker has left.
     pub keep_free: Option<Box<(HostId, Guest)>>,
     /// The plan expects a slight CPU shortage on the target, and accepts it as long as guests do not wait long.
-    pub tight: bool,
+    pub shortage_expected: bool,
 }
 
 impl Needs {
     /// For a guest that is yet to be started.
     pub fn new_guest(guest: Guest) -> Self {
-        Self { guest, copy: false, must: false, expected_s: 0.0, keep_free: None, tight: false }
+        Self { guest, copy: false, must: false, expected_s: 0.0, keep_free: None, shortage_expected: false }
     }
 }
 

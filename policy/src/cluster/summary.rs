@@ -84,7 +84,7 @@ pub struct Summary {
     pub memory_wait: f64,
     /// Memory available outside the pool of huge pages, if there is one. Known only for the local host.
     #[serde(skip)]
-    pub outside_pool_mib: Option<u64>,
+    pub normal_pages_mib: Option<u64>,
     /// Timing of migrations to this host, filled in from the local history.
     #[serde(skip)]
     pub calibration: Calibration,
@@ -98,7 +98,7 @@ impl Summary {
     pub fn add_guest(&mut self, guest: &Guest) {
         self.cpu = self.cpu.map(|cpu| cpu.with(guest.cores));
         self.set_balance_mib(self.balance_mib() - signed(guest.memory_mib));
-        self.outside_pool_mib = self.outside_pool_mib.map(|mib| mib.saturating_sub(guest.copied_mib()));
+        self.normal_pages_mib = self.normal_pages_mib.map(|mib| mib.saturating_sub(guest.copied_mib()));
         self.labels.extend(guest.rules.labels());
     }
 
@@ -243,7 +243,7 @@ mod tests {
             used_mib: Some(64 << 20),
             excess_mib: 64 << 20,
             overcommit_percent: 900,
-            outside_pool_mib: None,
+            normal_pages_mib: None,
             memory_wait: 0.0,
             calibration: Calibration::default(),
             unavailable: None,

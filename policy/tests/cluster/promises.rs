@@ -57,7 +57,7 @@ fn the_same_question_gets_the_same_answer_until_the_promise_ends() {
 
 #[test]
 fn a_pool_of_huge_pages_is_no_room_for_ordinary_memory() {
-    let host = Summary { outside_pool_mib: Some(100), ..host() };
+    let host = Summary { normal_pages_mib: Some(100), ..host() };
     for (used_mib, fits) in [(None, false), (Some(101), false), (Some(30), true)] {
         let needs = Needs { must: true, ..Needs::new_guest(Guest { used_mib, ..Guest::new("g", 1.0, 500) }) };
         let answer = Promises::new(at(0)).answer(at(10), Question::Reserve(id(1), needs), &host);

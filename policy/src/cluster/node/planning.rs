@@ -35,8 +35,8 @@ impl Node {
         // A guest that moves aside for an evacuee may fill its target, too.
         let must =
             self.summary.is_evacuating() || self.promises.kept().is_some_and(|(_, kept)| kept.needs.must);
-        let tight = target.cpu.is_some_and(|cpu| cpu.with(guest.cores).is_short());
-        Some((*host, Needs { guest, copy: true, must, expected_s, keep_free: None, tight }))
+        let shortage_expected = target.cpu.is_some_and(|cpu| cpu.with(guest.cores).is_short());
+        Some((*host, Needs { guest, copy: true, must, expected_s, keep_free: None, shortage_expected }))
     }
 
     /// Backs off from a peer that refused a guest or failed to receive it.

@@ -314,12 +314,12 @@ pub fn check_fit(host: &Summary, guest: &Guest, must: bool) -> Result<(), String
 pub(super) fn check_needs(host: &Summary, needs: &Needs) -> Result<(), String> {
     // Free memory includes the pool, which only guests on huge pages can use. Those appear to have touched next to nothing.
     let touched_mib = needs.guest.copied_mib();
-    if let Some(mib) = host.outside_pool_mib.filter(|mib| touched_mib > *mib) {
+    if let Some(mib) = host.normal_pages_mib.filter(|mib| touched_mib > *mib) {
         return Err(format!(
             "the guest uses {touched_mib} MiB, and only {mib} MiB are available outside huge pages"
         ));
     }
-    if needs.tight && !needs.must {
+    if needs.shortage_expected && !needs.must {
         // Only the source knows the gain, and it has found that the move pays.
         return check_for(host, &needs.guest, Purpose::Relief(f64::INFINITY));
     }

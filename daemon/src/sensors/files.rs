@@ -11,8 +11,9 @@ use std::path::{Path, PathBuf};
 
 /// Descriptors that are left to everything else in the daemon: D-Bus, SQLite, sockets, the runtime.
 const RESERVE: usize = 256;
-/// Assumed limit where the process has none: 200 guests of 30 threads, two files and three events each.
-const UNLIMITED: usize = 32_768;
+/// The most descriptors that are used, whatever the limit; trimtabd.service allows as many. A thread needs up to three files and six
+/// perf events, so 500 guests of ten threads need 45,000.
+const MAX_DESCRIPTORS: usize = 131_072;
 
 /// How many descriptors the sensors may hold.
 #[derive(Clone, Copy, Debug)]
@@ -28,8 +29,12 @@ impl Budget {
         let wanted = Rlimit { current: now.maximum, maximum: now.maximum };
         // If the limit cannot be raised, work with the current one.
         let soft = if setrlimit(Resource::Nofile, wanted).is_ok() { now.maximum } else { now.current };
-        let soft = soft.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(UNLIMITED);
-        Self::new(soft.saturating_sub(RESERVE).min(UNLIMITED))
+        Self::within(soft)
+    }
+    /// The budget under this limit on open files; `None` is unlimited.
+    fn within(limit: Option<u64>) -> Self {
+        let limit = limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(MAX_DESCRIPTORS);
+        Self::new(limit.min(MAX_DESCRIPTORS).saturating_sub(RESERVE))
     }
     /// A budget of `limit` descriptors.
     pub(super) fn new(limit: usize) -> Self {
@@ -131,5 +136,20 @@ impl HostFile {
     /// Number of open file descriptors.
     pub(super) fn descriptors(&self) -> usize {
         usize::from(self.0.is_some())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_limit_of_the_unit_suffices_for_500_guests_with_hardware_counters() {
+        let unit = include_str!("../../../systemd/trimtabd.service");
+        let limit = unit.lines().find_map(|line| line.strip_prefix("LimitNOFILE=")?.parse().ok());
+        assert!(limit.is_some());
+        // `io` files only stay open within half of the budget.
+        assert!(Budget::within(limit).take(500 * 10 * 9, 0.5));
+        assert_eq!(Budget::within(Some(1024)).limit(), 1024 - RESERVE);
     }
 }

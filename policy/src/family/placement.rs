@@ -196,11 +196,15 @@ fn is_worse_place(host: &Host, step: &Step) -> bool {
     then.0 < now.0 - PLACEMENT_TOLERANCE || then.1 < now.1 - PLACEMENT_TOLERANCE
 }
 
-/// The CPUs that the admin has dedicated to guests that are idle now. Anything moved there would be in their way when
-/// they wake up.
-fn reserved(host: &Host) -> CpuSet {
-    let asleep = dedicated(host).into_iter().filter(|(guest, _)| !guest.finding.role.is_active());
-    asleep.fold(CpuSet::new(), |all, (_, cpus)| all.or(&cpus))
+/// The dedicated CPUs that a plan for the guests in `io` must leave out. On two CPUs, those are only the CPUs of idle
+/// guests: sparing a busy guest's would leave nothing to choose from.
+fn reserved(host: &Host, io: &[&Guest]) -> CpuSet {
+    let is_spared = |owner: &Guest| {
+        !owner.finding.role.is_active()
+            || (host.topology.cpus.len() > 2 && io.iter().all(|it| it.id != owner.id))
+    };
+    let spared = dedicated(host).into_iter().filter(|(owner, _)| is_spared(owner));
+    spared.fold(CpuSet::new(), |all, (_, cpus)| all.or(&cpus))
 }
 
 /// The CPUs of the node of the guest's card, or else of the nodes of its memory; all CPUs if neither is known.
@@ -313,7 +317,7 @@ impl<'a> Partition<'a> {
 /// The unreserved physical cores: first those that the I/O guests are already pinned to, then those nearest to the
 /// neediest of them, then by node and cache.
 fn cores(host: &Host, io: &[&Guest]) -> Vec<CpuSet> {
-    let (usable, reserved) = (host.cpus(), reserved(host));
+    let (usable, reserved) = (host.cpus(), reserved(host, io));
     let confined =
         |value: &KnobValue| value.cpus().filter(|set| set.and(&usable).len() < usable.len()).cloned();
     let held: CpuSet = io
@@ -394,7 +398,7 @@ fn pin_all(host: &Host, seats: &Seats) -> Option<Plan> {
     let vcpus = |guest: &Guest| -> Vec<ThreadRole> {
         guest.finding.features.roles.iter().map(|r| r.role).filter(|r| !r.is_service()).collect()
     };
-    let open = host.cpus().minus(&reserved(host));
+    let open = host.cpus().minus(&reserved(host, &[]));
     let bound = |guest: &Guest, role| {
         let open = if is_large { seats.open_to(guest.id) } else { open.clone() };
         let ThreadRole::Vcpu(n) = role else { return open };
@@ -406,6 +410,11 @@ fn pin_all(host: &Host, seats: &Seats) -> Option<Plan> {
     let guests: Vec<Vec<CpuSet>> =
         busy.iter().map(|guest| vcpus(guest).into_iter().map(|role| bound(guest, role)).collect()).collect();
     let packed = packing::pack(&host.topology, &guests, shares_cores)?;
+    // A full node is no reason to share a core while another node has a free one.
+    let used = host.topology.whole_cores(&union(&packed.concat()));
+    if host.topology.cores_in(&used) < packed.iter().map(Vec::len).sum() && !seats.open.is_subset(&used) {
+        return None;
+    }
     let mut steps = Vec::new();
     for (guest, cores) in busy.iter().zip(&packed) {
         for (vcpu, core) in vcpus(guest).into_iter().zip(cores) {

@@ -119,6 +119,25 @@ fn ranks_are_the_last_to_share_a_core() {
 }
 
 #[test]
+fn no_core_is_shared_while_another_node_has_a_free_one() {
+    let cpu = |cpu| Cpu { cpu, core: cpu % 8, llc: cpu % 8 / 4, package: 0, node: cpu % 8 / 4 };
+    let on_node_0 = |ranks| {
+        let two_nodes = Topology { cpus: (0..16).map(cpu).collect(), ..Topology::default() };
+        let host = Setting::new(two_nodes, Priorities::CgroupV1).guest("m", 1024, Does::Burns(ranks, 0.5));
+        plan(host.mpi("m").memory("m", &[(0, 1.0)]), "pin-all")
+    };
+    assert_eq!(on_node_0(2), "m.vcpu0=0,8 m.vcpu1=1,9");
+    assert_eq!(on_node_0(6), "");
+}
+
+#[test]
+fn the_cores_for_io_are_taken_beside_that_of_a_busy_guest() {
+    let host = Setting::new(Topology::flat(4), Priorities::CgroupV1).guest("w", 1024, Does::Writes(0.25));
+    let host = host.guest("a", 1024, Does::Burns(2, 0.4)).guest("o", 1024, Does::Burns(1, 0.5));
+    assert_eq!(plan(host.was("o", "vcpu0.affinity", "0"), "pin-one"), "w.vcpu0=1 w.emulator=1");
+}
+
+#[test]
 fn nobody_is_sent_to_the_core_of_a_busy_guest_nor_to_its_sibling() {
     let cpu = |cpu| Cpu { cpu, core: cpu % 4, llc: 0, package: 0, node: 0 };
     let siblings = Topology { cpus: (0..8).map(cpu).collect(), ..Topology::default() };

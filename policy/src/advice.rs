@@ -23,12 +23,12 @@ pub struct Advice {
 /// All advice for a guest; empty until its definition has been read.
 pub fn of(host: &Host, guest: &Guest) -> Vec<Advice> {
     let Some(definition) = guest.definition.as_deref() else { return Vec::new() };
-    let more_vcpus = vcpus(host, guest, definition);
-    // The topology has to match the number of vCPUs, so it waits until that is settled. Two CPUs have none to speak of.
-    let is_settled = more_vcpus.is_none() && host.topology.cpus.len() > 2;
-    let layout =
-        [one_socket(definition), one_node(host, guest, definition)].map(|it| it.filter(|_| is_settled));
-    [balloon(definition), io_threads(definition), more_vcpus, shares(host, guest)]
+    let more = more_vcpus(host, guest, definition);
+    // Two CPUs have no topology to speak of. The advice for more vCPUs has its own topology line.
+    let layout = [one_socket(definition).filter(|_| more.is_none()), one_node(host, guest, definition, more)];
+    let layout = layout.map(|it| it.filter(|_| host.topology.cpus.len() > 2));
+    let vcpus = more.and_then(|max| vcpus(host, guest, definition, max));
+    [balloon(definition), io_threads(definition), vcpus, shares(host, guest)]
         .into_iter()
         .chain(layout)
         .flatten()
@@ -88,18 +88,33 @@ fn io_threads(definition: &Definition) -> Option<Advice> {
     Some(Advice { reason, xml: format!("<iothreads>{max}</iothreads>\n{}", lines.join("\n")) })
 }
 
-fn vcpus(host: &Host, guest: &Guest, definition: &Definition) -> Option<Advice> {
-    let (now, idle) = (guest.vcpus?, idle_cpus(host));
+/// The number of vCPUs that the guest should have, if that is more than its definition allows.
+fn more_vcpus(host: &Host, guest: &Guest, definition: &Definition) -> Option<u32> {
+    let now = guest.vcpus?;
     let is_full = definition.vcpus.is_some_and(|max| max <= now);
-    if !is_full || idle < 1.0 || !could_use_more_vcpus(guest) {
-        return None;
-    }
+    let cpus = u32::try_from(host.topology.cpus.len()).unwrap_or(u32::MAX);
+    (is_full && idle_cpus(host) >= 1.0 && could_use_more_vcpus(guest))
+        .then(|| now.saturating_mul(2).min(cpus).max(now.saturating_add(1)))
+}
+
+fn vcpus(host: &Host, guest: &Guest, definition: &Definition, max: u32) -> Option<Advice> {
+    let (now, idle) = (guest.vcpus?, idle_cpus(host));
     let reason = format!(
         "All its {now} vCPUs are busy and none waits for a CPU, while {idle:.1} CPUs of the host are idle."
     );
-    let cpus = u32::try_from(host.topology.cpus.len()).unwrap_or(u32::MAX);
-    let max = now.saturating_mul(2).min(cpus).max(now.saturating_add(1));
-    Some(Advice { reason, xml: format!("<vcpu>{max}</vcpu>") })
+    // libvirt rejects a topology that does not add up to the number of vCPUs.
+    let xml = if definition.is_laid_out {
+        format!(
+            "<vcpu>{max}</vcpu>  <!-- keep its attributes; a cpuset, <topology> and <numa> must grow with it -->"
+        )
+    } else {
+        format!("<vcpu>{max}</vcpu>\n{}", topology_line(max))
+    };
+    Some(Advice { reason, xml })
+}
+
+fn topology_line(vcpus: u32) -> String {
+    format!("<topology sockets='1' dies='1' cores='{vcpus}' threads='1'/>  <!-- in <cpu> -->")
 }
 
 fn one_socket(definition: &Definition) -> Option<Advice> {
@@ -108,16 +123,13 @@ fn one_socket(definition: &Definition) -> Option<Advice> {
         "It sees {sockets} sockets, so its kernel takes their caches to be separate and wakes threads by interrupts, each of which \
          leaves the guest."
     );
-    let xml = format!(
-        "<topology sockets='1' dies='1' cores='{}' threads='1'/>  <!-- in <cpu> -->",
-        definition.vcpus?
-    );
-    Some(Advice { reason, xml })
+    Some(Advice { reason, xml: topology_line(definition.vcpus?) })
 }
 
-fn one_node(host: &Host, guest: &Guest, definition: &Definition) -> Option<Advice> {
+/// `more` is the number of vCPUs that the guest is advised to get.
+fn one_node(host: &Host, guest: &Guest, definition: &Definition, more: Option<u32>) -> Option<Advice> {
     let most_memory = guest.memory.iter().max_by(|a, b| a.1.total_cmp(b.1)).map(|(node, _)| *node);
-    let (node, vcpus) = (guest.card_node().or(most_memory)?, definition.vcpus?);
+    let (node, vcpus) = (guest.card_node().or(most_memory)?, more.or(definition.vcpus)?);
     let on_node: CpuSet = host.topology.cpus.iter().filter(|it| it.node == node).map(|it| it.cpu).collect();
     let cpus = seats::free_on(host, guest, &on_node)?;
     let total_kib = host.topology.nodes.iter().find(|it| it.node == node).and_then(|it| it.mem_total_kib);
@@ -127,11 +139,16 @@ fn one_node(host: &Host, guest: &Guest, definition: &Definition) -> Option<Advic
         return None;
     }
     let has = if guest.card_node().is_some() { "its card" } else { "most of its memory" };
-    let reason = format!(
+    let mut reason = format!(
         "It fits into NUMA node {node}, which has {has}, but nothing keeps its vCPUs and memory there."
     );
-    let current =
-        guest.vcpus.filter(|now| *now < vcpus).map_or_else(String::new, |now| format!(" current='{now}'"));
+    if vcpus as usize == host.topology.cores_in(&cpus) {
+        reason.push_str(
+            " It needs all free cores of that node, so Trimtab would then send no other guest there.",
+        );
+    }
+    let online = guest.vcpus.filter(|now| more.is_none() && *now < vcpus);
+    let current = online.map_or_else(String::new, |now| format!(" current='{now}'"));
     let xml = format!(
         "<vcpu placement='static' cpuset='{cpus}'{current}>{vcpus}</vcpu>\n\
          <numatune>\n  <memory mode='preferred' nodeset='{node}'/>\n</numatune>"
@@ -240,6 +257,26 @@ mod tests {
     fn more_vcpus_only_for_who_would_use_them() {
         let definition = || Definition { vcpus: Some(2), balloon: Some(GOOD), ..Definition::default() };
         assert_eq!(advice(definition(), 0.5), []);
-        assert_eq!(advice(definition(), 0.99)[0].xml, "<vcpu>4</vcpu>");
+        let xml = "<vcpu>4</vcpu>\n<topology sockets='1' dies='1' cores='4' threads='1'/>  <!-- in <cpu> -->";
+        assert_eq!(advice(definition(), 0.99)[0].xml, xml);
+        let [one] = &advice(Definition { is_laid_out: true, ..definition() }, 0.99)[..] else { panic!() };
+        assert!(one.xml.starts_with("<vcpu>4</vcpu>  <!-- keep its attributes"), "{}", one.xml);
+    }
+
+    #[test]
+    fn a_guest_that_needs_more_vcpus_is_laid_out_for_them() {
+        let mut topology = crate::topology::Topology::flat(8);
+        topology.cpus.iter_mut().for_each(|it| it.node = it.cpu / 4);
+        let host = Host { topology: Arc::new(topology), busy: [(7, 0.0)].into(), ..Host::default() };
+        let plain =
+            Definition { vcpus: Some(2), sockets: Some(2), balloon: Some(GOOD), ..Definition::default() };
+        let (definition, memory) = (Some(Arc::new(plain)), [(1, 1.0)].into());
+        let mut guest = Guest { vcpus: Some(2), definition, memory, ..Guest::default() };
+        let role = |n| RoleLoad { role: ThreadRole::Vcpu(n), run: 1.0, wait: 0.0 };
+        guest.finding.features.roles = vec![role(0), role(1)];
+        let [more, node] = &of(&host, &guest)[..] else { panic!("{:?}", of(&host, &guest)) };
+        assert!(more.xml.contains("cores='4'"), "{}", more.xml);
+        assert!(node.xml.starts_with("<vcpu placement='static' cpuset='4-7'>4</vcpu>"), "{}", node.xml);
+        assert!(node.reason.ends_with("no other guest there."), "{}", node.reason);
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot, watch};
 use trimtab_policy::advice::Advice;
 use trimtab_policy::cluster::peer::HostId;
-use trimtab_policy::cluster::plan::{Guest, Plan};
+use trimtab_policy::cluster::plan::{Guest, MovePlan};
 use trimtab_policy::cluster::summary::{Admission, Summary};
 use trimtab_policy::cluster::wire::Message;
 use trimtab_policy::decision::{Decision, DecisionId, Mode};
@@ -52,7 +52,7 @@ pub struct ClusterView {
     /// The other hosts that are alive.
     pub peers: BTreeMap<HostId, PeerView>,
     /// Planned moves of this host's guests.
-    pub plan: Arc<Plan>,
+    pub plan: Arc<MovePlan>,
     /// Whether this host is open, cordoned or evacuating.
     pub admission: Admission,
     /// Why it takes no guests, if a reason is known.
@@ -199,7 +199,7 @@ pub enum Request {
     /// Join or leave a cluster, or rotate its key. Replies with the admin's next step.
     Cluster(ClusterCommand, Reply<String>),
     /// Choose a host for a new guest.
-    Place(Guest, Reply<Plan>),
+    Place(Guest, Reply<MovePlan>),
     /// Resume the local copy of a guest whose move is stuck because the other host is permanently down.
     Adopt(String, Reply<String>),
     /// A request from another Trimtab service.

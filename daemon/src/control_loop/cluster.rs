@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 use trimtab_policy::cluster::link::{ASK_LIMIT_MS, LinkCommand, Origin, Port, Report};
 use trimtab_policy::cluster::node::{Dispatch, Event, Node, Setup};
 use trimtab_policy::cluster::peer::{HostId, Peer};
-use trimtab_policy::cluster::plan::{Guest, Move, Plan};
+use trimtab_policy::cluster::plan::{Guest, Move, MovePlan};
 use trimtab_policy::cluster::promise::MoveId;
 use trimtab_policy::cluster::settle::Instance;
 use trimtab_policy::cluster::summary::{Admission, Summary};
@@ -63,7 +63,7 @@ pub struct Cluster {
     /// Cumulative time that guests have stalled on memory.
     pub(super) memory_wait_s: f64,
     evacuation: evacuation::Progress,
-    pub(super) plan: Arc<Plan>,
+    pub(super) plan: Arc<MovePlan>,
     /// The plan has not been acted on yet.
     plan_is_due: bool,
     /// The published view is out of date.
@@ -117,7 +117,7 @@ impl Cluster {
         node.set_history(self.moves.past().clone());
         node.on_notices(member.host, self.power.sleepers.clone());
         self.node = Some(node);
-        self.plan = Arc::new(Plan::nothing(&[], "the first plan is made ten seconds after the start"));
+        self.plan = Arc::new(MovePlan::nothing(&[], "the first plan is made ten seconds after the start"));
         self.fault = Some("connecting to trimtab-link".to_owned());
         vec![Work::ConnectLink(member.address)]
     }
@@ -255,7 +255,7 @@ impl Cluster {
     }
 
     /// Adds to a plan what the planner does not know: why the host is being emptied, and why that leaves guests behind.
-    fn explain(&self, plan: &mut Plan) {
+    fn explain(&self, plan: &mut MovePlan) {
         if let Some(reason) = self.reason().filter(|_| self.is_evacuating()) {
             plan.moves.iter_mut().for_each(|it| it.why = format!("{}: {reason}", it.why));
         }
@@ -289,7 +289,7 @@ impl Cluster {
     }
 
     /// Returns each new plan once.
-    pub(super) fn take_plan(&mut self) -> Option<Arc<Plan>> {
+    pub(super) fn take_plan(&mut self) -> Option<Arc<MovePlan>> {
         std::mem::take(&mut self.plan_is_due).then(|| Arc::clone(&self.plan))
     }
 
@@ -369,7 +369,7 @@ impl Cluster {
     }
 
     /// In advise mode, writes each newly recommended move to the journal.
-    pub(super) fn advise(&mut self, wall: UnixMs, plan: &Plan, work: &mut Vec<Work>) {
+    pub(super) fn advise(&mut self, wall: UnixMs, plan: &MovePlan, work: &mut Vec<Work>) {
         if self.around.settings.mode != ClusterMode::Advise {
             return;
         }
@@ -386,7 +386,7 @@ impl Cluster {
     }
 
     /// Chooses a host for a new guest.
-    pub(super) fn place(&self, now: MonoNs, guest: &Guest) -> Result<Plan, RequestError> {
+    pub(super) fn place(&self, now: MonoNs, guest: &Guest) -> Result<MovePlan, RequestError> {
         let none = || RequestError::Conflict("this host is in no cluster".to_owned());
         self.node.as_ref().map(|node| node.place(now, guest)).ok_or_else(none)
     }
@@ -412,7 +412,7 @@ impl Cluster {
             peers: self.node.iter().flat_map(Node::peers).map(peer).collect(),
             plan: match &self.node {
                 Some(_) => Arc::clone(&self.plan),
-                None => Arc::new(Plan::nothing(&[], "this host is in no cluster")),
+                None => Arc::new(MovePlan::nothing(&[], "this host is in no cluster")),
             },
         }
     }

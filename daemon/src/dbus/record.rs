@@ -11,7 +11,7 @@ use crate::handle::{CONNECTED, Filter, MoveView, View};
 use std::collections::HashMap;
 use std::sync::Arc;
 use trimtab_policy::cluster::peer::HostId;
-use trimtab_policy::cluster::plan::{Move, Plan};
+use trimtab_policy::cluster::plan::{Move, MovePlan};
 use trimtab_policy::decision::{Decision, GuestSpeed, Mode, Step};
 use trimtab_policy::model::CpuUse;
 use trimtab_policy::units::GuestId;
@@ -146,8 +146,8 @@ pub(super) fn cpu_load(CpuUse { load, guests }: &CpuUse, view: &View) -> CpuLoad
     }
 }
 
-impl From<&Plan> for PlanRecord {
-    fn from(plan: &Plan) -> Self {
+impl From<&MovePlan> for PlanRecord {
+    fn from(plan: &MovePlan) -> Self {
         let record = |it: &Move| MoveRecord {
             guest: it.guest.clone(),
             from: it.from.clone(),

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use trimtab_policy::cluster::link::ASK_LIMIT_MS;
 use trimtab_policy::cluster::peer::HostId;
-use trimtab_policy::cluster::settle::{Instance, Mark, Side, State, Step};
+use trimtab_policy::cluster::settle::{Instance, Mark, SettleStep, Side, State};
 use trimtab_policy::cluster::wire::Message;
 use trimtab_policy::units::GuestId;
 
@@ -29,7 +29,7 @@ impl<H: Hypervisor> Mover<H> {
         };
         self.emit(MoveEvent::Stage(guest, Stage::Settling));
         let (mut pause, began, mut stage) = (POLL_INTERVAL.0, Instant::now(), Stage::Settling);
-        let (mut before, mut kept_running) = (Step::Wait, false);
+        let (mut before, mut kept_running) = (SettleStep::Wait, false);
         loop {
             pause = (pause * 2).min(POLL_INTERVAL.1);
             if let Ok(own) = self.local_instance(guest, mark).await {
@@ -56,20 +56,20 @@ impl<H: Hypervisor> Mover<H> {
                             && is_running(own)
                             && began.elapsed() > CONFIRMATION_TIMEOUT =>
                     {
-                        Step::Moved
+                        SettleStep::Moved
                     }
-                    Err(_) => Step::Wait,
+                    Err(_) => SettleStep::Wait,
                 };
                 // The source may hold the only instance, so destroy it only after two consecutive confirmations.
-                let is_unconfirmed = step == Step::Destroy && side == Side::Source && before != step;
+                let is_unconfirmed = step == SettleStep::Destroy && side == Side::Source && before != step;
                 // Raise the alarm only once.
-                let is_repeated = step == Step::Alarm && before == step;
+                let is_repeated = step == SettleStep::Alarm && before == step;
                 // The guest is paused, so poll quickly while things are changing.
                 if own.state == State::Held && before != step {
                     pause = POLL_INTERVAL.0;
                 }
                 before = step;
-                let step = if is_unconfirmed || is_repeated { Step::Wait } else { step };
+                let step = if is_unconfirmed || is_repeated { SettleStep::Wait } else { step };
                 if let Some(outcome) = self.act(guest, mark, side, own, step).await {
                     return outcome;
                 }
@@ -91,13 +91,19 @@ impl<H: Hypervisor> Mover<H> {
     }
 
     /// Consults the other host and decides the next step. Fails if it does not answer.
-    async fn next_step(&self, guest: GuestId, mark: Mark, side: Side, own: Instance) -> Result<Step, String> {
+    async fn next_step(
+        &self,
+        guest: GuestId,
+        mark: Mark,
+        side: Side,
+        own: Instance,
+    ) -> Result<SettleStep, String> {
         if !own.in_doubt(true) {
-            return Ok(Step::Wait);
+            return Ok(SettleStep::Wait);
         }
         match self.ask(mark.other(side), Message::Instance(guest, own)).await? {
             Message::Instance(_, other) => Ok(own.settle(side, &own, &other)),
-            _ => Ok(Step::Wait),
+            _ => Ok(SettleStep::Wait),
         }
     }
 
@@ -108,27 +114,27 @@ impl<H: Hypervisor> Mover<H> {
         mark: Mark,
         side: Side,
         own: Instance,
-        step: Step,
+        step: SettleStep,
     ) -> Option<Outcome> {
         let act = match step {
-            Step::Wait => return None,
-            Step::Resume => Act::Resume,
-            Step::Destroy => Act::Destroy,
-            Step::Alarm => {
+            SettleStep::Wait => return None,
+            SettleStep::Resume => Act::Resume,
+            SettleStep::Destroy => Act::Destroy,
+            SettleStep::Alarm => {
                 self.emit(MoveEvent::SplitBrain(guest));
                 if side == Side::Source {
                     return None;
                 }
                 Act::Pause
             }
-            Step::Moved | Step::Failed | Step::Gone => {
+            SettleStep::Moved | SettleStep::Failed | SettleStep::Gone => {
                 return Some(self.close(guest, mark, side, own, step).await);
             }
         };
         if self.local_instance(guest, mark).await.ok()? != own {
             return None;
         }
-        if step == Step::Destroy && own.defined {
+        if step == SettleStep::Destroy && own.defined {
             // A definition is the admin's: Trimtab never removes one.
             tracing::warn!(%guest, "the definition of this guest stays here: if the other host has one too, remove this one with virsh undefine");
         }
@@ -138,9 +144,11 @@ impl<H: Hypervisor> Mover<H> {
             return None;
         }
         match (step, side) {
-            (Step::Resume, Side::Target) => Some(self.close(guest, mark, side, own, Step::Moved).await),
-            (Step::Destroy, Side::Target) => Some(Outcome::Gone),
-            (Step::Alarm, _) => {
+            (SettleStep::Resume, Side::Target) => {
+                Some(self.close(guest, mark, side, own, SettleStep::Moved).await)
+            }
+            (SettleStep::Destroy, Side::Target) => Some(Outcome::Gone),
+            (SettleStep::Alarm, _) => {
                 self.close(guest, mark, side, own, step).await;
                 Some(Outcome::Stayed("it ran twice, and is paused on the target".to_owned()))
             }
@@ -149,9 +157,16 @@ impl<H: Hypervisor> Mover<H> {
     }
 
     /// Restores autostart on the target and removes the mark.
-    async fn close(&self, guest: GuestId, mark: Mark, side: Side, own: Instance, step: Step) -> Outcome {
+    async fn close(
+        &self,
+        guest: GuestId,
+        mark: Mark,
+        side: Side,
+        own: Instance,
+        step: SettleStep,
+    ) -> Outcome {
         if mark.autostart
-            && (step, side) == (Step::Moved, Side::Target)
+            && (step, side) == (SettleStep::Moved, Side::Target)
             && let Err(error) = self.hypervisor.act(guest, Act::Autostart).await
         {
             tracing::warn!(%error, "a guest that has come is not started with this host any more");
@@ -168,8 +183,8 @@ impl<H: Hypervisor> Mover<H> {
             }
         }
         match step {
-            Step::Failed => Outcome::Stayed("the copy failed".to_owned()),
-            Step::Gone => Outcome::Gone,
+            SettleStep::Failed => Outcome::Stayed("the copy failed".to_owned()),
+            SettleStep::Gone => Outcome::Gone,
             _ => Outcome::Moved,
         }
     }
@@ -237,13 +252,13 @@ impl<H: Hypervisor> Mover<H> {
 }
 
 /// The next step once the admin has declared the other host dead.
-fn step_when_adopted(side: Side, own: Instance) -> Step {
+fn step_when_adopted(side: Side, own: Instance) -> SettleStep {
     match (side, own.state) {
-        (_, State::Held) => Step::Resume,
-        (Side::Source, State::Running) => Step::Failed,
-        (Side::Target, State::Running) => Step::Moved,
+        (_, State::Held) => SettleStep::Resume,
+        (Side::Source, State::Running) => SettleStep::Failed,
+        (Side::Target, State::Running) => SettleStep::Moved,
         // The local instance is incomplete or absent.
-        _ => Step::Wait,
+        _ => SettleStep::Wait,
     }
 }
 

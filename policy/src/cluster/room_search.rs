@@ -5,7 +5,7 @@
 //! ```
 
 use super::peer::HostId;
-use super::plan::{self, Guest, Plan};
+use super::plan::{self, Guest, MovePlan};
 use super::promise::{Answer, MoveId, Needs, Question};
 use super::summary::{Summary, signed};
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,7 +66,8 @@ impl Blocker {
             .filter(|at| hosts[*at].balance_mib() >= signed(memory_mib))?;
         let keep_free = Some(Box::new((self.host, Guest { memory_mib, ..needs.guest.clone() })));
         let guests = std::slice::from_ref(&self.guest);
-        let (guest, helpers) = plan::left_behind(hosts, home, guests, &Plan::nothing(guests, "")).pop()?;
+        let (guest, helpers) =
+            plan::left_behind(hosts, home, guests, &MovePlan::nothing(guests, "")).pop()?;
         let needs = Needs { guest, keep_free, ..needs.clone() };
         Some(helpers.into_iter().take(MAX_ASKED).map(|at| (ids[at], needs.clone())).collect())
     }

@@ -122,7 +122,7 @@ pub enum Side {
 
 /// What a host does next with its own instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum SettleStep {
     /// Ask again later.
     Wait,
     /// Resume the paused instance.
@@ -146,19 +146,21 @@ impl Instance {
     }
 
     /// Decides the next step. `asked` is the local instance at the time of the request, `other` the peer's answer.
-    pub fn settle(&self, side: Side, asked: &Self, other: &Self) -> Step {
+    pub fn settle(&self, side: Side, asked: &Self, other: &Self) -> SettleStep {
         if asked != self || other.id != self.id || self.busy || other.busy {
-            return Step::Wait;
+            return SettleStep::Wait;
         }
         use State::{Absent, Held, Incoming, Running};
         match (side, self.state, other.state) {
-            (_, Running, Running) => Step::Alarm,
-            (Side::Source, Running, Absent) => Step::Failed,
-            (Side::Source, Held, Absent) | (Side::Target, Held, Absent) => Step::Resume,
-            (Side::Source, Held, Running) | (Side::Target, Held | Incoming, Running | Held) => Step::Destroy,
-            (Side::Source, Absent, Running) | (Side::Target, Running, Absent) => Step::Moved,
-            (Side::Source, Absent, Absent) => Step::Gone,
-            _ => Step::Wait,
+            (_, Running, Running) => SettleStep::Alarm,
+            (Side::Source, Running, Absent) => SettleStep::Failed,
+            (Side::Source, Held, Absent) | (Side::Target, Held, Absent) => SettleStep::Resume,
+            (Side::Source, Held, Running) | (Side::Target, Held | Incoming, Running | Held) => {
+                SettleStep::Destroy
+            }
+            (Side::Source, Absent, Running) | (Side::Target, Running, Absent) => SettleStep::Moved,
+            (Side::Source, Absent, Absent) => SettleStep::Gone,
+            _ => SettleStep::Wait,
         }
     }
 }

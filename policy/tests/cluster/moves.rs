@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use trimtab_policy::cluster::peer::HostId;
 use trimtab_policy::cluster::promise::MoveId;
-use trimtab_policy::cluster::settle::{Instance, Side, State, Step};
+use trimtab_policy::cluster::settle::{Instance, SettleStep, Side, State};
 
 /// The migration job in A's libvirtd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -290,29 +290,29 @@ impl World {
         all
     }
 
-    fn act(&mut self, end: Side, step: Step) {
+    fn act(&mut self, end: Side, step: SettleStep) {
         let own = if end == Side::Source { &mut self.a } else { &mut self.b };
         match step {
-            Step::Wait | Step::Alarm | Step::Gone => {}
-            Step::Resume => *own = State::Running,
-            Step::Destroy => {
+            SettleStep::Wait | SettleStep::Alarm | SettleStep::Gone => {}
+            SettleStep::Resume => *own = State::Running,
+            SettleStep::Destroy => {
                 assert_ne!(*own, State::Running, "a copy that runs is never ended");
                 *own = State::Absent;
             }
-            Step::Moved | Step::Failed if end == Side::Source => self.out = Out::None,
-            Step::Moved | Step::Failed => {}
+            SettleStep::Moved | SettleStep::Failed if end == Side::Source => self.out = Out::None,
+            SettleStep::Moved | SettleStep::Failed => {}
         }
     }
 }
 
-fn name(end: Side, step: Step) -> &'static str {
+fn name(end: Side, step: SettleStep) -> &'static str {
     match (end, step) {
-        (_, Step::Wait) => "an answer changes nothing",
-        (Side::Source, Step::Resume) => "A resumes its copy",
-        (Side::Source, Step::Destroy) => "A ends its copy",
+        (_, SettleStep::Wait) => "an answer changes nothing",
+        (Side::Source, SettleStep::Resume) => "A resumes its copy",
+        (Side::Source, SettleStep::Destroy) => "A ends its copy",
         (Side::Source, _) => "A closes the move",
-        (Side::Target, Step::Resume) => "B resumes its copy",
-        (Side::Target, Step::Destroy) => "B ends its copy",
+        (Side::Target, SettleStep::Resume) => "B resumes its copy",
+        (Side::Target, SettleStep::Destroy) => "B ends its copy",
         (Side::Target, _) => "B closes the move",
     }
 }

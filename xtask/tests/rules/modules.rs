@@ -123,7 +123,7 @@ fn a_forbidden_view_is_found() {
         Vec::<String>::new()
     );
     assert_eq!(
-        check_control_program("main.rs", "use trimtab_policy::cluster::plan::Plan;"),
+        check_control_program("main.rs", "use trimtab_policy::cluster::plan::MovePlan;"),
         Vec::<String>::new()
     );
     assert_eq!(check_control_program("main.rs", "use trimtabd::handle::View;").len(), 1);

@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 use trimtab_policy::cluster::link::{LinkCommand, Origin, Report};
 use trimtab_policy::cluster::own::HostSnapshot;
 use trimtab_policy::cluster::peer::HostId;
-use trimtab_policy::cluster::plan::{Move, Plan};
+use trimtab_policy::cluster::plan::{Move, MovePlan};
 use trimtab_policy::cluster::promise::MoveId;
 use trimtab_policy::cluster::room::Memory;
 use trimtab_policy::cluster::settle::Mark;
@@ -242,7 +242,7 @@ fn in_mode_advise_the_journal_names_each_guest_once() {
             predicted_s: None,
             predicted_downtime_ms: None,
         };
-        Plan { moves: guests.iter().map(it).collect(), ..Plan::default() }
+        MovePlan { moves: guests.iter().map(it).collect(), ..MovePlan::default() }
     };
     let mut notes = |guests: &[&str]| {
         let mut work = Vec::new();

@@ -12,7 +12,7 @@ use std::collections::{BTreeSet, BinaryHeap};
 use trimtab_policy::cluster::link::LinkCommand;
 use trimtab_policy::cluster::node::{Dispatch, Event, Node, Setup};
 use trimtab_policy::cluster::peer::{HostId, Peer};
-use trimtab_policy::cluster::plan::Plan;
+use trimtab_policy::cluster::plan::MovePlan;
 use trimtab_policy::cluster::wire::Keys;
 use trimtab_policy::units::MonoNs;
 
@@ -42,7 +42,7 @@ pub(crate) struct Host {
     /// Membership events: the time, the peer, and whether it joined.
     pub(crate) news: Vec<(MonoNs, HostId, bool)>,
     /// Its plans that have not been looked at.
-    pub(crate) plans: Vec<Plan>,
+    pub(crate) plans: Vec<MovePlan>,
     /// When its node is called next.
     wakes: u64,
 }

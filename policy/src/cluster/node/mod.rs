@@ -13,7 +13,7 @@ use super::migration::History;
 use super::own::{HostSnapshot, LocalHost};
 use super::peer::{HostId, Peer};
 use super::peers::Peers;
-use super::plan::Plan;
+use super::plan::MovePlan;
 use super::promise::{Answer, MoveId, Promise, Promises, Question};
 use super::room_search::RoomSearch;
 use super::settle::Instance;
@@ -42,7 +42,7 @@ pub enum Event {
     /// A peer has left or was declared dead.
     Down(Peer),
     /// A new plan for the local guests.
-    Plan(Plan),
+    Plan(MovePlan),
     /// The next key is now in use.
     KeyChanged,
 }

@@ -4,7 +4,7 @@ use super::{Node, later};
 use crate::cluster::link::{ASK_LIMIT_MS, LinkCommand};
 use crate::cluster::migration::{Calibration, History};
 use crate::cluster::peer::HostId;
-use crate::cluster::plan::{self, Guest, Host, Move, Plan, Rejected};
+use crate::cluster::plan::{self, Guest, Host, Move, MovePlan, Rejected};
 use crate::cluster::promise::{Answer, MoveId, Needs, Question, is_temporary};
 use crate::cluster::room_search::{MAX_ASKED, RoomSearch, Unplaced};
 use crate::cluster::summary::{Label, Summary};
@@ -139,7 +139,7 @@ impl Node {
     }
 
     /// Makes the plan for this round.
-    pub(super) fn plan(&mut self, now: MonoNs) -> Plan {
+    pub(super) fn plan(&mut self, now: MonoNs) -> MovePlan {
         let own = self.promises.with(&self.own.steady());
         let short = own.cpu.is_some_and(|cpu| cpu.is_short()) || own.is_short_of_memory();
         let lasts = own.is_short_of_memory() || self.own.is_still_short();
@@ -152,17 +152,20 @@ impl Node {
         // No balancing meanwhile: the guest that room is kept for would count as load.
         if let Some((id, kept)) = self.promises.kept().cloned() {
             let moves = self.moves_aside(now, id.host, &kept.needs, kept.count).unwrap_or_default();
-            return Plan::nothing(&guests, &format!("its host is making room for {}", kept.needs.guest.name))
-                .with_moves_first(moves);
+            return MovePlan::nothing(
+                &guests,
+                &format!("its host is making room for {}", kept.needs.guest.name),
+            )
+            .with_moves_first(moves);
         }
         if short && self.short_rounds < SHORT_ROUNDS {
-            return Plan::nothing(&guests, "its host has been short for a moment only");
+            return MovePlan::nothing(&guests, "its host has been short for a moment only");
         }
         let mut hosts: Vec<_> = self.hosts(now, own).into_iter().map(|(_, host)| host).collect();
         plan::own(&mut hosts, 0, &guests, &mut self.random)
     }
 
-    fn plan_evacuation(&mut self, now: MonoNs, own: Summary) -> Plan {
+    fn plan_evacuation(&mut self, now: MonoNs, own: Summary) -> MovePlan {
         // The target already counts the outgoing guest. Planning for it again would look for a second place.
         let (outgoing, guests) = self.own.split_outgoing();
         let (ids, mut hosts): (Vec<_>, Vec<_>) = self.hosts(now, own).into_iter().unzip();
@@ -179,11 +182,11 @@ impl Node {
     /// might use up that room.
     fn ask_peers_for_room(
         &mut self,
-        plan: Plan,
+        plan: MovePlan,
         ids: &[HostId],
         hosts: &[Summary],
         guests: &[Guest],
-    ) -> Plan {
+    ) -> MovePlan {
         // A peer also needs room for the guests that the plan already sends there.
         let planned = |to: &Summary| {
             let there = plan.moves.iter().filter(|it| it.to == to.name);
@@ -216,7 +219,7 @@ impl Node {
     }
 
     /// Chooses a host, possibly this one, for a new guest.
-    pub fn place(&self, now: MonoNs, guest: &Guest) -> Plan {
+    pub fn place(&self, now: MonoNs, guest: &Guest) -> MovePlan {
         let hosts: Vec<_> = self.hosts(now, self.summary.clone()).into_iter().map(|(_, host)| host).collect();
         plan::start(&Host::from_summaries(&hosts, 0, &self.own.guests()), guest, now.0)
     }

@@ -175,7 +175,7 @@ pub struct Rejected {
 
 /// The planner's result.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
-pub struct Plan {
+pub struct MovePlan {
     /// The moves in order; each may depend on those before it.
     pub moves: Vec<Move>,
     /// Every guest that stays.
@@ -184,7 +184,7 @@ pub struct Plan {
     pub why: Option<String>,
 }
 
-impl Plan {
+impl MovePlan {
     /// A plan in which all guests stay for the same reason.
     pub fn nothing(guests: &[Guest], why: &str) -> Self {
         let rejected = guests.iter().map(|guest| Rejected { guest: guest.name.clone(), why: why.to_owned() });
@@ -262,13 +262,13 @@ impl Host {
 
 /// Plans for a whole cluster in which all guests are known: evacuations first, then each host's own problems. Deterministic for a
 /// given seed.
-pub fn whole(mut hosts: Vec<Host>, seed: u64) -> Plan {
+pub fn whole(mut hosts: Vec<Host>, seed: u64) -> MovePlan {
     let mut random = StdRng::seed_from_u64(seed);
     let (moves, rejected) = match hosts.iter().any(|host| host.summary.is_evacuating()) {
         true => evacuation::evacuate(&mut hosts, 1, &mut random),
         false => Default::default(),
     };
-    let mut all = Plan { moves, rejected, why: None };
+    let mut all = MovePlan { moves, rejected, why: None };
     // A stranded evacuee's partner on another host gets its reason from that host, below.
     let evacuating = hosts.iter().filter(|host| host.summary.is_evacuating());
     let stranded: BTreeSet<&String> = evacuating.flat_map(|host| &host.guests).map(|it| &it.name).collect();
@@ -340,7 +340,12 @@ pub fn evacuation_move(from: &Summary, to: &Summary, guest: &Guest) -> Move {
 
 /// The guests of `hosts[own]` that the plan could not place, each with the hosts that could take it if they were empty (most free
 /// memory first). A `together` group is merged into one guest, named after its first member.
-pub fn left_behind(hosts: &[Summary], own: usize, guests: &[Guest], plan: &Plan) -> Vec<(Guest, Vec<usize>)> {
+pub fn left_behind(
+    hosts: &[Summary],
+    own: usize,
+    guests: &[Guest],
+    plan: &MovePlan,
+) -> Vec<(Guest, Vec<usize>)> {
     let is_left = |guest: &&Guest| plan.rejected.iter().any(|it| it.guest == guest.name);
     let units = Unit::all(guests).into_iter();
     let left = units.filter(|unit| unit.why_immovable().is_none() && unit.guests.iter().any(is_left));

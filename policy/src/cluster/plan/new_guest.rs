@@ -4,7 +4,7 @@ use super::evacuation::evacuate;
 use super::own::{clear_for, duration_s};
 use super::target::{self, Purpose};
 use super::unit::Unit;
-use super::{Guest, Host, Move, Plan};
+use super::{Guest, Host, Move, MovePlan};
 use crate::cluster::room::Cpu;
 use crate::cluster::summary::Summary;
 use rand::SeedableRng;
@@ -16,14 +16,14 @@ const MAX_SLOTS: u32 = 1024;
 /// Picks a host with enough memory and, if possible, enough CPU. If there is none, makes room on the host where that is quickest.
 ///
 /// The start is the last move of the plan.
-pub fn start(hosts: &[Host], guest: &Guest, seed: u64) -> Plan {
+pub fn start(hosts: &[Host], guest: &Guest, seed: u64) -> MovePlan {
     let summaries: Vec<Summary> = hosts.iter().map(|host| host.summary.clone()).collect();
     let random = &mut StdRng::seed_from_u64(seed);
     let refusals = match target::choose(&summaries, &Unit::new(vec![guest]), None, Purpose::Start, random) {
         Ok(target) => {
-            return Plan {
+            return MovePlan {
                 moves: vec![start_on(&summaries[target.host], guest, target.after)],
-                ..Plan::default()
+                ..MovePlan::default()
             };
         }
         Err(refusals) => refusals,
@@ -37,22 +37,25 @@ pub fn start(hosts: &[Host], guest: &Guest, seed: u64) -> Plan {
         Some((cpu.is_short(), moves))
     });
     match options.min_by(|a, b| a.0.cmp(&b.0).then(duration_s(&a.1).total_cmp(&duration_s(&b.1)))) {
-        Some((_, moves)) => Plan { moves, ..Plan::default() },
-        None => Plan::nothing(std::slice::from_ref(guest), &format!("no host can take it: {refusals}")),
+        Some((_, moves)) => MovePlan { moves, ..MovePlan::default() },
+        None => MovePlan::nothing(std::slice::from_ref(guest), &format!("no host can take it: {refusals}")),
     }
 }
 
 /// Like [`start`], for a cluster in which all guests are known: evacuees get their places first.
 ///
 /// The evacuation's moves are listed only if the start may depend on them.
-pub fn start_after_evacuation(mut hosts: Vec<Host>, guest: &Guest, seed: u64) -> Plan {
+pub fn start_after_evacuation(mut hosts: Vec<Host>, guest: &Guest, seed: u64) -> MovePlan {
     if !hosts.iter().any(|host| host.summary.is_evacuating()) {
         return start(&hosts, guest, seed);
     }
     let (mut moves, _) = evacuate(&mut hosts, 1, &mut StdRng::seed_from_u64(seed));
     let mut plan = start(&hosts, guest, seed);
     if let Some(why) = plan.why.as_ref().filter(|_| !moves.is_empty()) {
-        return Plan::nothing(std::slice::from_ref(guest), &format!("after the planned evacuation, {why}"));
+        return MovePlan::nothing(
+            std::slice::from_ref(guest),
+            &format!("after the planned evacuation, {why}"),
+        );
     }
     let uses_freed_room = |it: &Move| moves.iter().any(|earlier| earlier.from.as_ref() == Some(&it.to));
     if plan.moves.len() > 1 || plan.moves.iter().any(uses_freed_room) {

@@ -4,7 +4,7 @@ use super::evacuation::evacuate;
 use super::refusal::Refusal;
 use super::target::{self, Purpose, TOP_CANDIDATES, Target};
 use super::unit::Unit;
-use super::{Guest, Host, MIN_GAIN_CORES, Move, PAYBACK_S, Plan, Rejected};
+use super::{Guest, Host, MIN_GAIN_CORES, Move, MovePlan, PAYBACK_S, Rejected};
 use crate::cluster::summary::{Admission, Label, Summary};
 use rand::rngs::StdRng;
 use std::collections::BTreeMap;
@@ -26,22 +26,22 @@ enum Problem<'a> {
 }
 
 /// Plans for the guests of `hosts[own]`, and updates `hosts` as if the plan had been carried out.
-pub fn own(hosts: &mut [Summary], own: usize, guests: &[Guest], random: &mut StdRng) -> Plan {
+pub fn own(hosts: &mut [Summary], own: usize, guests: &[Guest], random: &mut StdRng) -> MovePlan {
     let name = hosts[own].name.clone();
     if hosts[own].is_evacuating() && !guests.is_empty() {
         let mut all = Host::from_summaries(hosts, own, guests);
         let (moves, rejected) = evacuate(&mut all, TOP_CANDIDATES, random);
         hosts.iter_mut().zip(all).for_each(|(summary, host)| *summary = host.summary);
         let why = moves.is_empty().then(|| format!("{name}: no guest can leave it"));
-        return Plan { moves, rejected, why };
+        return MovePlan { moves, rejected, why };
     }
     let mut plan = match hosts[own].cpu {
         None if !hosts[own].is_evacuating() => {
-            Plan::nothing(guests, &format!("{name}: number of CPUs unknown"))
+            MovePlan::nothing(guests, &format!("{name}: number of CPUs unknown"))
         }
-        _ => Plan {
+        _ => MovePlan {
             why: Some(NO_SHORTAGE.to_owned()),
-            ..Plan::nothing(guests, "its host is not short of CPU")
+            ..MovePlan::nothing(guests, "its host is not short of CPU")
         },
     };
     let mut is_explained = false;
@@ -130,10 +130,10 @@ impl Planner<'_> {
     }
 
     /// Tries each unit once, best first. A second try would be pointless, because targets only fill up.
-    fn run(&mut self, guests: &[Guest], random: &mut StdRng) -> Plan {
+    fn run(&mut self, guests: &[Guest], random: &mut StdRng) -> MovePlan {
         let host = &self.hosts[self.own];
         if host.admission == Admission::Cordoned {
-            return Plan::nothing(guests, &format!("{} is cordoned and keeps its guests", host.name));
+            return MovePlan::nothing(guests, &format!("{} is cordoned and keeps its guests", host.name));
         }
         let (mut untried, mut reasons, mut first_held) = (Unit::all(guests), BTreeMap::new(), None);
         while self.has_problem() {
@@ -167,7 +167,7 @@ impl Planner<'_> {
         });
         let why =
             self.moves.is_empty().then(|| first_held.unwrap_or_else(|| "no move would help".to_owned()));
-        Plan { rejected: rejected.collect(), moves: self.moves.clone(), why }
+        MovePlan { rejected: rejected.collect(), moves: self.moves.clone(), why }
     }
 
     /// How much less the host's guests would wait without this unit, in cores.

@@ -9,7 +9,7 @@ use crate::text::number;
 use clap::Args;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use trimtab_policy::cluster::plan::{self, Guest, Move, Plan, Rejected};
+use trimtab_policy::cluster::plan::{self, Guest, Move, MovePlan, Rejected};
 use trimtabd::dbus::proxy::{Bus, Client, MoveRecord, PlanRecord};
 
 /// Fixed, so that the same file always gives the same plan.
@@ -63,7 +63,7 @@ pub(crate) async fn show(bus: &Bus, output: &Output, args: &PlanArgs) -> Result<
     output.print(&plan, |output| text(&plan, output))
 }
 
-fn from_file(file: &Path, new: Option<&Guest>) -> Result<Plan, Failure> {
+fn from_file(file: &Path, new: Option<&Guest>) -> Result<MovePlan, Failure> {
     let hosts = file::read(file)?;
     let mut plan = match new {
         Some(guest) => plan::start_after_evacuation(hosts, guest, SEED),
@@ -76,7 +76,7 @@ fn from_file(file: &Path, new: Option<&Guest>) -> Result<Plan, Failure> {
     Ok(plan)
 }
 
-async fn from_daemon(bus: &Bus, new: Option<&Guest>) -> Result<Plan, Failure> {
+async fn from_daemon(bus: &Bus, new: Option<&Guest>) -> Result<MovePlan, Failure> {
     let client = Client::connect(bus).await?;
     let cluster = client.cluster().await?;
     let PlanRecord { moves, stays, why } = match new {
@@ -93,10 +93,10 @@ async fn from_daemon(bus: &Bus, new: Option<&Guest>) -> Result<Plan, Failure> {
         predicted_downtime_ms: it.predicted_downtime_ms,
     };
     let rejected = stays.into_iter().map(|(guest, why)| Rejected { guest, why }).collect();
-    Ok(Plan { moves: moves.into_iter().map(it).collect(), rejected, why })
+    Ok(MovePlan { moves: moves.into_iter().map(it).collect(), rejected, why })
 }
 
-fn text(plan: &Plan, output: &Output) -> String {
+fn text(plan: &MovePlan, output: &Output) -> String {
     let mut text = match &plan.why {
         Some(why) => format!("Nothing to move: {why}\n"),
         None => moves(plan, output),
@@ -120,7 +120,7 @@ fn text(plan: &Plan, output: &Output) -> String {
     text
 }
 
-fn moves(plan: &Plan, output: &Output) -> String {
+fn moves(plan: &MovePlan, output: &Output) -> String {
     let mut table = Table::new(&[
         ("MOVE", Align::Left),
         ("FROM", Align::Left),

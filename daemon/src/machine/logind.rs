@@ -23,8 +23,7 @@ pub(super) trait Logind {
 
 /// Checks that nothing keeps the machine from going off.
 pub(super) async fn ask(bus: Bus) -> Result<LogindProxy<'static>, String> {
-    let answer = timeout(TIMEOUT, try_ask(&bus)).await.map_err(|_| "logind does not answer")?;
-    answer.map_err(|error| format!("logind: {error}"))?
+    timeout(TIMEOUT, try_ask(&bus)).await.map_err(|_| "logind does not answer")?
 }
 
 /// Switches the machine off, unless it has guests: logind does not know of them, and the control loop's list may be a tick old.
@@ -50,16 +49,18 @@ fn is_refusal(error: &zbus::Error) -> bool {
     }
 }
 
-async fn try_ask(bus: &Bus) -> zbus::Result<Result<LogindProxy<'static>, String>> {
-    let logind = LogindProxy::new(&bus.builder().build().await?).await?;
+async fn try_ask(bus: &Bus) -> Result<LogindProxy<'static>, String> {
+    let failed = |error: zbus::Error| format!("logind: {error}");
+    let connection = bus.builder().build().await.map_err(failed)?;
+    let logind = LogindProxy::new(&connection).await.map_err(failed)?;
     // logind itself lets root pass inhibitors.
-    for (what, who, why, mode, ..) in logind.list_inhibitors().await? {
+    for (what, who, why, mode, ..) in logind.list_inhibitors().await.map_err(failed)? {
         if mode.starts_with("block") && what.split(':').any(|it| it == "shutdown") {
-            return Ok(Err(format!("{who} inhibits shutdown: {why}")));
+            return Err(format!("{who} inhibits shutdown: {why}"));
         }
     }
-    if logind.can_power_off().await? != "yes" {
-        return Ok(Err("somebody is logged in, or trimtab-power.rules is not installed".to_owned()));
+    if logind.can_power_off().await.map_err(failed)? != "yes" {
+        return Err("somebody is logged in, or trimtab-power.rules is not installed".to_owned());
     }
-    Ok(Ok(logind))
+    Ok(logind)
 }

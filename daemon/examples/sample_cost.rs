@@ -5,7 +5,6 @@
 //! every guest writes to a disk. The policy enforces; each change is at once reported as done, though nothing is turned.
 //! Only this process' own CPU time counts, and of that what the loop spends: sampling, rates, policy, view.
 //! Prints one JSON object a line: name, value, bound, unit, pass. Exit code 1 when a bound is missed.
-//! Must not: touch libvirt.
 
 use rustix::time::{ClockId, clock_gettime};
 use std::collections::BTreeMap;

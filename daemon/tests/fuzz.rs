@@ -1,5 +1,5 @@
 //! The bodies of the fuzz targets, fed on stable: with arbitrary bytes, and with real input that was damaged a little, since
-//! arbitrary bytes rarely get past a parser's first line. A bounded number of times. Must not: hold a check itself.
+//! arbitrary bytes rarely get past a parser's first line. A bounded number of times.
 
 #[path = "../../fuzz/bodies/cluster_frame.rs"]
 mod cluster_frame;

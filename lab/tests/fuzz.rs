@@ -1,4 +1,4 @@
-//! The body of the fuzz target of this crate, fed on stable with real input that was damaged. Must not: hold a check itself.
+//! The body of the fuzz target of this crate, fed on stable with real input that was damaged.
 
 #[path = "../../fuzz/bodies/lab_text.rs"]
 mod lab_text;

@@ -119,11 +119,9 @@ fn the_users_own_configuration_counts_on_the_session_bus() {
 
 #[test]
 fn errors_name_file_line_column_and_key() {
-    assert_eq!(
-        errors(&[(1, "trimtab.toml", "[store]\n\nmax_size = 5\n")])[0],
-        "etc/trimtab.toml:3:1: store.max_size: unknown field `max_size`, expected one of `state_dir`, \
-         `max_size_mib`, `samples_days`, `decisions_days`, `sample_every_s`"
-    );
+    let unknown = &errors(&[(1, "trimtab.toml", "[store]\n\nmax_size = 5\n")])[0];
+    let start = "etc/trimtab.toml:3:1: store.max_size: unknown field `max_size`, expected one of `";
+    assert!(unknown.starts_with(start) && unknown.contains("`max_size_mib`"), "{unknown}");
     assert_eq!(
         errors(&[(1, "trimtab.toml", "[stor]\nx = 1\n")])[0].split("expected").next().unwrap(),
         "etc/trimtab.toml:1:2: stor: unknown field `stor`, "

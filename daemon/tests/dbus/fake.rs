@@ -113,7 +113,7 @@ async fn answer(
                 note(format!("adopt {guest}"));
                 let _ = reply.send(Ok("done".to_owned()));
             }
-            // Who has asked is told that nobody answers.
+            // Pending callers get a no-reply error.
             Request::Order(order) => note(format!("{order:?}")),
             Request::Place(guest, reply) => {
                 let host = Host::new("hostb".to_owned(), Some(8.0), Some(64 << 10), Vec::new());

@@ -405,7 +405,7 @@ async fn a_flood_of_signals_blocks_nothing_and_is_one_event_each() {
     let bus = PrivateBus::start();
     let (service, _desk) = stand_in(&bus, 0).await;
     let libvirt = client(&bus, 3).await;
-    // Nobody takes events off: far more than any queue holds.
+    // Nothing consumes the events, and there are far more than any queue holds.
     let flood = tokio::spawn({
         let service = service.clone();
         async move {

@@ -1,6 +1,5 @@
 //! The simulated benchmarks. Each returns its result rows.
 //!
-//! Must not: print.
 
 use crate::sim::guests::Guests;
 use crate::sim::{S, World};

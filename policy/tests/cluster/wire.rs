@@ -119,7 +119,7 @@ fn the_next_key_is_used_as_soon_as_it_is_heard() {
     assert_eq!(changes(&mut b), 1);
     assert!(new.open(&b.join_request()).is_ok(), "sealed with the next key");
     assert_eq!(a.on_join_answer(at(3), &answer).unwrap().host, HostId(2));
-    // Who has not heard of it yet has ten minutes.
+    // Hosts that have not got the new key yet have ten minutes.
     b.tick(at(602));
     assert!(b.on_frame(at(602), &old.seal(None, summary(), [5; 24])).is_ok());
     b.tick(at(603));

@@ -29,8 +29,8 @@ const MAY_SEE: [(&str, Option<&[&str]>); 22] = [
     ("dbus", Some(&["handle", "records", "bus"])),
 ];
 
-/// What trimtabctl may name of this workspace: the proxies of the daemon's own D-Bus API, and what needs no daemon, the planner and the look at
-/// rules.
+/// The parts of this workspace that trimtabctl may use: the daemon's D-Bus proxies, and the planner and rule checker, which need no
+/// daemon.
 const CONTROL_PROGRAM: [[&str; 3]; 3] =
     [["trimtabd", "dbus", "proxy"], ["trimtab_policy", "cluster", "plan"], ["trimtabd", "check", "rules"]];
 
@@ -130,8 +130,8 @@ fn a_forbidden_view_is_found() {
     assert_eq!(check_control_program("main.rs", "use trimtab_policy::units;").len(), 1);
 }
 
-/// Families of knobs, and who names them: their own files, the stand-in for libvirt, which has guests with knobs, what brings shares to a
-/// host where they are counted otherwise, and advice on a definition, which has shares, too.
+/// Knob families that only a few files may name: their own, the fake libvirt, the translation of shares between cgroup versions, and the
+/// advice.
 const FAMILIES: [&str; 2] = ["placement", "priority"];
 const NAME_FAMILIES: [&str; 6] = [
     "policy/src/advice.rs",

@@ -172,7 +172,7 @@ async fn who_is_busy_for_a_moment_is_not_hung() {
         tokio::time::advance(BUSY_MAX / 2 - Duration::from_millis(1)).await;
         assert!(!limits.mark_complete(A), "nothing was said");
     }
-    // Who is missing for longer is hung, whatever happens to others meanwhile, and though each look is itself answered.
+    // A guest that stays incomplete for longer is hung, even though the calls themselves succeed and other guests recover.
     release(&limits, call(&limits, Subject::Guest(A)), true);
     assert_eq!(limits.mark_incomplete(A), Diagnosis::Busy);
     assert!(!limits.mark_complete(B));

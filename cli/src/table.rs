@@ -4,7 +4,7 @@ use crate::output::{Output, Style};
 use crate::text::visible;
 use unicode_width::UnicodeWidthStr;
 
-/// Blanks between columns.
+/// Spaces between columns.
 const GAP: usize = 2;
 /// A column is not cut below this width.
 const MIN_WIDTH: usize = 8;
@@ -114,7 +114,7 @@ fn pad(cell: &Cell, align: Align, width: usize, output: &Output) -> String {
     }
 }
 
-/// `text` in at most `width` columns, with an ellipsis where something is missing.
+/// Truncates `text` to at most `width` columns, ending it with an ellipsis if anything was cut off.
 fn cut(text: &str, width: usize) -> String {
     if text.width() <= width {
         return text.to_owned();

@@ -1,4 +1,4 @@
-//! Errors of commands, with their exit status.
+//! The errors that commands return, each with its exit status.
 
 use std::fmt;
 use std::path::Path;
@@ -14,7 +14,7 @@ pub(crate) struct Failure {
 }
 
 impl Failure {
-    /// Some runs have no figure, or an arm is worse.
+    /// Some runs produced no result, or a comparison found an arm to be worse than the tolerance allows.
     pub(crate) fn incomplete(message: impl Into<String>) -> Self {
         Self { kind: Kind::Failed, message: message.into() }
     }
@@ -29,7 +29,7 @@ impl Failure {
         Self { kind: Kind::Away, message: message.into() }
     }
 
-    /// Everything that is wrong with a file, a line each.
+    /// Reports every problem found in a file, one per line.
     pub(crate) fn file(problems: &[FileError]) -> Self {
         let lines: Vec<String> = problems.iter().map(ToString::to_string).collect();
         Self::usage(lines.join("\n"))
@@ -52,7 +52,7 @@ impl From<rusqlite::Error> for Failure {
 }
 
 impl From<exit::Failure> for Failure {
-    /// Output errors must not exit with 1, which here is a verdict on the measurement.
+    /// Output errors must not exit with status 1, which this program reserves for an incomplete or worse result.
     fn from(failure: exit::Failure) -> Self {
         Self::environment(failure.message)
     }

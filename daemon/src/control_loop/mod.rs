@@ -1,8 +1,8 @@
 //! The control loop's state machine: it takes ticks, libvirt replies and requests, feeds the engine, and returns [`Work`].
 //!
 //! ```text
-//! tick ──> host + threads read at once ──> bulk statistics asked ──┬─ answer ──┐
-//!                                                                  └─ deadline ┴─> engine ──> effects
+//! tick ──> read host + threads ──> request bulk statistics ──┬─ answer ──┐
+//!                                                            └─ deadline ┴─> engine ──> effects
 //! ```
 //! Tick timing never depends on libvirt: /proc is read at the tick, and the engine gets the sample by the deadline, with or without fresh
 //! statistics. Nothing here waits or reads a clock; `run` passes the time in and performs the work.
@@ -54,8 +54,8 @@ use trimtab_policy::sample::{HostSample, PsiSet, Sample, ThreadSample};
 use trimtab_policy::units::{GuestId, MonoNs, UnixMs};
 use trimtab_store::SampleRow;
 
-/// I/O that `run` performs for the control loop. It exists beside [`Effect`], which it carries, because the policy that returns those
-/// must know nothing of libvirt queries, D-Bus replies, systemd or the cluster link.
+/// I/O that `run` performs for the control loop. It wraps [`Effect`] rather than extending it, because effects come from the policy,
+/// which must know nothing about libvirt queries, D-Bus replies, systemd or the cluster link.
 #[derive(Debug)]
 pub enum Work {
     /// List the active domains; the result goes to `on_guests`.
@@ -70,7 +70,7 @@ pub enum Work {
     Samples(Vec<SampleRow>),
     /// Write a move to the journal; sent when it begins and when it ends.
     RecordMove(MoveView),
-    /// Delete a guest's version 0.1 records from the journal, which are no longer needed.
+    /// Delete from the journal the records that version 0.1 wrote for a guest, now that they are no longer needed.
     ForgetLegacy(GuestId),
     /// Query the journal, which replies to the client directly.
     QueryJournal(JournalQuery),
@@ -88,7 +88,7 @@ pub enum Work {
     SpawnMoveTask(Peer, Task),
     /// Save the cluster membership to disk (`None` deletes it), then send the reply.
     SaveMember(Option<Member>, Option<(Reply<String>, String)>),
-    /// Pass a job to the machine's background task; its result goes to `on_machine`.
+    /// Pass a job to the background task that handles slow operations on the physical machine; its result goes to `on_machine`.
     Machine(Job),
 }
 
@@ -152,7 +152,7 @@ pub struct ControlLoop {
     legacy: Legacy,
     cluster: Cluster,
     energy: Energy,
-    /// The energy used since the start, if the machine tells its power.
+    /// The energy used since the daemon started, if the machine reports its power draw.
     joules: Option<f64>,
     boot_id: String,
 }

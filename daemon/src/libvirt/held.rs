@@ -27,7 +27,7 @@ const ALL: &str = "all";
 /// Values of the `cpu-groups` attribute.
 const GROUPS: [(CpuGroups, &str); 2] = [(CpuGroups::V1, "v1"), (CpuGroups::V2, "v2")];
 
-/// Holdings read back from a guest's metadata, which proves that their originals are saved.
+/// Holdings read back from a guest's metadata. Having one proves that the knobs' original values have been saved.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Saved {
     guest: GuestId,
@@ -93,7 +93,7 @@ impl Saved {
     /// Permits `step` if the metadata records both the knob's original and the target value.
     ///
     /// # Errors
-    /// The change could not be undone.
+    /// The metadata lacks one of the two values, so it would be impossible to undo the change.
     pub fn change(&self, step: &Step) -> Result<Change, String> {
         let held = self.holdings.knobs.get(&step.knob).filter(|_| step.guest == self.guest);
         // libvirt also lists CPUs that are offline.
@@ -272,7 +272,7 @@ mod tests {
             );
             saved.holdings.knobs[&QUOTA].original.number()
         };
-        // As libvirt says it for periods of 0.1 s and 1 s.
+        // libvirt's maximum quota, scaled to 100 ms from periods of 0.1 s and 1 s.
         assert_eq!([17_592_186_044_415, 1_759_218_604_441, -1].map(held), [Some(NO_LIMIT); 3]);
         assert_eq!(held(150_000), Some(150_000));
     }
@@ -289,7 +289,7 @@ mod tests {
         let xml = to_xml(&of(1024, 4096), &cpus, CpuGroups::V1);
         assert_eq!(there(&xml, CpuGroups::V2), of(100, 4096), "{xml}");
         assert_eq!(there(&xml, CpuGroups::V1), of(1024, 4096));
-        // A version before this one did not say.
+        // Earlier versions did not write `cpu-groups`.
         let old = to_xml(&of(1024, 4096), &cpus, CpuGroups::None);
         assert_eq!((old.starts_with("<held><knob"), there(&old, CpuGroups::V2)), (true, of(1024, 4096)));
     }

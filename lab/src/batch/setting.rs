@@ -10,15 +10,15 @@ use crate::spec::file::{Arm, Patterns};
 use indexmap::IndexMap;
 use std::time::Duration;
 
-/// Knobs take a moment, but a guest may need a minute to shut down.
+/// Setting knobs is quick, but a guest may need a minute to shut down.
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// How long to wait for a guest to boot, and how often to start it again.
+/// How long to wait for a guest to boot, and how many times to try starting it.
 const BOOT_TIMEOUT: Duration = Duration::from_secs(60);
 const BOOT_ATTEMPTS: u32 = 5;
 
 impl<'a> Runner<'a> {
-    /// The hosts that arms change: those with guests, or all nodes if there are no guests.
+    /// The hosts that arms are applied to: those with guests or, if there are no guests and some arm uses trimtabd, all nodes.
     pub(super) fn hosts(&self) -> Vec<&'a Node> {
         let nodes = &self.experiment.nodes;
         let is_host = |node: &&Node| nodes.iter().any(|guest| guest.host.as_ref() == Some(&node.name));
@@ -35,7 +35,7 @@ impl<'a> Runner<'a> {
         self.experiment.nodes.iter().filter(|node| plan::is_on(self.experiment, arm, node)).collect()
     }
 
-    /// Connects to the nodes of an arm. If arms choose their guests, this starts the arm's own and shuts down the others.
+    /// Connects to an arm's nodes. If any arm lists its own nodes, this also starts this arm's guests and shuts down the others.
     pub(super) fn power(&mut self, arm: &str) -> Result<(), BatchError> {
         let wanted = self.nodes_of(arm);
         if self.experiment.file.arms.values().all(|arm| arm.nodes.is_none()) {
@@ -69,7 +69,7 @@ impl<'a> Runner<'a> {
         super::nodes::fail_if_any(&unreachable)
     }
 
-    /// Turns the knobs of an arm, and pauses trimtabd unless the arm is about it.
+    /// Applies an arm's knob settings, and leaves trimtabd paused unless the arm uses it.
     pub(super) fn set(&mut self, arm: &Arm) -> Result<(), BatchError> {
         let mut by_host: IndexMap<String, Vec<KnobValue<'_>>> = IndexMap::new();
         for (guests, knobs) in &arm.knobs {
@@ -79,7 +79,7 @@ impl<'a> Runner<'a> {
             }
         }
         let script = |host: &&Node| {
-            // Needed every time: trimtabd resumes when the session with its host ends, which a broken connection does, too.
+            // Pause every time: trimtabd resumes when our session with its host ends, even if the connection merely dropped.
             let mut scripts = vec![knobs::pause_daemon()];
             scripts.extend(by_host.get(&host.name).map(|settings| knobs::turn(settings)));
             scripts.extend(arm.trimtabd.map(|_| knobs::RESUME_DAEMON.to_owned()));

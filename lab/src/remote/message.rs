@@ -1,4 +1,4 @@
-//! The messages of an agent, one per line. `agent/work.rs` writes them.
+//! The messages that an agent sends, one per line. `agent/work.rs` and `agent/process.rs` write them.
 
 /// How a process ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -9,10 +9,10 @@ pub(crate) enum End {
     NotRun(String),
 }
 
-/// A message of an agent. Times are by the node's clock; `stream` is 1 for standard output, 2 for standard error.
+/// A message from an agent. Times come from the node's clock; `stream` is 1 for standard output, 2 for standard error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Message {
-    /// `size` bytes of output follow, then a line end.
+    /// `size` bytes of output follow, then a newline.
     Output {
         process: i64,
         stream: i64,

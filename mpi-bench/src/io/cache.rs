@@ -1,5 +1,5 @@
-//! Evicts a file from the page cache and measures how much of it is resident, which tells whether a rate is that of the
-//! device or of memory.
+//! Evicts a file from the page cache and measures how much of it is resident, which shows whether a benchmark measured the
+//! device or just memory.
 
 use std::ffi::c_void;
 use std::fs::File;
@@ -112,7 +112,7 @@ fn page_states(file: &File, at: u64, len: usize) -> Option<Vec<u8>> {
     if map == libc::MAP_FAILED {
         return None;
     }
-    // SAFETY: the range is the mapping, the vector has a byte for each of its pages.
+    // SAFETY: the range is exactly the mapping, and the vector has one byte for each of its pages.
     let failed = unsafe { libc::mincore(map, len, states.as_mut_ptr()) };
     // SAFETY: the mapping made above, used by nobody else.
     unsafe { libc::munmap(map, len) };

@@ -1,4 +1,4 @@
-//! Finds, measures and signals processes through /proc. All pids are as seen from outside the hosts.
+//! Finds, measures and signals processes through /proc. All pids are as seen from outside the test hosts' PID namespaces.
 
 use super::{Error, Result};
 use rustix::process::{Pid, Signal, kill_process};
@@ -16,7 +16,7 @@ pub(crate) fn pids() -> Vec<i32> {
         .collect()
 }
 
-/// Fields of /proc/PID/stat from number 3 (state) on: index 0 is the state.
+/// The fields of /proc/PID/stat after the process name, so index 0 is field 3, the state.
 fn stat(pid: i32) -> Option<Vec<String>> {
     let text = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     Some(text.rsplit_once(") ")?.1.split_whitespace().map(str::to_owned).collect())

@@ -1,7 +1,7 @@
 //! This CPU's vector instruction sets, and the OpenBLAS kernels that match each.
 //!
 //! `--instructions` limits trimtab-bench and `OPENBLAS_CORETYPE` limits OpenBLAS. The latter is always set, because
-//! OpenBLAS falls back to SSE3 kernels at a fifth of the speed on CPUs newer than itself, which would flatter us.
+//! on a CPU too new for it to recognize, OpenBLAS falls back to SSE3 kernels. They run at a fifth of the speed, which would flatter us.
 
 use anyhow::{Context, Result, bail};
 use std::fs;
@@ -48,7 +48,7 @@ pub(super) struct Cpu {
 }
 
 impl Cpu {
-    /// Detects this CPU, keeping `only` one instruction set if given.
+    /// Detects this CPU. If `only` is given, keeps just the instruction set of that name.
     ///
     /// # Errors
     /// The CPU lacks that set.

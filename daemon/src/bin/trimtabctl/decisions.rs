@@ -12,7 +12,7 @@ use trimtabd::dbus::proxy::{ChangeRecord, Client, DecisionRecord, HistoryQuery};
 
 /// Line width when the output is not a terminal.
 const DEFAULT_WIDTH: usize = 100;
-/// The most changes, and the most guests, that `explain` lists without `--json`.
+/// Without `--json`, `explain` lists at most this many changes and this many guests.
 const MAX_LISTED: usize = 24;
 
 /// Prints the table of decisions.
@@ -131,7 +131,7 @@ fn speeds(d: &DecisionRecord) -> Table {
     };
     let mut guests: Vec<_> = d.guests.iter().collect();
     if guests.len() > MAX_LISTED {
-        // Those that lose most, and those that gain most.
+        // Keep only the guests that lose the most and those that gain the most.
         guests.sort_by(|a, b| {
             (a.after.unwrap_or(a.expected) - a.before).total_cmp(&(b.after.unwrap_or(b.expected) - b.before))
         });

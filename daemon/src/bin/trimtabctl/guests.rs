@@ -102,7 +102,7 @@ fn render(
         ("Not tuned", g.not_tuned.clone().unwrap_or_else(|| "-".to_owned())),
     ];
     let mut text = format!("{}\n", heading(&g.name));
-    // Put the reason first, where it cannot be missed.
+    // If there is a reason why Trimtab is doing nothing for this guest, put it first, where it cannot be missed.
     text.extend(g.why_nothing.iter().map(|why| format!("{why}\n")));
     for (name, value) in lines {
         // Writing to a String cannot fail.
@@ -138,7 +138,7 @@ fn render(
     text
 }
 
-/// Counters by name.
+/// A table of the counters, sorted by name.
 fn table_of(counters: &BTreeMap<String, f64>) -> Table {
     let mut table = Table::new(&[("COUNTER", Align::Left), ("VALUE", Align::Right)]);
     for (name, &value) in counters {

@@ -68,7 +68,7 @@ impl Event {
 /// Finds the hardware events that this PMU supports: instructions, cycles, and if possible cache misses.
 ///
 /// # Errors
-/// The first two cannot be opened or stay at zero, as with the dummy PMU of some hypervisors.
+/// Instructions or cycles cannot be opened, or the instruction count stays at zero, as with the dummy PMU of some hypervisors.
 pub(super) fn probe_hardware(model: &CpuModel) -> io::Result<Vec<Event>> {
     let mut events = vec![Event::Instructions, Event::Cycles];
     let mut group = Group::open(0, &events)?;
@@ -121,7 +121,7 @@ impl Group {
         let Ok(data) = self.leader.read_group() else { return };
         let (Some(enabled), Some(running)) = (data.time_enabled(), data.time_running()) else { return };
         let mut raw = [0; MAX_EVENTS];
-        // In the order of opening, the leader first.
+        // The values come in the order in which the events were opened, leader first.
         for (slot, entry) in raw.iter_mut().zip(data.iter()) {
             *slot = entry.value();
         }
@@ -169,8 +169,8 @@ impl CpuModel {
     }
 }
 
-/// Raw event of L2 misses where its number is known: Intel L2_RQSTS.MISS (server and client cores since Haswell, no hybrid
-/// ones), AMD l2_cache_req_stat.ic_dc_miss_in_l2 (Zen and later), Arm L2D_CACHE_REFILL.
+/// The raw event code for L2 misses, if known for this CPU: Intel `L2_RQSTS.MISS` (server and client cores since Haswell, except
+/// hybrid CPUs), AMD `l2_cache_req_stat.ic_dc_miss_in_l2` (Zen and later), Arm `L2D_CACHE_REFILL`.
 pub fn l2_misses(model: &CpuModel) -> Option<u64> {
     const INTEL: [u32; 26] = [
         0x3c, 0x3f, 0x45, 0x46, 0x3d, 0x47, 0x4f, 0x56, 0x4e, 0x5e, 0x55, 0x8e, 0x9e, 0xa5, 0xa6, 0x7d, 0x7e,

@@ -29,7 +29,7 @@ struct Map {
 
 impl Drop for Map {
     fn drop(&mut self) {
-        // SAFETY: start and len are what mmap gave; nobody else uses the mapping.
+        // SAFETY: start and len describe the mapping that mmap created, and nothing else uses it.
         unsafe { libc::munmap(self.start.as_ptr().cast(), self.len) };
     }
 }
@@ -81,7 +81,7 @@ impl Map {
 
 fn reserve(file: &File, bytes: u64) -> std::io::Result<()> {
     let len = libc::off_t::try_from(bytes).map_err(std::io::Error::other)?;
-    // SAFETY: the descriptor is open; the call takes numbers only.
+    // SAFETY: the descriptor is open; the call takes no pointers.
     match unsafe { libc::posix_fallocate(file.as_raw_fd(), 0, len) } {
         0 => Ok(()),
         errno => Err(std::io::Error::from_raw_os_error(errno)),
@@ -94,7 +94,7 @@ impl Backend for Mapped {
         let to = self.part(at, len)?;
         let buffer = self.pool.slot(0);
         prepare(at, buffer);
-        // SAFETY: part() checked the range; the mapping is writable (opened to write) and is not the buffer.
+        // SAFETY: part() checked the range; the mapping is writable (opened for writing) and does not overlap the buffer.
         unsafe { std::ptr::copy_nonoverlapping(buffer.as_ptr(), to, len) };
         Ok(())
     }
@@ -103,7 +103,7 @@ impl Backend for Mapped {
         let len = self.pool.slot(0).len();
         let from = self.part(at, len)?;
         let buffer = self.pool.slot(0);
-        // SAFETY: part() checked the range; the buffer is not the mapping.
+        // SAFETY: part() checked the range; the buffer does not overlap the mapping.
         unsafe { std::ptr::copy_nonoverlapping(from, buffer.as_mut_ptr(), len) };
         verify(at, buffer);
         Ok(())

@@ -17,7 +17,7 @@ pub(super) struct MpiIoBackend {
 }
 
 impl MpiIoBackend {
-    /// Collective over the target's team.
+    /// Opens the file. This is collective over the target's team.
     pub(super) fn open(
         target: &Target<'_>,
         pool: Pool,

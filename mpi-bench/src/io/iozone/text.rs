@@ -19,7 +19,7 @@ pub enum Unit {
 }
 
 impl Unit {
-    /// The result, in this unit, for `records` of `bytes` each in `seconds`.
+    /// The result, in this unit, of transferring `records` records of `bytes` bytes each in `seconds` seconds.
     #[must_use]
     pub fn figure(self, records: u64, bytes: u64, seconds: f64) -> f64 {
         // Clamp to the clock's resolution of 1 ns.
@@ -60,7 +60,7 @@ pub fn head(more: bool) -> String {
     line(0) + &line(1)
 }
 
-/// The measurements of the columns.
+/// The operation that each column measures, from left to right.
 pub fn columns(more: bool) -> impl Iterator<Item = &'static Op> {
     let tests = TABLE_TESTS.chain(if more { MORE_TESTS } else { 0..0 });
     tests.flat_map(|test| TESTS[test].iter())
@@ -77,7 +77,7 @@ pub fn cell(column: usize, figure: Option<Result<f64, u64>>) -> String {
     }
 }
 
-/// A figure of the table with its sizes in bytes.
+/// One result in the table, with the file and record sizes (in bytes) at which it was measured.
 #[derive(Debug, Clone, Copy)]
 pub struct Cell {
     /// The measurement.
@@ -90,7 +90,7 @@ pub struct Cell {
     pub figure: f64,
 }
 
-/// A block for each measurement: its title, the record sizes, and for each file size its figures.
+/// One measurement's block in the report: its title, the record sizes, and a row of results for each file size.
 type Block<'a> = (&'static str, &'a [u64], Vec<(u64, Vec<f64>)>);
 
 fn blocks<'a>(cells: &[Cell], records: &'a [u64]) -> Vec<Block<'a>> {
@@ -198,7 +198,7 @@ pub struct ThroughputFormat {
     pub child: &'static str,
     /// Print a line per child.
     pub each: bool,
-    /// Bytes of a record.
+    /// Record size in bytes.
     pub record: u64,
 }
 

@@ -178,7 +178,7 @@ async fn suspend(bus: &Bus, output: &Output, list: &str, failed: bool) -> Result
         }
     }))
     .await;
-    // Slurm does this itself only with idle_on_node_suspend.
+    // Slurm only returns down nodes to service by itself if idle_on_node_suspend is set.
     let nodes = retry(nodes).await?;
     let is_down = |name: &&String| nodes.iter().any(|node| node.name == **name && node.is_down());
     join_all(names.iter().filter(|name| failed || is_down(name)).map(|name| update(name, "state=resume")))
@@ -239,7 +239,7 @@ async fn reconcile(bus: &Bus, output: &Output) -> Result<u8, Failure> {
             for (name, address) in wrong_address {
                 update(&name, &format!("nodeaddr={address}")).await;
             }
-            // The two snapshots are not atomic, so remove only guests that were orphans twice in a row.
+            // The guest list and Slurm's node list are read at different times, so only remove guests that were orphans twice in a row.
             for name in orphans.iter().filter(|name| before.contains(*name)) {
                 eprintln!("trimtab-vc: {name}: powered down in Slurm, removing its guest");
                 drop(client.end(output, name).await);

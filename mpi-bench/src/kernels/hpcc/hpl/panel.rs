@@ -1,8 +1,9 @@
-//! One block column: its factorisation by the ranks of a process column, recursive, with partial pivoting.
+//! Recursive factorisation of one block column, with partial pivoting, by the ranks of a process column.
 //!
-//! A panel is one buffer, so that it can be broadcast as it is: the pivoted top block (jb x jb, L11 below and U11 on and above
-//! the diagonal), the pivot rows, then this process row's rows W (m x jb). In the process row that holds the diagonal block the
-//! first jb rows of W are dead once pivoted: their content lives in the top block, which every process row keeps a copy of.
+//! A panel is a single buffer, so it can be broadcast without packing. It holds the pivoted top block (`jb` x `jb`, with L11 below the
+//! diagonal and U11 on and above it), then the pivot row indices, then W (`m` x `jb`), the rows that this process row owns. In the
+//! process row that holds the diagonal block, the first `jb` rows of W are unused after pivoting: their values have moved to the top
+//! block, of which every process row keeps a copy.
 
 use mpi::traits::CommunicatorCollectives;
 
@@ -58,13 +59,13 @@ impl Panel {
         self.buffer[self.jb * self.jb..][..self.jb].iter().map(|&row| row as usize)
     }
 
-    /// L21 of this process row: `m - skip` rows, `m` apart.
+    /// This process row's part of L21: `m - skip` rows, column-major with leading dimension `m`.
     pub(super) fn l21(&self) -> &[f64] {
         let start = self.jb * (self.jb + 1) + self.skip;
         self.buffer.get(start..).unwrap_or_default()
     }
 
-    /// Takes the block column out of the matrix, factorises it, and puts U11 back for the solution at the end.
+    /// Takes the block column out of the matrix, factorises it, and writes U11 back for the final back substitution.
     pub(super) fn factorise(&mut self, matrix: &mut Matrix, grid: &Grid, product: &mut Product) {
         let (first_row, first_col) = (matrix.first_row(self.j0), matrix.first_col(self.j0));
         let (jb, m) = (self.jb, self.m);
@@ -116,12 +117,12 @@ struct Work<'a> {
 }
 
 impl Work<'_> {
-    /// First row of W that is not yet pivoted when `done` columns are.
+    /// The first row of W that is still unpivoted once `done` columns have been factorised.
     fn active(&self, done: usize) -> usize {
         if self.diagonal { done } else { 0 }
     }
 
-    /// Columns `from .. from + width`: left half, U12, update of the right half, right half.
+    /// Factorises columns `from .. from + width`: recurses into the left half, computes U12, updates the right half and recurses into it.
     fn recurse(&mut self, from: usize, width: usize) {
         if width <= BASE {
             return self.base(from, width);

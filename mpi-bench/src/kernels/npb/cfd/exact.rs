@@ -1,9 +1,9 @@
-//! The polynomial that solves the equations exactly, and the field that the iterations start from: exact on the boundary,
-//! interpolated from the boundary inside (NAS report RNR-94-007, section 3).
+//! The polynomial that solves the equations exactly, and the initial field. That field is exact on the boundary, and its interior is
+//! interpolated from the boundary values (NAS report RNR-94-007, section 3).
 
 use super::grid::{GHOST, Grid, LEAD};
 
-/// Coefficients of 1, the first, second, third and fourth powers of x, y, z, for each of the five components.
+/// One row for each of the five components: the constant term, then the coefficients of x, y, z, x^2, y^2, z^2, and so on up to z^4.
 #[rustfmt::skip]
 const COEFFICIENTS: [[f64; 13]; 5] = [
     [2.0, 0.0, 0.0, 4.0, 5.0, 3.0, 0.5, 0.02, 0.01, 0.03, 0.5, 0.4, 0.3],

@@ -417,7 +417,10 @@ async fn stop<H: Hypervisor>(
         );
     }
     if !keep {
-        control.on_end(clock.now()).into_iter().for_each(|item| start(item, &mut parts, &events));
+        control
+            .announce_final_stop(clock.now())
+            .into_iter()
+            .for_each(|item| start(item, &mut parts, &events));
     }
     Ok(())
 }

@@ -158,7 +158,7 @@ impl<H: Hypervisor> Actuator<H> {
         if step.to.cpus().is_some_and(|cpus| cpus.and(&self.online()).is_empty()) {
             return refused(format!("CPU {} is not online", step.to));
         }
-        let change = saved.change(step).map_err(Outcome::Refused)?;
+        let change = saved.permit(step).map_err(Outcome::Refused)?;
         // Write even if the value seems to be set already: for some threads only the effective value can be read.
         match self.hypervisor.set_knob(&change).await {
             Ok(()) => Ok(None),

@@ -138,7 +138,7 @@ pub struct ControlLoop {
     stats_due: MonoNs,
     list_in_flight: bool,
     list_wanted: bool,
-    libvirt: String,
+    libvirt_status: String,
     store_health: String,
     rates: Arc<Rates>,
     /// Recent decisions, newest first. In `Arc`s because every view shares them.
@@ -183,7 +183,7 @@ impl ControlLoop {
             stats_due: MonoNs(0),
             list_in_flight: false,
             list_wanted: true,
-            libvirt: "connecting".to_owned(),
+            libvirt_status: "connecting".to_owned(),
             store_health: "ok".to_owned(),
             rates: Arc::default(),
             decisions: newest.into_iter().map(Arc::new).collect(),
@@ -252,7 +252,7 @@ impl ControlLoop {
         }
         self.pending = Some(PendingSample { at, wall, host, threads });
         self.schedule_queries(&mut work);
-        if self.libvirt == CONNECTED {
+        if self.libvirt_status == CONNECTED {
             if !self.stats_in_flight && (at < self.stats_due || self.writes_have_priority()) {
                 self.finish_sample(&mut work);
             } else if !self.stats_in_flight {
@@ -293,7 +293,7 @@ impl ControlLoop {
         match event {
             LibvirtEvent::Connected => {
                 tracing::info!("libvirt is connected");
-                self.libvirt = CONNECTED.to_owned();
+                self.libvirt_status = CONNECTED.to_owned();
                 self.list_wanted = true;
                 for (&id, guest) in &mut self.guests {
                     self.query_queue.enqueue(id, guest, GuestQuery::ALL);
@@ -302,7 +302,7 @@ impl ControlLoop {
             }
             LibvirtEvent::Disconnected(why) => {
                 tracing::warn!(why, "libvirt is away; sensing goes on, nothing is turned");
-                self.libvirt = why;
+                self.libvirt_status = why;
             }
             LibvirtEvent::Lifecycle(id) => {
                 self.cluster.moves.note_downtime_start(now, id);
@@ -378,7 +378,7 @@ impl ControlLoop {
     }
 
     /// Tells the other hosts that this daemon is stopping for good.
-    pub fn on_end(&mut self, now: MonoNs) -> Vec<Work> {
+    pub fn announce_final_stop(&mut self, now: MonoNs) -> Vec<Work> {
         let mut work = Vec::new();
         self.cluster.on_stop(now, &mut work);
         work

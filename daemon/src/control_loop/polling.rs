@@ -181,7 +181,7 @@ impl ControlLoop {
     }
 
     pub(super) fn list_guests(&mut self, work: &mut Vec<Work>) {
-        if self.list_wanted && !self.list_in_flight && self.libvirt == CONNECTED {
+        if self.list_wanted && !self.list_in_flight && self.libvirt_status == CONNECTED {
             self.list_wanted = false;
             self.list_in_flight = true;
             work.push(Work::ListGuests);
@@ -190,7 +190,7 @@ impl ControlLoop {
 
     /// Queues the periodic queries, staggered across ticks by each guest's index.
     pub(super) fn schedule_queries(&mut self, work: &mut Vec<Work>) {
-        if self.libvirt != CONNECTED {
+        if self.libvirt_status != CONNECTED {
             return;
         }
         if self.tick.is_multiple_of(RESYNC_TICKS) {

@@ -123,7 +123,7 @@ impl ControlLoop {
         let may_move = cluster.around.settings.mode == ClusterMode::Enforce;
         let sends_orders = cluster.orders.last_sent.is_some_and(|at| now.secs_since(at) < ORDERS_S);
         let obstacles = [
-            (self.libvirt != CONNECTED, "libvirt does not answer"),
+            (self.libvirt_status != CONNECTED, "libvirt does not answer"),
             (cluster.admins_admission() != Admission::Open, "the admin has cordoned it"),
             (cluster.health.signs.worst().is_some(), "it shows a sign of failure"),
             (self.engine.is_paused(), "Trimtab is paused"),

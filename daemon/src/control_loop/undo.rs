@@ -108,7 +108,7 @@ impl ControlLoop {
     /// The likely reason why a guest's knobs are not restored yet.
     fn obstacle(&self, id: GuestId) -> &'static str {
         match self.guests.get(&id) {
-            _ if self.libvirt != CONNECTED => "libvirt is away",
+            _ if self.libvirt_status != CONNECTED => "libvirt is away",
             None => "libvirt does not list it",
             Some(guest) if guest.next.unresponsive => "does not answer",
             Some(guest) if guest.next.job_active => "a libvirt job is active",

@@ -33,7 +33,7 @@ impl ControlLoop {
             last_tick: (self.tick > 0).then_some(wall.0),
             mode: self.engine.host().config.mode.to_string(),
             paused: self.engine.is_paused(),
-            libvirt: self.libvirt.clone(),
+            libvirt: self.libvirt_status.clone(),
             store: self.store_health.clone(),
             sensors: self.sensors.status().into_iter().chain(disabled).collect(),
             cpus: host.cpus.keys().copied().collect::<CpuSet>().to_string(),

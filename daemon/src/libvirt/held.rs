@@ -94,7 +94,7 @@ impl Saved {
     ///
     /// # Errors
     /// The metadata lacks one of the two values, so it would be impossible to undo the change.
-    pub fn change(&self, step: &Step) -> Result<Change, String> {
+    pub fn permit(&self, step: &Step) -> Result<Change, String> {
         let held = self.holdings.knobs.get(&step.knob).filter(|_| step.guest == self.guest);
         // libvirt also lists CPUs that are offline.
         let same = |value: &KnobValue| match (value.cpus(), step.to.cpus()) {
@@ -315,11 +315,11 @@ mod tests {
             to: n(to),
         };
         for named in [1024, 2048, 4096] {
-            assert_eq!(saved.change(&step("k", named)).unwrap().step().to, n(named));
+            assert_eq!(saved.permit(&step("k", named)).unwrap().step().to, n(named));
         }
-        assert!(saved.change(&step("k", 8192)).is_err() && saved.change(&step("other", 4096)).is_err());
+        assert!(saved.permit(&step("k", 8192)).is_err() && saved.permit(&step("other", 4096)).is_err());
         let stranger = Step { guest: GuestId([2; 16]), ..step("k", 4096) };
-        assert!(saved.change(&stranger).is_err());
+        assert!(saved.permit(&stranger).is_err());
     }
 
     proptest! {

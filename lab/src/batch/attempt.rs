@@ -68,12 +68,12 @@ impl Runner<'_> {
         self.writer.execute(sql, row);
         let loads =
             plan::loads(self.experiment, &planned.arm, &planned.setting, &planned.params).unwrap_or_default();
-        let mut outcome = match self.set(&planned.setting) {
+        let mut outcome = match self.apply_arm(&planned.setting) {
             Ok(()) => self.execute(&loads)?,
             Err(BatchError::Node(why)) => Err(Outcome::Failed(format!("not set: {why}"))),
             Err(BatchError::Stop(stop)) => return Err(stop),
         };
-        match self.unset(&planned.setting) {
+        match self.revert_arm(&planned.setting) {
             Ok(()) => {}
             Err(BatchError::Node(why)) => {
                 let left = format!("not put back: {why}");

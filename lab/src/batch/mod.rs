@@ -262,7 +262,7 @@ impl<'a> Schedule<'a> {
         let before = self.attempts.get(&key).copied().unwrap_or(0);
         for attempt in before + 1..=before + 1 + self.experiment.file.repeat.retries {
             self.progress.begin(&planned, attempt - before);
-            runner.power(&planned.arm)?;
+            runner.power_guests(&planned.arm)?;
             let outcome = runner.attempt(&planned, attempt)?;
             self.progress.end(&planned, &outcome);
             match outcome {

@@ -36,7 +36,7 @@ impl<'a> Runner<'a> {
     }
 
     /// Connects to an arm's nodes. If any arm lists its own nodes, this also starts this arm's guests and shuts down the others.
-    pub(super) fn power(&mut self, arm: &str) -> Result<(), BatchError> {
+    pub(super) fn power_guests(&mut self, arm: &str) -> Result<(), BatchError> {
         let wanted = self.nodes_of(arm);
         if self.experiment.file.arms.values().all(|arm| arm.nodes.is_none()) {
             return super::nodes::bring_up(self, &wanted);
@@ -70,7 +70,7 @@ impl<'a> Runner<'a> {
     }
 
     /// Applies an arm's knob settings, and leaves trimtabd paused unless the arm uses it.
-    pub(super) fn set(&mut self, arm: &Arm) -> Result<(), BatchError> {
+    pub(super) fn apply_arm(&mut self, arm: &Arm) -> Result<(), BatchError> {
         let mut by_host: IndexMap<String, Vec<KnobValue<'_>>> = IndexMap::new();
         for (guests, knobs) in &arm.knobs {
             for guest in self.experiment.pick(&Patterns(vec![guests.clone()])) {
@@ -89,8 +89,8 @@ impl<'a> Runner<'a> {
         self.on_hosts(scripts, Some(self.run))
     }
 
-    /// Reverts [`Self::set`].
-    pub(super) fn unset(&mut self, arm: &Arm) -> Result<(), BatchError> {
+    /// Reverts [`Self::apply_arm`].
+    pub(super) fn revert_arm(&mut self, arm: &Arm) -> Result<(), BatchError> {
         let mut scripts = Vec::new();
         scripts.extend(arm.trimtabd.map(|_| knobs::pause_daemon()));
         scripts.extend((!arm.knobs.is_empty()).then(knobs::restore_knobs));

@@ -158,7 +158,7 @@ impl Options {
             files: list(args, "-s", "size", parse_size)?,
             records: list(args, "-r", "record", parse_size)?,
             more: args.is_set("extended")?
-                || tests.iter().flatten().any(|test| text::MORE_TESTS.contains(test)),
+                || tests.iter().flatten().any(|test| text::EXTENDED_TESTS.contains(test)),
             tests,
             retest: !args.is_set("+n")?,
             keep: args.is_set("keep")?,
@@ -364,9 +364,9 @@ fn table(args: &IozoneArgs, options: &Options) -> Result<Exit> {
     options.check(record.copied().unwrap_or(0), bytes.unwrap_or(0), std::slice::from_ref(&file))?;
     say::out(&(banner(args, options)? + &text::head(options.more)));
     let default =
-        |test| text::TABLE_TESTS.contains(&test) || (options.more && text::MORE_TESTS.contains(&test));
+        |test| text::TABLE_TESTS.contains(&test) || (options.more && text::EXTENDED_TESTS.contains(&test));
     let tests = TESTS.iter().enumerate().filter(|(test, _)| {
-        text::TABLE_TESTS.contains(test) || (options.more && text::MORE_TESTS.contains(test))
+        text::TABLE_TESTS.contains(test) || (options.more && text::EXTENDED_TESTS.contains(test))
     });
     // Like the original, print 0 for a retest that -+n skips, because parsers count columns.
     let ops: Vec<(&'static Op, bool, bool)> = tests

@@ -55,7 +55,7 @@ pub(super) fn run(args: &StreamArgs) -> Result<Exit> {
     }
     let limits = memory::limits()?;
     settings.check(memory::share(&limits, std::slice::from_ref(&limits)))?;
-    say::out(&stream_program::head(&settings));
+    say::out(&stream_program::banner(&settings));
     say::out(&stream_program::run(&settings)?);
     Ok(Exit::Verified)
 }

@@ -1,7 +1,7 @@
 //! A long-running program inside a host, e.g. trimtabd. Killed when dropped.
 
 use super::proc::{alive, children, comm, signal};
-use super::util::{line, tail, wait_for};
+use super::util::{command_line, tail, wait_for};
 use super::{Error, Result};
 use rustix::process::Signal;
 use std::fs::File;
@@ -29,7 +29,7 @@ impl Process {
                 .map_err(Error::io(format!("open {}", log.display())))
         };
         command.stdin(Stdio::null()).stdout(open()?).stderr(open()?);
-        let what = line(&command);
+        let what = command_line(&command);
         let mut enter = command.spawn().map_err(Error::io(what.clone()))?;
         let outer = enter.id() as i32;
         let found = wait_for(&format!("start of {what}"), Duration::from_secs(10), || {

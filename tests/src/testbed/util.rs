@@ -6,7 +6,7 @@ use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 /// The command line as a human would type it.
-pub(crate) fn line(command: &Command) -> String {
+pub(crate) fn command_line(command: &Command) -> String {
     std::iter::once(command.get_program())
         .chain(command.get_args())
         .map(|s| s.to_string_lossy().into_owned())
@@ -16,13 +16,13 @@ pub(crate) fn line(command: &Command) -> String {
 
 /// Runs a command and returns its standard output. An error includes both streams.
 pub(crate) fn run(command: &mut Command) -> Result<String> {
-    let output: Output = command.stdin(Stdio::null()).output().map_err(Error::io(line(command)))?;
+    let output: Output = command.stdin(Stdio::null()).output().map_err(Error::io(command_line(command)))?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     if output.status.success() {
         return Ok(text(&output.stdout));
     }
     Err(Error::Command {
-        command: line(command),
+        command: command_line(command),
         status: output.status.to_string(),
         output: (text(&output.stdout) + &text(&output.stderr)).trim().to_owned(),
     })

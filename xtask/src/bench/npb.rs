@@ -50,7 +50,7 @@ pub(super) fn run(dir: &Path, pairs: u32) -> Result<(Vec<Value>, bool)> {
     let rows: Vec<Row> = cases.iter().map(Case::row).collect();
     let (rows, all_met) = Row::table(&rows);
     let cpu = Cpu::detect(None)?;
-    Ok((tag_with_cpu(&cpu.with(cpu.newest()), rows), all_met))
+    Ok((tag_with_cpu(&cpu.column_title(cpu.newest()), rows), all_met))
 }
 
 impl Case {

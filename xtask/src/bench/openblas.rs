@@ -15,14 +15,14 @@ pub(super) struct InstructionSet {
     pub(super) title: &'static str,
     /// Matching OpenBLAS core types (see its `driver/others/dynamic.c`), best first, with the /proc/cpuinfo flags that
     /// they need. Only AMD has sse4a.
-    families: &'static [(&'static str, &'static [&'static str])],
+    core_types: &'static [(&'static str, &'static [&'static str])],
 }
 
 const SETS: [InstructionSet; 3] = [
     InstructionSet {
         name: "avx512",
         title: "AVX-512",
-        families: &[
+        core_types: &[
             ("Cooperlake", &["avx512f", "avx512dq", "avx512bw", "avx512vl", "avx512_bf16"]),
             ("SkylakeX", &["avx512f", "avx512dq", "avx512bw", "avx512vl"]),
         ],
@@ -30,13 +30,13 @@ const SETS: [InstructionSet; 3] = [
     InstructionSet {
         name: "avx2",
         title: "AVX2",
-        families: &[("Zen", &["avx2", "fma", "sse4a"]), ("Haswell", &["avx2", "fma"])],
+        core_types: &[("Zen", &["avx2", "fma", "sse4a"]), ("Haswell", &["avx2", "fma"])],
     },
-    InstructionSet { name: "baseline", title: "SSE2", families: &[("Prescott", &["pni"])] },
+    InstructionSet { name: "baseline", title: "SSE2", core_types: &[("Prescott", &["pni"])] },
 ];
 
 /// The only set on aarch64, where OpenBLAS's own choice is fine.
-const NEON: InstructionSet = InstructionSet { name: "baseline", title: "NEON", families: &[] };
+const NEON: InstructionSet = InstructionSet { name: "baseline", title: "NEON", core_types: &[] };
 
 /// This CPU.
 #[derive(Debug)]
@@ -54,7 +54,7 @@ impl Cpu {
     /// The CPU lacks that set.
     pub(super) fn detect(only: Option<&str>) -> Result<Cpu> {
         let info = fs::read_to_string("/proc/cpuinfo").context("cannot read /proc/cpuinfo")?;
-        let mut cpu = Cpu::of(&info);
+        let mut cpu = Cpu::from_cpuinfo(&info);
         let names: Vec<&str> = cpu.sets.iter().map(|(set, _)| set.name).collect();
         if let Some(only) = only.filter(|only| !names.contains(only)) {
             bail!("the group hpcc has no part {only:?} on this CPU, but {}", names.join(", "));
@@ -69,11 +69,11 @@ impl Cpu {
     }
 
     /// The specification's column title for this CPU and instruction set.
-    pub(super) fn with(&self, set: &InstructionSet) -> String {
+    pub(super) fn column_title(&self, set: &InstructionSet) -> String {
         format!("{}, {}", self.name, set.title)
     }
 
-    fn of(info: &str) -> Cpu {
+    fn from_cpuinfo(info: &str) -> Cpu {
         let value = |key: &str| {
             let line =
                 info.lines().find(|line| line.split(':').next().is_some_and(|name| name.trim() == key));
@@ -82,7 +82,7 @@ impl Cpu {
         let flags: Vec<&str> = value("flags").split_whitespace().collect();
         let has = |needs: &[&str]| needs.iter().all(|flag| flags.contains(flag));
         let family = |set: &'static InstructionSet| {
-            set.families.iter().find(|(_, needs)| has(needs)).map(|(name, _)| *name)
+            set.core_types.iter().find(|(_, needs)| has(needs)).map(|(name, _)| *name)
         };
         let mut sets: Vec<_> = SETS.iter().filter_map(|set| Some((set, Some(family(set)?)))).collect();
         if sets.is_empty() {
@@ -99,7 +99,7 @@ mod tests {
     #[test]
     fn every_generation_has_a_family_that_the_cpu_can_run() {
         let sets = |flags: &str| {
-            let cpu = Cpu::of(&format!(
+            let cpu = Cpu::from_cpuinfo(&format!(
                 "processor\t: 0\nmodel name\t: A CPU\nflags\t\t: {flags}\nflags : avx512f\n"
             ));
             assert_eq!(cpu.name, "A CPU");

@@ -52,8 +52,8 @@ impl ControlLoop {
             remaining.insert(it.guest, why);
         }
         // An empty list means nothing until libvirt has answered.
-        let is_listed = self.libvirt == CONNECTED && !self.list_wanted && !self.list_in_flight;
-        let error = (self.libvirt != CONNECTED).then(|| format!("libvirt: {}", self.libvirt));
+        let is_listed = self.libvirt_status == CONNECTED && !self.list_wanted && !self.list_in_flight;
+        let error = (self.libvirt_status != CONNECTED).then(|| format!("libvirt: {}", self.libvirt_status));
         let ended =
             if remaining.is_empty() && error.is_none() { is_listed } else { idle_plans >= IDLE_PLANS };
         if ended && !cluster.evacuation.view.ended && idle_plans <= IDLE_PLANS {

@@ -41,9 +41,9 @@ impl Mapped {
         if target.write {
             reserve(&file, target.bytes).map_err(Error::io("reserve space for", &path))?;
         }
-        let there = file.metadata().map_err(Error::io("ask for the size of", &path))?.len();
-        if there < target.bytes {
-            let why = format!("it has {there} bytes, {} are to be mapped", target.bytes);
+        let file_len = file.metadata().map_err(Error::io("ask for the size of", &path))?.len();
+        if file_len < target.bytes {
+            let why = format!("it has {file_len} bytes, {} are to be mapped", target.bytes);
             return Err(Error::io("map", &path)(std::io::Error::other(why)));
         }
         let map = Map::new(&file, target).map_err(Error::io("map", &path))?;

@@ -39,7 +39,7 @@ impl Unit {
 /// The tests in the default table.
 pub const TABLE_TESTS: std::ops::Range<usize> = 0..8;
 /// The tests that `-E` adds.
-pub const MORE_TESTS: std::ops::Range<usize> = 9..13;
+pub const EXTENDED_TESTS: std::ops::Range<usize> = 9..13;
 
 /// Widths of the result columns.
 const WIDTHS: [usize; 21] = [9, 9, 9, 9, 9, 9, 9, 10, 10, 9, 9, 9, 9, 9, 9, 8, 9, 9, 10, 10, 9];
@@ -62,7 +62,7 @@ pub fn head(more: bool) -> String {
 
 /// The operation that each column measures, from left to right.
 pub fn columns(more: bool) -> impl Iterator<Item = &'static Op> {
-    let tests = TABLE_TESTS.chain(if more { MORE_TESTS } else { 0..0 });
+    let tests = TABLE_TESTS.chain(if more { EXTENDED_TESTS } else { 0..0 });
     tests.flat_map(|test| TESTS[test].iter())
 }
 
@@ -162,21 +162,21 @@ const fn line(test: usize, op: usize, wide: bool, tabs: [&'static str; 2], title
     Line { test, op, wide, tabs, title }
 }
 
-const ONE: [&str; 2] = ["\t", "\t"];
+const SINGLE_TABS: [&str; 2] = ["\t", "\t"];
 
 /// The measurements of throughput mode, in iozone's order.
 pub const LINES: [Line; 13] = [
-    line(0, 0, true, ONE, "Initial write"),
-    line(0, 1, true, ONE, "Rewrite"),
+    line(0, 0, true, SINGLE_TABS, "Initial write"),
+    line(0, 1, true, SINGLE_TABS, "Rewrite"),
     line(1, 0, true, ["\t\t", "\t\t"], "Read"),
-    line(1, 1, false, ONE, "Re-read"),
-    line(3, 0, false, ONE, "Reverse Read"),
-    line(5, 0, false, ONE, "Stride read"),
-    line(2, 0, false, ONE, "Random read"),
-    line(8, 0, false, ONE, "Mixed workload"),
-    line(2, 1, false, ONE, "Random write"),
-    line(9, 0, false, ONE, "Pwrite"),
-    line(10, 0, false, ONE, "Pread"),
+    line(1, 1, false, SINGLE_TABS, "Re-read"),
+    line(3, 0, false, SINGLE_TABS, "Reverse Read"),
+    line(5, 0, false, SINGLE_TABS, "Stride read"),
+    line(2, 0, false, SINGLE_TABS, "Random read"),
+    line(8, 0, false, SINGLE_TABS, "Mixed workload"),
+    line(2, 1, false, SINGLE_TABS, "Random write"),
+    line(9, 0, false, SINGLE_TABS, "Pwrite"),
+    line(10, 0, false, SINGLE_TABS, "Pread"),
     line(6, 0, true, ["\t", "\t\t"], "Fwrite"),
     line(7, 0, true, ["\t", "\t\t"], "Fread"),
 ];

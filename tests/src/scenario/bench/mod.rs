@@ -137,7 +137,7 @@ pub fn run(json: Option<&Path>, parts: &[Part]) -> Result<bool> {
         progress.step(format!("{part:?}: starting a private libvirt host with three guests"));
         let rig = part.rig();
         for step in part.steps() {
-            rows.extend(take(&progress, rig.as_ref(), &step));
+            rows.extend(run_step(&progress, rig.as_ref(), &step));
         }
         drop(rig);
         if let Some(file) = json {
@@ -152,7 +152,7 @@ pub fn run(json: Option<&Path>, parts: &[Part]) -> Result<bool> {
 }
 
 /// Runs one step, unless the rig failed to start, and prints its rows.
-fn take(progress: &Progress, rig: Result<&Rig, &ScenarioError>, step: &Step) -> Vec<Row> {
+fn run_step(progress: &Progress, rig: Result<&Rig, &ScenarioError>, step: &Step) -> Vec<Row> {
     let mut sheet = (step.sheet)();
     let failed = match rig {
         Ok(rig) => (step.measure)(&Bench { rig, progress }, &mut sheet).err().map(|e| e.to_string()),
@@ -197,7 +197,7 @@ mod tests {
     fn a_step_without_a_host_is_rows_without_a_value() {
         let progress = Progress::new(Duration::ZERO);
         for step in Part::value_variants().iter().flat_map(|part| part.steps()) {
-            let rows = take(&progress, Err(&ScenarioError::Failed("no host".to_owned())), &step);
+            let rows = run_step(&progress, Err(&ScenarioError::Failed("no host".to_owned())), &step);
             assert!(!rows.is_empty() && rows.iter().all(|row| row.value.is_none() && !row.pass));
         }
     }

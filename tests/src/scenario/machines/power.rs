@@ -106,7 +106,7 @@ impl Site {
 
     /// Requests a virtual cluster that fits only on the host that is off, and waits until its node runs there.
     fn serves_a_virtual_cluster(&mut self) -> Result<()> {
-        // Too little for the node, but the reserve holds.
+        // With 4 GiB available, the node does not fit, but the hosts that are on still have their reserve.
         self.set_available_gib(4)?;
         self.all.shows(0, "--json cluster peers", &["\"memory_free_mib\": 35"])?;
         let (images, config) = (images()?, "hosts = ['hosta', 'hostb', 'hostc']");

@@ -34,7 +34,7 @@ const SSH_FAILED: i32 = 255;
 pub(crate) async fn run(bus: &Bus, output: &Output, args: &RunArgs) -> Result<u8, Failure> {
     let (program, arguments) = args.program.split_first().ok_or_else(|| "no program".to_owned())?;
     let program = Program::new(program)?;
-    let arguments: Vec<String> = arguments.iter().map(text).collect::<Result<_, _>>()?;
+    let arguments: Vec<String> = arguments.iter().map(to_utf8).collect::<Result<_, _>>()?;
     // Fail before any node is started.
     for file in &args.input {
         File::open(file).context(file.display())?;
@@ -332,7 +332,7 @@ pub(crate) fn signals() -> Result<impl Future<Output = i32>, Failure> {
     })
 }
 
-fn text(word: &OsString) -> Result<String, Failure> {
+fn to_utf8(word: &OsString) -> Result<String, Failure> {
     word.to_str().map(str::to_owned).ok_or_else(|| format!("{} is not valid UTF-8", word.display()).into())
 }
 
@@ -348,7 +348,7 @@ struct Program {
 
 impl Program {
     fn new(word: &OsString) -> Result<Self, Failure> {
-        let word = text(word)?;
+        let word = to_utf8(word)?;
         if !word.contains('/') {
             let path = std::env::var_os("PATH").unwrap_or_default();
             let local_path =

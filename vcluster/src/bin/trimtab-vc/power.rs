@@ -200,8 +200,8 @@ async fn ready() -> Result<u8, Failure> {
         let states = slurm("sinfo", &["-h", "-N", "-p", PARTITION, "-n", &nodes, "-o", "%t"]).await;
         let waits = slurm("squeue", &["-h", "-j", &job, "-o", "%T"]).await;
         // A failing prolog would kill the job, so if sinfo fails, leave the waiting to Slurm.
-        let are_there = states.map_or(true, |states| !states.contains(['~', '#', '%', '*']));
-        if are_there || waits.is_ok_and(|waits| !waits.contains("CONFIGURING")) {
+        let nodes_are_up = states.map_or(true, |states| !states.contains(['~', '#', '%', '*']));
+        if nodes_are_up || waits.is_ok_and(|waits| !waits.contains("CONFIGURING")) {
             return Ok(0);
         }
         sleep(Duration::from_millis(200)).await;
@@ -222,7 +222,7 @@ async fn has_lost_addresses(job: &str) -> Result<bool, Failure> {
 /// Runs forever, removing guests of powered-down nodes and reporting dead guests to Slurm.
 async fn reconcile(bus: &Bus, output: &Output) -> Result<u8, Failure> {
     let client = Client::connect(bus).await?;
-    let mut before = Vec::new();
+    let mut previous_orphans = Vec::new();
     loop {
         let all: Vec<Record> = client.list().await?.into_iter().filter(|record| record.slurm).collect();
         let runs = |record: &Record| {
@@ -240,11 +240,11 @@ async fn reconcile(bus: &Bus, output: &Output) -> Result<u8, Failure> {
                 update(&name, &format!("nodeaddr={address}")).await;
             }
             // The guest list and Slurm's node list are read at different times, so only remove guests that were orphans twice in a row.
-            for name in orphans.iter().filter(|name| before.contains(*name)) {
+            for name in orphans.iter().filter(|name| previous_orphans.contains(*name)) {
                 eprintln!("trimtab-vc: {name}: powered down in Slurm, removing its guest");
                 drop(client.end(output, name).await);
             }
-            before = orphans;
+            previous_orphans = orphans;
         }
         sleep(RECONCILE_INTERVAL).await;
     }

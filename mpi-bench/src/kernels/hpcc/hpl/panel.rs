@@ -118,7 +118,7 @@ struct Work<'a> {
 
 impl Work<'_> {
     /// The first row of W that is still unpivoted once `done` columns have been factorised.
-    fn active(&self, done: usize) -> usize {
+    fn first_active_row(&self, done: usize) -> usize {
         if self.diagonal { done } else { 0 }
     }
 
@@ -133,7 +133,7 @@ impl Work<'_> {
         for j in middle..from + width {
             self.forward(from, middle, j);
         }
-        let rows = self.active(middle);
+        let rows = self.first_active_row(middle);
         let (jb, m) = (self.jb, self.m);
         let (left, right) = self.w.split_at_mut(middle * m);
         if m > rows {
@@ -161,13 +161,13 @@ impl Work<'_> {
     fn base(&mut self, from: usize, width: usize) {
         for j in from..from + width {
             self.forward(from, j, j);
-            let (rows, m) = (self.active(j), self.m);
+            let (rows, m) = (self.first_active_row(j), self.m);
             let (left, right) = self.w.split_at_mut(j * m);
             let factors = &self.top[from + j * self.jb..][..j - from];
             let earlier = left.get(from * m + rows..).unwrap_or_default();
             let at = eliminate(&mut right[rows..m], earlier, m, factors).map(|at| at + rows);
             self.pivot(j, at);
-            let rows = self.active(j + 1);
+            let rows = self.first_active_row(j + 1);
             let pivot = self.top[j + j * self.jb];
             if pivot != 0.0 {
                 scale(&mut self.w[j * m + rows..(j + 1) * m], 1.0 / pivot);

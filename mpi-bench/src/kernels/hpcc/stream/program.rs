@@ -56,7 +56,7 @@ impl Settings {
 
 /// The banner printed before the run.
 #[must_use]
-pub fn head(settings: &Settings) -> String {
+pub fn banner(settings: &Settings) -> String {
     let Settings { elements, times, threads } = settings;
     let mib = *elements as f64 * 8.0 / 1_048_576.0;
     let memory = |mib: f64| format!("{mib:.1} MiB (= {:.1} GiB).", mib / 1024.0);
@@ -153,7 +153,7 @@ fn part(
 
 #[cfg(test)]
 mod tests {
-    use super::{Settings, head, overall_seconds, run};
+    use super::{Settings, banner, overall_seconds, run};
 
     #[test]
     fn an_operation_lasts_until_the_last_thread_is_done() {
@@ -178,7 +178,7 @@ mod tests {
     fn the_table_on_any_number_of_threads() {
         for (elements, threads) in [(1, 1), (10, 4), (1000, 3)] {
             let settings = Settings { elements, times: 10, threads };
-            assert!(head(&settings).contains(&format!("\nArray size = {elements} (elements), Offset")));
+            assert!(banner(&settings).contains(&format!("\nArray size = {elements} (elements), Offset")));
             let text = run(&settings).expect("memory");
             let rates = text.lines().filter(|line| {
                 let words: Vec<&str> = line.split_whitespace().collect();

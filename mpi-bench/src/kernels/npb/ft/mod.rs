@@ -138,7 +138,7 @@ impl Part {
     }
 
     /// Send and receive counts, in reals, for the transpose from planes to rows.
-    fn parts(&self) -> [Parts; 2] {
+    fn transpose_counts(&self) -> [Parts; 2] {
         let [nx, ny, nz] = self.points;
         [
             Parts::even(ny, 2 * nx * self.planes.len(), self.ranks),
@@ -166,7 +166,7 @@ impl Part {
         for (in_transit, in_planes, len) in self.runs() {
             self.transit[in_transit..][..len].copy_from_slice(&self.state[in_planes..][..len]);
         }
-        let [out, into] = self.parts();
+        let [out, into] = self.transpose_counts();
         all_to_all(team, (as_reals(&self.transit), &out), (as_reals_mut(&mut self.state), &into));
     }
 
@@ -175,7 +175,7 @@ impl Part {
         if self.ranks == 1 {
             return;
         }
-        let [into, out] = self.parts();
+        let [into, out] = self.transpose_counts();
         all_to_all(team, (as_reals(&self.state), &out), (as_reals_mut(&mut self.transit), &into));
         for (in_transit, in_planes, len) in self.runs() {
             self.state[in_planes..][..len].copy_from_slice(&self.transit[in_transit..][..len]);

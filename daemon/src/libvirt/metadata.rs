@@ -208,10 +208,13 @@ impl Reader<'_> {
 
     fn add_placement_rule(&mut self, name: &str, text: String) {
         let rules = &mut self.meta.rules;
-        match name {
-            "only" => rules.only.push(text),
-            "apart" => rules.apart = Some(text),
-            _ => rules.together = Some(text),
+        let label = match name {
+            "only" => return rules.only.push(text),
+            "apart" => &mut rules.apart,
+            _ => &mut rules.together,
+        };
+        if *label.get_or_insert_with(|| text.clone()) != text {
+            self.exclude_guest(name, "has a second label, but a guest can only have one");
         }
     }
 
@@ -243,6 +246,13 @@ mod tests {
         let (meta, errors) = parse("g1", xml);
         assert_eq!(errors.len(), 1, "{errors:?}");
         (meta, errors[0].to_string())
+    }
+
+    #[test]
+    fn a_second_label_is_not_dropped_silently() {
+        let (meta, error) = bad("<guest><apart>db</apart><apart>dns</apart></guest>");
+        assert!(meta.excluded && error.contains("apart") && error.contains("second label"), "{error}");
+        assert!(!good("<guest><together>web</together><together>web</together></guest>").excluded);
     }
 
     #[test]

@@ -332,7 +332,7 @@ impl Trimtab {
             profile: String,
         }
         // A daemon that has just started reports no originals until it has read the guests' metadata.
-        let unread = ["excluded by its metadata", "have not been read yet"];
+        let unread = ["excluded by its metadata", "not been read yet"];
         let known = |guest: &Held| {
             let why = guest.not_tuned.as_deref().unwrap_or_default();
             !guest.profile.is_empty() && !unread.iter().any(|text| why.contains(text))

@@ -194,7 +194,7 @@ fn a_guest_is_not_tuned_until_its_wishes_are_known() {
     rig.connect();
     rig.tick();
     rig.stats();
-    assert_eq!(rig.view.borrow().guests[&A].not_tuned.as_deref(), Some("excluded by its metadata"));
+    assert_eq!(rig.view.borrow().guests[&A].not_tuned.as_deref(), Some(view::UNREAD));
     rig.answer_all();
     rig.ticks();
     assert_eq!(rig.view.borrow().guests[&A].not_tuned, None);

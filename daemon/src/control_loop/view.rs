@@ -17,6 +17,8 @@ use trimtab_store::SampleRow;
 
 /// Number of recent decisions in the view.
 pub(super) const DECISIONS: usize = 100;
+/// Why a guest is not tuned at first. With hundreds of guests, that lasts long enough to be seen.
+pub(super) const UNREAD: &str = "its metadata has not been read yet";
 
 impl ControlLoop {
     /// Publishes a new view.
@@ -93,7 +95,8 @@ impl ControlLoop {
             bottleneck: found.map(|f| f.bottleneck.to_string()).unwrap_or_default(),
             profile: found.map(|f| f.role.to_string()).unwrap_or_default(),
             anomaly: self.engine.anomaly(id),
-            not_tuned: self.engine.not_tuned(id),
+            // To the engine, such a guest looks excluded.
+            not_tuned: if guest.is_known { self.engine.not_tuned(id) } else { Some(UNREAD.to_owned()) },
             knobs: Arc::clone(&guest.knobs),
             why_nothing: None,
             originals: held.map(original_record).collect(),

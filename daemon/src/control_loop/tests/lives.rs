@@ -77,7 +77,7 @@ fn wishes_stay_known_when_an_answer_is_late_and_not_when_it_is_refused() {
     assert_eq!(rig.not_tuned(), None, "control goes on");
     rig.metadata(A, Err(LibvirtError::Refused { call, subject, text: "no".to_owned() }));
     let asked: Vec<Work> = (0..3).flat_map(|_| rig.ticks()).collect();
-    assert_eq!(rig.not_tuned().as_deref(), Some("excluded by its metadata"), "it may have become <off/>");
+    assert_eq!(rig.not_tuned().as_deref(), Some(view::UNREAD), "it may have become <off/>");
     assert!(queries(&asked, GuestQuery::Metadata), "asked now and then");
     rig.metadata(A, Ok(nothing()));
     rig.ticks();
@@ -105,7 +105,7 @@ fn an_answer_about_the_process_before_is_not_taken_for_this_one() {
     assert!(queries(&rig.metadata(A, Ok(nothing())), GuestQuery::Metadata), "of the new one");
     rig.ticks();
     assert!(rig.knobs().is_empty());
-    assert_eq!(rig.not_tuned().as_deref(), Some("excluded by its metadata"), "its wishes are not known yet");
+    assert_eq!(rig.not_tuned().as_deref(), Some(view::UNREAD), "its wishes are not known yet");
     rig.answer_all();
     rig.ticks();
     assert_eq!(rig.knobs()[&SHARES], KnobValue::Number(1024));
@@ -123,7 +123,7 @@ fn an_answer_about_a_guest_that_was_gone_meanwhile_is_not_taken() {
     rig.metadata(A, Ok(nothing()));
     rig.ticks();
     assert!(rig.knobs().is_empty());
-    assert_eq!(rig.not_tuned().as_deref(), Some("excluded by its metadata"));
+    assert_eq!(rig.not_tuned().as_deref(), Some(view::UNREAD));
     rig.answer_all();
     rig.ticks();
     assert_eq!(rig.knobs()[&SHARES], KnobValue::Number(1024));

@@ -131,5 +131,5 @@ fn live_a_limited_disk_gets_company_and_is_unplugged() {
     trimtab.stop().unwrap();
     std::fs::remove_dir_all(&rules).unwrap();
     // The next test starts it again, with its disk.
-    stage.burners[1].kill().unwrap();
+    stage.host.virsh(&["destroy burner2"]).unwrap();
 }

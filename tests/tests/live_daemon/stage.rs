@@ -99,6 +99,8 @@ fn present(host: &Host, spec: &GuestSpec) -> Guest {
             guest.clone()
         }
         _ => {
+            // If its qemu has just been killed, libvirt may still take it for running.
+            let _ = host.virsh(&[&format!("destroy {}", spec.name)]);
             let guest = host.guest(spec).unwrap();
             known.insert(spec.name.clone(), guest.clone());
             guest

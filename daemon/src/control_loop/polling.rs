@@ -100,7 +100,7 @@ impl ControlLoop {
         self.send_next_queries(id)
     }
 
-    /// Applies a guest's metadata, and takes up the move that it is marked with. If libvirt refuses to return the metadata, the guest is
+    /// Applies a guest's metadata, and starts the handover if it has a move mark. If libvirt refuses to return the metadata, the guest is
     /// not tuned, because it might be excluded.
     pub fn on_metadata(
         &mut self,

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 /// Descriptors that are left to everything else in the daemon: D-Bus, SQLite, sockets, the runtime.
 const RESERVE: usize = 256;
-/// The most descriptors that are used, whatever the limit; trimtabd.service allows as many. A thread needs up to three files and six
+/// The cap on open files, equal to `LimitNOFILE` in trimtabd.service. A thread needs up to three files and six
 /// perf events, so 500 guests of ten threads need 45,000.
 const MAX_DESCRIPTORS: usize = 131_072;
 

@@ -196,8 +196,8 @@ fn is_worse_place(host: &Host, step: &Step) -> bool {
     then.0 < now.0 - PLACEMENT_TOLERANCE || then.1 < now.1 - PLACEMENT_TOLERANCE
 }
 
-/// The dedicated CPUs that a plan for the guests in `io` must leave out. On two CPUs, those are only the CPUs of idle
-/// guests: sparing a busy guest's would leave nothing to choose from.
+/// The CPUs that are dedicated to idle guests, or to busy ones other than those in `io`. On two CPUs only idle guests
+/// count, because sparing a busy guest's CPU would leave nothing to choose from.
 fn reserved(host: &Host, io: &[&Guest]) -> CpuSet {
     let is_spared = |owner: &Guest| {
         !owner.finding.role.is_active()
@@ -410,7 +410,7 @@ fn pin_all(host: &Host, seats: &Seats) -> Option<Plan> {
     let guests: Vec<Vec<CpuSet>> =
         busy.iter().map(|guest| vcpus(guest).into_iter().map(|role| bound(guest, role)).collect()).collect();
     let packed = packing::pack(&host.topology, &guests, shares_cores)?;
-    // A full node is no reason to share a core while another node has a free one.
+    // Drop a plan in which vCPUs share a core while another core stays free, as when their NUMA node is full.
     let used = host.topology.whole_cores(&union(&packed.concat()));
     if host.topology.cores_in(&used) < packed.iter().map(Vec::len).sum() && !seats.open.is_subset(&used) {
         return None;

@@ -1,6 +1,6 @@
 //! The daemon's library: all of Trimtab's host I/O. Decisions are made in trimtab-policy; the journal is in trimtab-store.
 //!
-//! docs/ARCHITECTURE.md lists which module may use which.
+//! docs/internals/ARCHITECTURE.md lists which module may use which.
 
 mod absent;
 pub mod actuators;

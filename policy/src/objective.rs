@@ -1,4 +1,4 @@
-//! The objective: weighted speedup, subject to a floor for each guest (docs/algorithms/objective.md).
+//! The objective: weighted speedup, subject to a floor for each guest (docs/internals/algorithms/objective.md).
 //!
 //! It is sum(w_i s_i) / sum(w_i) over the active guests, where s_i is the estimated speed relative to running alone. A
 //! score has one term per guest, and prints as a table.

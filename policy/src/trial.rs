@@ -1,4 +1,4 @@
-//! The statistical test that decides whether to keep a change (docs/algorithms/trial.md has its error rates).
+//! The statistical test that decides whether to keep a change (docs/internals/algorithms/trial.md has its error rates).
 //!
 //! The input is a few seconds of a noisy, autocorrelated objective before and after the change. The test is Welch's t,
 //! with variances inflated for lag-1 autocorrelation. That coefficient is pooled over both windows and shrunk towards a

@@ -1,4 +1,4 @@
-//! The trial's error rates stay within the bounds that docs/algorithms/trial.md promises: some 35,000 synthetic trials.
+//! The trial's error rates stay within the bounds that docs/internals/algorithms/trial.md promises: some 35,000 synthetic trials.
 
 #[path = "../examples/trial_rates/sim.rs"]
 mod sim;

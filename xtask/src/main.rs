@@ -33,7 +33,7 @@ enum Command {
     Test(test::Args),
     /// Show Trimtab at work on a private, real libvirt host: the noisy-neighbour scenario
     Demo(demo::Args),
-    /// Measure the figures in docs/SPECIFICATION.md and compare each with its bound
+    /// Measure the figures in docs/reference/SPECIFICATION.md and compare each with its bound
     Bench(bench::Args),
     /// Start two private libvirt hosts with guests and run a command, such as an experiment
     Hosts(hosts::Args),

@@ -119,7 +119,7 @@ impl ControlLoop {
 }
 
 /// Whether it would lose memory on its way: qemu copies what it emulates while several vCPUs write to it, and misses some of that (seen with
-/// 7.2; docs/CLUSTER.md).
+/// 7.2; docs/guide/CLUSTER.md).
 fn is_unsafe_to_migrate(guest: &GuestSample) -> bool {
     let is_emulated = guest.definition.as_ref().is_some_and(|definition| !definition.is_kvm);
     is_emulated && guest.vcpus.is_none_or(|vcpus| vcpus > 1)

@@ -1,4 +1,4 @@
-//! The figures that docs/SPECIFICATION.md promises of trimtab-lab, each beside its bound: `cargo xtask bench lab`.
+//! The figures that docs/reference/SPECIFICATION.md promises of trimtab-lab, each beside its bound: `cargo xtask bench lab`.
 //!
 //! Runs the program as a user would. What needs real guests is measured by the experiments beside this directory.
 

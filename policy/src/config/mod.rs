@@ -62,7 +62,7 @@ config_section! {
     }
 }
 
-// docs/algorithms/trial.md has the error rates behind these defaults.
+// docs/internals/algorithms/trial.md has the error rates behind these defaults.
 config_section! {
     /// How a change is measured.
     TrialConfig at "policy.trial" {

@@ -1,4 +1,4 @@
-//! Disk: shares a contended device among guests in proportion to their weights (docs/algorithms/disk.md).
+//! Disk: shares a contended device among guests in proportion to their weights (docs/internals/algorithms/disk.md).
 //!
 //! | recipe | change |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! Gang: makes the vCPUs of an MPI guest run at the same time (docs/algorithms/gang.md).
+//! Gang: makes the vCPUs of an MPI guest run at the same time (docs/internals/algorithms/gang.md).
 //!
 //! | recipe | change |
 //! |---|---|
@@ -39,7 +39,7 @@ pub const PERIOD_US: i64 = 100_000;
 const SHARES_TIMES: u32 = 8;
 /// The number of priority levels above the first gang's. Further gangs share the top one.
 const GANGS_MAX: usize = 2;
-/// The measured fraction of a gang's CPU time in which its vCPUs overlap when it takes turns (docs/algorithms/gang.md).
+/// The measured fraction of a gang's CPU time in which its vCPUs overlap when it takes turns (docs/internals/algorithms/gang.md).
 const OVERLAP_IN_TURNS: f64 = 0.8;
 /// The quota as a fraction of the entitlement. CPUs idle briefly between turns, which would otherwise cost the
 /// neighbours a tenth.

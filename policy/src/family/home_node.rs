@@ -1,5 +1,5 @@
 //! The plan of the placement family that keeps guests on the NUMA node of their card or memory
-//! (docs/algorithms/placement.md).
+//! (docs/internals/algorithms/placement.md).
 
 use super::placement::{SPEC, affinities, role};
 use super::seats::{Seats, home_node};
@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The recipe's name.
 pub const RECIPE: &str = "home-node";
-/// How much longer work takes on a node other than that of the memory or card (docs/algorithms/large-hosts.md).
+/// How much longer work takes on a node other than that of the memory or card (docs/internals/algorithms/large-hosts.md).
 const REMOTE_COST: f64 = 0.2;
 
 /// The plan for as many guests as one decision may change, those that gain most first.

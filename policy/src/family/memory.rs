@@ -1,4 +1,4 @@
-//! Memory: when the host is short of memory, guests lend it what they have not used lately (docs/algorithms/memory.md).
+//! Memory: when the host is short of memory, guests lend it what they have not used lately (docs/internals/algorithms/memory.md).
 //!
 //! | recipe | change |
 //! |---|---|

@@ -1,7 +1,7 @@
 //! The knob families, one per file, and their registry.
 //!
 //! A family is stateless: it derives its plans from a [`Host`]. `traits.rs` says what it implements, and
-//! docs/ARCHITECTURE.md has the recipe for adding one.
+//! docs/internals/ARCHITECTURE.md has the recipe for adding one.
 
 pub mod disk;
 pub mod gang;

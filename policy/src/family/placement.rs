@@ -1,4 +1,4 @@
-//! Placement: the CPU affinity of vCPUs, emulator and IOThreads (docs/algorithms/placement.md).
+//! Placement: the CPU affinity of vCPUs, emulator and IOThreads (docs/internals/algorithms/placement.md).
 //!
 //! K is a set of whole cores for the guests that wait on I/O, and R is the rest. Burners are CPU-bound guests.
 //!

@@ -1,5 +1,5 @@
 //! The plan of the placement family that sets cores aside for the threads that do the guests' I/O
-//! (docs/algorithms/large-hosts.md).
+//! (docs/internals/algorithms/large-hosts.md).
 //!
 //! A trial decides whether there are such cores. `engine/refit.rs` then keeps their number in line with the I/O.
 

@@ -1,4 +1,4 @@
-//! vCPUs: hot-plugs a vCPU into a saturated guest while the host has idle CPUs (docs/algorithms/vcpus.md).
+//! vCPUs: hot-plugs a vCPU into a saturated guest while the host has idle CPUs (docs/internals/algorithms/vcpus.md).
 //!
 //! | recipe | change |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! Signs of failing hardware, and what a host does about them (docs/HEALTH.md).
+//! Signs of failing hardware, and what a host does about them (docs/guide/HEALTH.md).
 //!
 //! ```text
 //! readings --> Signs: thresholds, expiry, silencing --> Response: cordon, wait for the turn, empty

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, VecDeque};
 const POINTS_MAX: usize = 64;
 
 /// vCPUs that overlap for less than this fraction of their run time are badly co-scheduled. Measured: 0.3 beside a busy
-/// neighbour, 0.8 when taking turns with it (docs/algorithms/gang.md).
+/// neighbour, 0.8 when taking turns with it (docs/internals/algorithms/gang.md).
 const LOW_OVERLAP: f64 = 0.6;
 
 /// Run and wait of one role in CPUs.

@@ -1,4 +1,4 @@
-//! Tracks a guest's free memory and detects shortages (docs/algorithms/memory.md).
+//! Tracks a guest's free memory and detects shortages (docs/internals/algorithms/memory.md).
 
 use crate::sample::MemoryStats;
 use crate::units::MonoNs;

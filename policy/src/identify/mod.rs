@@ -1,6 +1,6 @@
 //! Classifies each guest's load and finds its bottleneck.
 //!
-//! The role comes from the features, with hysteresis. The speed is estimated as in docs/algorithms/objective.md, and
+//! The role comes from the features, with hysteresis. The speed is estimated as in docs/internals/algorithms/objective.md, and
 //! the bottleneck follows from both.
 
 pub mod disks;
@@ -128,7 +128,7 @@ pub fn role(features: &Features, was: GuestRole, config: &IdentifyConfig) -> Gue
     }
 }
 
-/// The estimated speed relative to running alone, 0.01..=1 (docs/algorithms/objective.md).
+/// The estimated speed relative to running alone, 0.01..=1 (docs/internals/algorithms/objective.md).
 ///
 /// `cpus` is the number of host CPUs, which limits a guest even when it runs alone.
 pub fn speed(features: &Features, role: GuestRole, cpus: usize) -> Option<f64> {

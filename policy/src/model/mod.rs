@@ -6,7 +6,7 @@
 //! CPUs.
 //!
 //! The model only predicts the factor by which current measurements change. Its constants were measured on real guests
-//! (docs/algorithms/model.md). The unit is CPUs.
+//! (docs/internals/algorithms/model.md). The unit is CPUs.
 
 mod load;
 mod share;

@@ -1,4 +1,4 @@
-//! Switches off hosts that the cluster does not need, and wakes them again (docs/POWER.md).
+//! Switches off hosts that the cluster does not need, and wakes them again (docs/guide/POWER.md).
 //!
 //! Every host makes the same [`Survey`] of the cluster. [`Sleep`] decides about the host itself, and [`Waker`] about those that are off.
 

@@ -203,7 +203,7 @@ impl Cluster {
     /// Evacuates the guest under a fault, and checks that it survives on one host with its memory, definition and autostart. Returns that
     /// host.
     ///
-    /// qemu 7.2 sometimes loses memory of an emulated guest during migration, even with plain `virsh migrate` (docs/CLUSTER.md). The guest
+    /// qemu 7.2 sometimes loses memory of an emulated guest during migration, even with plain `virsh migrate` (docs/guide/CLUSTER.md). The guest
     /// then panics and reboots. No injected fault causes that, so the round is repeated.
     ///
     /// # Errors

@@ -1,4 +1,4 @@
-//! The tables in docs/SPECIFICATION.md that have one column per CPU. Each cell holds the value, that CPU's bound and the
+//! The tables in docs/reference/SPECIFICATION.md that have one column per CPU. Each cell holds the value, that CPU's bound and the
 //! date.
 
 use serde_json::Value;

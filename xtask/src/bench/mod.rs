@@ -1,4 +1,4 @@
-//! `cargo xtask bench [GROUP]`: runs the measurements of docs/SPECIFICATION.md and prints each result beside its bound.
+//! `cargo xtask bench [GROUP]`: runs the measurements of docs/reference/SPECIFICATION.md and prints each result beside its bound.
 
 mod cluster;
 mod columns;
@@ -30,7 +30,7 @@ pub(crate) struct Args {
     /// Write [{"name","value","bound","unit","pass"}] there
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
-    /// Enter the values into docs/SPECIFICATION.md
+    /// Enter the values into docs/reference/SPECIFICATION.md
     #[arg(long)]
     record: bool,
     /// Fail instead of installing missing system packages
@@ -68,7 +68,7 @@ pub(crate) struct Args {
     jube: Option<PathBuf>,
 }
 
-/// Groups of numbers, as in docs/SPECIFICATION.md.
+/// Groups of numbers, as in docs/reference/SPECIFICATION.md.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Group {
     /// The control loop on a real libvirt host
@@ -185,7 +185,7 @@ pub(crate) fn run(args: &Args) -> Result<ExitCode> {
         // After Ctrl-C, do not start the next group.
         cmd::SignalGuard::take().check()?;
         if args.record {
-            record_in(&workspace::root().join("docs/SPECIFICATION.md"), group, &new)?;
+            record_in(&workspace::root().join("docs/reference/SPECIFICATION.md"), group, &new)?;
         }
         rows.extend(new);
         all_met &= met;

@@ -1,4 +1,4 @@
-//! `cargo xtask bench --record`: updates the tables in docs/SPECIFICATION.md, one section per group. Rows are matched by
+//! `cargo xtask bench --record`: updates the tables in docs/reference/SPECIFICATION.md, one section per group. Rows are matched by
 //! name, and new ones are appended.
 
 use super::columns;

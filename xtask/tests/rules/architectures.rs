@@ -1,5 +1,5 @@
 //! Every x86-64 fast path must have an aarch64 counterpart or a listed fallback. Only an aarch64 build can show that it
-//! compiles and gives the same results (docs/BENCH.md).
+//! compiles and gives the same results (docs/guide/BENCH.md).
 
 use crate::tree;
 

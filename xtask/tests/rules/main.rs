@@ -1,4 +1,4 @@
-//! Enforces the rules in docs/ARCHITECTURE.md: dependencies between crates and between daemon modules, clock access,
+//! Enforces the rules in docs/internals/ARCHITECTURE.md: dependencies between crates and between daemon modules, clock access,
 //! purity of the policy, and valid references in the documentation.
 //!
 //! These tests build nothing, and run only `cargo metadata` and xtask itself.

@@ -1,4 +1,4 @@
-//! Follows the recipes for a knob family and a data source in docs/ARCHITECTURE.md, and checks them end to end.
+//! Follows the recipes for a knob family and a data source in docs/internals/ARCHITECTURE.md, and checks them end to end.
 //!
 //! The daemon is a second instance of this test program, on a private bus with a fake libvirt-dbus. Its guests are
 //! shells that burn CPU.

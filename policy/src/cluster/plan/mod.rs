@@ -1,7 +1,7 @@
 //! The planner: decides which guests should move where, and gives a reason for every guest that stays.
 //!
 //! Guests move for an evacuation, a shortage of CPU or memory, a violated `apart`, or to make room; never just to even out load.
-//! Each move is judged on the state that the earlier ones leave. See docs/algorithms/cluster.md.
+//! Each move is judged on the state that the earlier ones leave. See docs/internals/algorithms/cluster.md.
 
 mod evacuation;
 pub mod names;

@@ -164,7 +164,7 @@ impl World {
 
     pub(crate) fn admin_sets(&mut self, guest: GuestId, knob: Knob, value: KnobValue) {
         if self.unanswered.get(&(guest, knob)).is_some_and(|values| values.contains(&value)) {
-            return; // Nobody could tell it from the step that was not answered (docs/FAULTS.md).
+            return; // Nobody could tell it from the step that was not answered (docs/guide/FAULTS.md).
         }
         let was = self.host.guests.get_mut(&guest).unwrap().knobs.insert(knob, value.clone());
         if was.as_ref() == Some(&value) {

@@ -1,4 +1,4 @@
-//! Installs, uses and removes virtual nodes at a running Slurm site, following docs/VCLUSTER.md, and counts the harm done to the site.
+//! Installs, uses and removes virtual nodes at a running Slurm site, following docs/guide/VCLUSTER.md, and counts the harm done to the site.
 
 use super::containers::Nodes;
 use super::pair::Pair;
@@ -314,7 +314,7 @@ impl Site<'_> {
         self.compare(&before, &[])
     }
 
-    /// Follows docs/VCLUSTER.md, but with a SuspendTime that suits a test. Returns the reconciler.
+    /// Follows docs/guide/VCLUSTER.md, but with a SuspendTime that suits a test. Returns the reconciler.
     fn install(&self) -> Result<Process> {
         // Emulated guests with more vCPUs starve the daemons of a small machine.
         let vcpus = if self.profile.nodes == Nodes::Guests { 1 } else { 2 };

@@ -1,7 +1,7 @@
 //! Simulates large hosts by their steady state, since stepping a scheduler through 128 CPUs would take too long.
 //!
 //! Threads spread over their affinities until the load is even. Busy vCPUs share what the short stages of I/O leave, all
-//! alike, as with shares in proportion to vCPUs. docs/algorithms/large-hosts.md has the sources of the costs.
+//! alike, as with shares in proportion to vCPUs. docs/internals/algorithms/large-hosts.md has the sources of the costs.
 
 use super::{Guest, Host, Load};
 use std::collections::BTreeMap;

@@ -16,6 +16,7 @@ use crate::rules::RuleSettings;
 use crate::sample::{CpuGroups, DEFAULT_WEIGHT, Definition, GuestMeta, GuestState};
 use crate::topology::{CpuSet, Topology};
 use crate::units::{GuestId, MonoNs, UnixMs};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -31,7 +32,8 @@ pub enum Obstacle {
 }
 
 /// Everything that the engine knows about one guest.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Guest {
     /// The libvirt UUID.
     pub id: GuestId,
@@ -171,13 +173,15 @@ impl Guest {
 }
 
 /// Everything that the engine knows about the host.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Host {
     /// The time of the latest call into the engine.
     pub now: MonoNs,
     /// Time of the last sample.
     pub sampled_at: MonoNs,
     /// Configuration in force.
+    #[serde(skip)]
     pub config: PolicyConfig,
     /// The wall time of the last sample, and the local UTC offset in seconds.
     pub wall: (UnixMs, i32),

@@ -17,6 +17,7 @@
 use crate::decision::{HeldKnob, Holdings, Outcome, Override, Step};
 use crate::knob::{FamilyName, Knob, KnobValue};
 use crate::units::UnixMs;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -46,7 +47,7 @@ impl fmt::Display for ForeignChange {
 }
 
 /// The state of one knob that Trimtab holds.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct Held {
     /// The part that is saved in the guest's metadata.
     record: HeldKnob,
@@ -87,7 +88,8 @@ impl Held {
 }
 
 /// The knobs of one guest.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Knobs {
     /// The value of every knob as last read or set; empty before the first reading.
     pub values: BTreeMap<Knob, KnobValue>,

@@ -8,6 +8,7 @@
 use crate::config::ArbiterConfig;
 use crate::decision::Lesson;
 use crate::units::{MonoNs, UnixMs};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The admin's revert counts as this many consecutive failures: by default a back-off of eight minutes, then sixteen.
@@ -25,7 +26,7 @@ const MAX_LESSONS: usize = 2048;
 type Key = (String, String);
 
 /// A lesson with its run-time state.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 struct Entry {
     lesson: Lesson,
     /// The time to which the lesson's error refers.
@@ -65,7 +66,8 @@ fn aged_variance(error: f64, age_ms: f64) -> f64 {
 }
 
 /// All lessons.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Knowledge {
     entries: BTreeMap<Key, Entry>,
     /// The last sequence number assigned.

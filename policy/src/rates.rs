@@ -197,7 +197,7 @@ impl GuestRates {
 }
 
 /// A guest's latest bulk statistics. They can arrive late, so their rates may span several ticks.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 struct BulkStats {
     at: MonoNs,
     pid: Option<i32>,
@@ -206,7 +206,7 @@ struct BulkStats {
 }
 
 /// Keeps the previous sample in order to compute rates from the next.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct RateTracker {
     previous: Option<Sample>,
     bulk_stats: BTreeMap<GuestId, BulkStats>,

@@ -1,7 +1,7 @@
 //! Raw, cumulative counters as read at one instant, under the kernel's and libvirt's names.
 //!
 //! A counter that the kernel, libvirt or guest does not provide is `None`, never 0. `rates` derives rates from two
-//! samples.
+//! samples. Recordings store these types by field name, so a field may be added, with a default, but never renamed.
 
 use crate::cluster::plan::Constraints;
 use crate::decision::Holdings;
@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 /// Everything seen at one tick.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Sample {
     /// When, on the monotonic clock.
     pub at: MonoNs,
@@ -29,6 +30,7 @@ pub struct Sample {
 
 /// The host at one instant.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct HostSample {
     /// Usable CPUs and NUMA shape; replaced when CPUs go off- or online.
     pub topology: Arc<Topology>,
@@ -43,10 +45,8 @@ pub struct HostSample {
     /// MemAvailable plus the reclaimable part of the ZFS cache, KiB.
     pub mem_available_kib: Option<u64>,
     /// Part of MemTotal that is set aside as huge pages, which MemAvailable leaves out, KiB.
-    #[serde(default)]
     pub mem_huge_kib: u64,
     /// The other tuners that run on this host.
-    #[serde(default)]
     pub tuners: Vec<Tuner>,
     /// How far local time is ahead of UTC, seconds.
     pub utc_offset_s: i32,
@@ -55,7 +55,6 @@ pub struct HostSample {
     /// The power of the whole machine.
     pub machine_watts: Option<f64>,
     /// The error counters and states of the hardware that are above 0.
-    #[serde(default)]
     pub health: BTreeMap<Kind, f64>,
 }
 
@@ -74,6 +73,7 @@ pub enum CpuGroups {
 
 /// `/proc/stat` times of one CPU since boot, in nanoseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct CpuTimes {
     /// user + nice (the kernel counts guest time in user too).
     pub user_ns: u64,
@@ -124,6 +124,7 @@ pub enum GuestState {
 
 /// What the admin wrote into the guest's libvirt metadata (namespace `urn:trimtab:guest:1`).
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct GuestMeta {
     /// The relative weight. If unset, it is derived from the guest's original priority.
     pub weight: Option<u32>,
@@ -144,10 +145,8 @@ pub struct GuestMeta {
     /// Constraints on the hosts that it may run on.
     pub rules: Constraints,
     /// Why the guest has `<stay/>`, if its metadata says so.
-    #[serde(default)]
     pub stays_because: Option<String>,
     /// Whoever set `<stay/>` is about to lift it, so an evacuation is not over yet.
-    #[serde(default)]
     pub is_move_pending: bool,
 }
 
@@ -186,7 +185,6 @@ pub struct ThreadSample {
     /// Time on a CPU (schedstat field 1), ns.
     pub run_ns: Option<u64>,
     /// Part of `run_ns` in which KVM polled for the halted guest's next event instead of sleeping, ns; absent where it never does.
-    #[serde(default)]
     pub polled_ns: Option<u64>,
     /// Time runnable but waiting for a CPU (schedstat field 2), ns.
     pub wait_ns: Option<u64>,
@@ -229,6 +227,7 @@ pub struct PerfEvents {
 
 /// Counters of one virtual disk since the guest started.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct BlockSample {
     /// Target name, `vda`.
     pub name: String,
@@ -261,6 +260,7 @@ pub struct DiskPlace {
 
 /// The parts of a guest's definition that only a restart can change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Definition {
     /// Its memory with a fully deflated balloon.
     pub memory_kib: Option<u64>,
@@ -272,7 +272,6 @@ pub struct Definition {
     /// pages.
     pub is_pinned: bool,
     /// Whether it uses a named CPU model, which other hosts may offer too, rather than host passthrough.
-    #[serde(default)]
     pub has_named_cpu: bool,
     /// Its balloon; absent without one.
     pub balloon: Option<Balloon>,
@@ -281,21 +280,18 @@ pub struct Definition {
     /// The virtio disks, which can use IOThreads.
     pub disks: Vec<VirtioDisk>,
     /// The NUMA nodes of its passed-through PCI devices, where the firmware tells them.
-    #[serde(default)]
     pub card_nodes: BTreeSet<u32>,
     /// The number of sockets that the guest sees.
-    #[serde(default)]
     pub sockets: Option<u32>,
     /// Whether the admin has laid it out already: a set of CPUs, a binding of its memory, or NUMA nodes of its own.
-    #[serde(default)]
     pub is_laid_out: bool,
     /// Whether the guest sees more than one NUMA node.
-    #[serde(default)]
     pub has_several_cells: bool,
 }
 
 /// What a guest's memory balloon can do.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Balloon {
     /// `autodeflate`: the balloon shrinks when the guest runs out of memory.
     pub deflates: bool,
@@ -307,6 +303,7 @@ pub struct Balloon {
 
 /// The memory statistics that a guest reports through its balloon driver.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct MemoryStats {
     /// The guest's memory after ballooning.
     pub current_kib: u64,
@@ -335,6 +332,7 @@ pub struct VirtioDisk {
 
 /// Counters of one virtual network interface since the guest started.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct NetSample {
     /// Host-side name, `vnet0`.
     pub name: String,
@@ -361,6 +359,7 @@ pub struct Wanted {
 
 /// One guest at one instant.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct GuestSample {
     /// Its present name (a label, not an identity).
     pub name: String,
@@ -396,7 +395,6 @@ pub struct GuestSample {
     /// The vCPU overlap, if requested: the fraction of the time since the last sample in which all vCPUs ran at once.
     pub together: Option<f64>,
     /// Its writable disks.
-    #[serde(default)]
     pub disks: Arc<[DiskPlace]>,
     /// Its definition, once that has been read.
     pub definition: Option<Arc<Definition>>,

@@ -11,6 +11,7 @@ use crate::sample::Sample;
 use crate::topology::CpuSet;
 use crate::trial::mean;
 use crate::units::{GuestId, MonoNs};
+use serde::{Deserialize, Serialize};
 use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -20,7 +21,8 @@ const BUSY_SMOOTHING: f64 = 0.3;
 const POINTS_MIN: usize = 2;
 
 /// The recent measurements on which findings and trials are based.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(super) struct Assessment {
     tracker: RateTracker,
     /// Rates of the last minute, guest by guest.

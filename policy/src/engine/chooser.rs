@@ -12,6 +12,7 @@ use crate::knowledge::Knowledge;
 use crate::objective::{Score, Term};
 use crate::propose::{NOT_THE_BEST, Proposal, Proposals, Rejected};
 use crate::units::MonoNs;
+use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
 /// The required gain doubles with this many knob writes, counting the plan's own and recently wasted ones.
@@ -28,7 +29,8 @@ const CLEARLY_BELOW: f64 = 0.05;
 const STRAYS_MS: u64 = 10_000;
 
 /// The rate limits and the history on which choices depend.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(super) struct Chooser {
     decided: VecDeque<MonoNs>,
     ready_at: MonoNs,

@@ -150,30 +150,17 @@ impl Engine {
     /// The sample must include every running guest, since a missing guest is treated as gone; so do not call this while
     /// libvirt is unreachable. A sample that is not newer than the last one only returns the pending effects.
     pub fn observe(&mut self, sample: Sample) -> Tick {
+        self.observe_with(sample, |_| ())
+    }
+
+    /// Like `observe`. `before_assessing` sees the engine once it knows the sample's guests and knobs.
+    fn observe_with(&mut self, sample: Sample, before_assessing: impl FnOnce(&Self)) -> Tick {
         if self.assessment.last().is_some_and(|last| sample.at <= last) {
             let rates = Rates { at: sample.at, wall: sample.wall, ..Rates::default() };
             return Tick { rates, effects: std::mem::take(&mut self.log.effects) };
         }
-        (self.host.now, self.log.wall) = (self.host.now.max(sample.at), sample.wall);
-        self.started_at.get_or_insert(sample.at);
-        if let Some(lessons) = self.stored_lessons.take() {
-            let now = (self.host.now, self.log.wall);
-            self.chooser.knowledge = Knowledge::load(lessons, now, &self.host.config.arbiter);
-        }
-        self.host.cpu_groups = sample.host.cpu_groups;
-        self.host.disabled = self.families.disabled(&sample.host.tuners);
-        self.host.wall = (sample.wall, sample.host.utc_offset_s);
-        for (guest, event) in guests::update(&mut self.host, &sample) {
-            self.on_guest_event(guest, event);
-        }
-        if let Some(text) = self.ledger.update_topology(&mut self.host, &sample) {
-            mark_disturbed(&mut self.host, sample.at);
-            self.end_all_trials(&End::interrupted(text.clone()));
-            self.log.note(None, text);
-        }
-        for (guest, change) in self.ledger.read_back(&mut self.host, self.families, &sample) {
-            self.yield_to_admin(guest, &change);
-        }
+        self.follow(&sample);
+        before_assessing(self);
         let rates = self.assessment.update(&mut self.host, self.families, sample);
         self.apply_rules(&rates);
         self.update_habits(&rates);
@@ -186,6 +173,30 @@ impl Engine {
         self.start_loan();
         self.decide();
         Tick { rates, effects: self.flush() }
+    }
+
+    /// Brings the host, its guests and their knobs in line with a sample.
+    fn follow(&mut self, sample: &Sample) {
+        (self.host.now, self.log.wall) = (self.host.now.max(sample.at), sample.wall);
+        self.started_at.get_or_insert(sample.at);
+        if let Some(lessons) = self.stored_lessons.take() {
+            let now = (self.host.now, self.log.wall);
+            self.chooser.knowledge = Knowledge::load(lessons, now, &self.host.config.arbiter);
+        }
+        self.host.cpu_groups = sample.host.cpu_groups;
+        self.host.disabled = self.families.disabled(&sample.host.tuners);
+        self.host.wall = (sample.wall, sample.host.utc_offset_s);
+        for (guest, event) in guests::update(&mut self.host, sample) {
+            self.on_guest_event(guest, event);
+        }
+        if let Some(text) = self.ledger.update_topology(&mut self.host, sample) {
+            mark_disturbed(&mut self.host, sample.at);
+            self.end_all_trials(&End::interrupted(text.clone()));
+            self.log.note(None, text);
+        }
+        for (guest, change) in self.ledger.read_back(&mut self.host, self.families, sample) {
+            self.yield_to_admin(guest, &change);
+        }
     }
 
     fn on_guest_event(&mut self, id: GuestId, event: GuestEvent) {

@@ -3,6 +3,7 @@
 
 use crate::rates::DiskRates;
 use crate::sample::DiskPlace;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -12,7 +13,8 @@ const DECAY: f64 = 0.03;
 const MAIN_DISK_SHARE: f64 = 0.9;
 
 /// A guest's disks and their recent usage.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Disks {
     /// The writable disks and their host devices.
     places: Arc<[DiskPlace]>,

@@ -40,7 +40,8 @@ impl RoleLoad {
 }
 
 /// One guest's rates in one tick.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Point {
     /// End of the interval.
     pub at: MonoNs,
@@ -89,6 +90,7 @@ impl Point {
 
 /// A guest's rates, averaged over a window.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Features {
     /// The number of ticks in the window.
     pub points: usize,
@@ -113,7 +115,6 @@ pub struct Features {
     /// The guest has disks, but no request counters for them.
     pub uncounted_disk: bool,
     /// Whether its instructions were counted in every tick.
-    #[serde(default)]
     pub counts_instructions: bool,
     /// The disk throughput of the same load without contention, if that has been observed.
     pub uncontended_bps: Option<f64>,
@@ -189,7 +190,8 @@ impl Features {
 }
 
 /// History of all guests.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct History {
     guests: BTreeMap<GuestId, VecDeque<Point>>,
 }

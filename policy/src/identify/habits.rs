@@ -91,7 +91,8 @@ struct Habit {
 }
 
 /// A loss far above what is usual for such a load.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Anomaly {
     cause: usize,
     /// The loss as a multiple of the usual one.
@@ -107,7 +108,8 @@ impl std::fmt::Display for Anomaly {
 }
 
 /// The habit that a guest currently matches. It changes only after two consecutive windows agree.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct CurrentHabit {
     /// The habit's index.
     pub habit: Option<usize>,

@@ -2,6 +2,7 @@
 
 use crate::sample::MemoryStats;
 use crate::units::MonoNs;
+use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
 /// Memory counts as spare only if it has been free for this long.
@@ -26,7 +27,8 @@ const BALLOON_TOLERANCE: f64 = 0.02;
 const LOAD_CHANGE_MS: u64 = 15_000;
 
 /// The rates derived from one update of the guest's statistics.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 struct Reading {
     at: MonoNs,
     free_kib: u64,
@@ -35,8 +37,20 @@ struct Reading {
     read_bytes_per_s: f64,
 }
 
+/// How a shortage shows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Symptom {
+    Deflated,
+    Swaps,
+    Faults,
+    Rereads,
+    Changed,
+}
+
 /// A guest's recent memory statistics and its shortage state.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct MemoryUse {
     /// Readings of the last window, the newest last.
     readings: VecDeque<Reading>,
@@ -50,7 +64,7 @@ pub struct MemoryUse {
     reached_target: bool,
     /// The peak major faults and bytes read per second before ballooning.
     before: (f64, f64),
-    shortage: Option<&'static str>,
+    shortage: Option<Symptom>,
     /// The number of shortages while ballooned, which determines the back-off.
     shortages: u32,
     backoff_until: MonoNs,
@@ -78,7 +92,7 @@ impl MemoryUse {
         }
         // Deflation is visible before the guest updates its statistics.
         if stats.is_some_and(|stats| self.has_deflated(now, stats.current_kib)) {
-            return self.set_shortage(now, Some("took memory back that it had lent"), backoff_ms);
+            return self.set_shortage(now, Some(Symptom::Deflated), backoff_ms);
         }
         let Some(stats) =
             stats.filter(|new| self.last.is_none_or(|(_, last)| last.updated_s != new.updated_s))
@@ -111,7 +125,7 @@ impl MemoryUse {
         !is_near && (self.reached_target || now.ms_since(since) >= BALLOON_DELAY_MS)
     }
 
-    fn set_shortage(&mut self, now: MonoNs, symptom: Option<&'static str>, backoff_ms: (u64, u64)) {
+    fn set_shortage(&mut self, now: MonoNs, symptom: Option<Symptom>, backoff_ms: (u64, u64)) {
         let previous = std::mem::replace(&mut self.shortage, symptom);
         if self.shortage.is_some() && previous.is_none() && self.held.0.is_some() {
             let (first, longest) = backoff_ms;
@@ -120,27 +134,33 @@ impl MemoryUse {
         }
     }
 
-    fn symptom(&self, reading: &Reading, now: &MemoryStats, was: &MemoryStats) -> Option<&'static str> {
+    fn symptom(&self, reading: &Reading, now: &MemoryStats, was: &MemoryStats) -> Option<Symptom> {
         if now.swap_in_kib > was.swap_in_kib {
-            return Some("reads memory back from its swap");
+            return Some(Symptom::Swaps);
         }
         let (_, since) = self.held.0.map(|_| self.held)?;
         let is_low = (now.unused_kib as f64) < LOW_FREE * now.total_kib as f64;
         if is_low && reading.faults_per_s > NORMAL_FAULTS_PER_S.max(2.0 * self.before.0) {
-            return Some("reads its programs from the disk again");
+            return Some(Symptom::Faults);
         }
         if is_low && reading.read_bytes_per_s > NORMAL_READ_BYTES_PER_S.max(2.0 * self.before.1) {
-            return Some("reads from its disk what it had in memory");
+            return Some(Symptom::Rereads);
         }
         let changed = self.changed.is_some_and(|at| at > since && at.ms_since(since) <= LOAD_CHANGE_MS);
         // A guest with memory to spare has evicted nothing, and the habit of a nearly idle one changes by chance.
         let uses_reserve = (now.unused_kib as f64) < RESERVE * now.total_kib as f64;
-        (changed && uses_reserve).then_some("does something else since it lent memory")
+        (changed && uses_reserve).then_some(Symptom::Changed)
     }
 
     /// The symptom of a current shortage, worded to follow the guest's name.
     pub fn shortage(&self) -> Option<&'static str> {
-        self.shortage
+        self.shortage.map(|symptom| match symptom {
+            Symptom::Deflated => "took memory back that it had lent",
+            Symptom::Swaps => "reads memory back from its swap",
+            Symptom::Faults => "reads its programs from the disk again",
+            Symptom::Rereads => "reads from its disk what it had in memory",
+            Symptom::Changed => "does something else since it lent memory",
+        })
     }
 
     /// The latest major faults per second and KiB swapped in per second.

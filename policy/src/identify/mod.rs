@@ -156,6 +156,7 @@ pub fn speed(features: &Features, role: GuestRole, cpus: usize) -> Option<f64> {
 
 /// The assessment of one guest at one tick.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Finding {
     /// What it does.
     pub role: GuestRole,

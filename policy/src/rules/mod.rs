@@ -140,7 +140,8 @@ impl Rule {
 }
 
 /// The combined settings of the rules that currently apply to one guest.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct RuleSettings {
     /// Its weight.
     pub weight: Option<u32>,

@@ -50,14 +50,16 @@ impl Hierarchies {
     }
 
     /// Which cgroup version provides the CPU controller for system-mode guests.
-    pub(super) fn cpu_groups(&self) -> CpuGroups {
+    ///
+    /// systemd makes machine.slice at boot, but hands it a controller only while a scope below asks for one (`Delegate=` in
+    /// systemd.resource-control(5)). So the slice only counts if the host `has_guests`.
+    pub(super) fn cpu_groups(&self, has_guests: bool) -> CpuGroups {
         if self.v1_cpu.is_some() {
             return CpuGroups::V1;
         }
-        // The controller has to be enabled for machine.slice, which only exists once a guest has started.
         let controllers = |v2: &PathBuf| {
             let read = |dir: &str| std::fs::read_to_string(v2.join(dir).join("cgroup.controllers")).ok();
-            read("machine.slice").or_else(|| read(""))
+            has_guests.then(|| read("machine.slice")).flatten().or_else(|| read(""))
         };
         match self.v2.as_ref().and_then(controllers) {
             Some(names) if names.split_ascii_whitespace().any(|name| name == "cpu") => CpuGroups::V2,

@@ -178,9 +178,9 @@ pub struct Sensors {
     together: OverlapSampler,
 }
 
-/// Which cgroup version provides the CPU controller for system-mode guests on this host.
+/// Which cgroup version has the CPU controller on this host, and so gives shares their scale. Process 1 settles that at boot.
 pub fn cpu_groups() -> CpuGroups {
-    Hierarchies::find(&SensorsConfig::default().cgroup_root).cpu_groups()
+    Hierarchies::find(&SensorsConfig::default().cgroup_root).cpu_groups(false)
 }
 
 impl Sensors {
@@ -204,11 +204,7 @@ impl Sensors {
         let hierarchies = Hierarchies::find(&config.cgroup_root);
         Ok(Self {
             proc_dir,
-            cpu_groups: if config.without_groups.is_some() {
-                CpuGroups::None
-            } else {
-                hierarchies.cpu_groups()
-            },
+            cpu_groups: guests_groups(&config, &hierarchies, false),
             host: HostSensor::open(&config.proc_root, tick_ns),
             topology: TopologySensor::open(&config, &hierarchies),
             perf: PerfSensor::probe(&config.proc_root, config.perf),
@@ -262,6 +258,7 @@ impl Sensors {
             // The kvm module may be loaded after the daemon has started.
             self.context.halt_polls = halt_polls(&self.config.sys_root);
         }
+        self.cpu_groups = guests_groups(&self.config, &self.hierarchies, !self.guests.is_empty());
         let memory = self.host.memory();
         let topology = self.topology.topology();
         self.host_nodes = topology.nodes.len();
@@ -425,6 +422,11 @@ impl Sensors {
             }
         }
     }
+}
+
+/// The CPU controller that this daemon's guests are in, or would be in.
+fn guests_groups(config: &SensorsConfig, hierarchies: &Hierarchies, has_guests: bool) -> CpuGroups {
+    if config.without_groups.is_some() { CpuGroups::None } else { hierarchies.cpu_groups(has_guests) }
 }
 
 /// Describes the OS, kernel and memory. Only called once, because it costs as much as a hundred samples.

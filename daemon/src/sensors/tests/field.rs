@@ -91,11 +91,29 @@ fn the_affinity_of_process_1_is_not_that_of_guests() {
 fn a_cpu_controller_that_guests_do_not_get_is_none() {
     let host = FakeHost::with_topology("xeon-2s-smt");
     host.put("cgroup/cgroup.controllers", "cpuset cpu io memory pids\n");
-    assert_eq!(host.sensors().host().cpu_groups, CpuGroups::V2, "no guest has run yet");
     host.put("cgroup/machine.slice/cgroup.controllers", "memory pids\n");
+    host.thread(100, 100, "qemu-system-x86", 1);
     let mut sensors = host.sensors();
+    sensors.guest(100).unwrap();
     assert_eq!(sensors.host().cpu_groups, CpuGroups::None);
     assert!(sensors.status()["priority"].starts_with("off"));
+    host.put("cgroup/machine.slice/cgroup.controllers", "cpu memory pids\n");
+    assert_eq!(sensors.host().cpu_groups, CpuGroups::V2, "the admin has mended it");
+}
+
+/// systemd 257 after a boot: machine.slice is there, and gets `cpu` with the first guest.
+#[test]
+fn a_host_that_has_just_booted_has_its_cpu_controller() {
+    let host = FakeHost::with_topology("xeon-2s-smt");
+    host.put("cgroup/cgroup.controllers", "cpuset cpu io memory pids\n");
+    host.put("cgroup/machine.slice/cgroup.controllers", "memory pids\n");
+    let mut sensors = host.sensors();
+    assert_eq!(sensors.host().cpu_groups, CpuGroups::V2);
+    host.put("cgroup/machine.slice/cgroup.controllers", "cpuset cpu io memory pids\n");
+    host.thread(100, 100, "qemu-system-x86", 1);
+    sensors.guest(100).unwrap();
+    assert_eq!(sensors.host().cpu_groups, CpuGroups::V2);
+    assert_eq!(sensors.status()["priority"], "CPU weight of cgroup v2");
 }
 
 /// digitalocean/do-agent 211: /proc with hidepid, and a daemon that is not root.

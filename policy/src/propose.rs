@@ -23,6 +23,9 @@ pub struct Proposal {
 /// The rejection reason for an acceptable proposal that lost to a better one.
 pub const NOT_THE_BEST: &str = "waits for what promises more";
 
+/// A predicted change of a guest's speed counts from this much.
+pub(crate) const MIN_SPEEDUP: f64 = 0.01;
+
 /// A proposal that will not be tried now.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Rejected {
@@ -37,7 +40,7 @@ pub struct Rejected {
 pub struct Proposals {
     /// The proposals that are predicted to respect all floors, highest expected gain first.
     pub safe: Vec<Proposal>,
-    /// The proposals that would break a floor, or that their own family objects to.
+    /// The proposals that would break a floor or slow their own guest, or that their own family objects to.
     pub rejected: Vec<Rejected>,
 }
 
@@ -68,7 +71,9 @@ pub fn propose(host: &Host, families: Families, taken: &[&str]) -> Proposals {
         let prediction = baseline.predict(host, &plan.steps)?;
         let spec = families.named(plan.family)?.spec();
         let family = spec.tried()?;
-        let against = harm(host, &prediction).or_else(|| family.objection(host, &plan));
+        let against = harm(host, &prediction)
+            .or_else(|| family.objection(host, &plan))
+            .or_else(|| backfires(host, &plan, &prediction));
         let expected = family.expected_gain(host, &plan, prediction.gain(&host.score));
         make_room_first(host, &prediction, &mut plan.steps);
         let mut bottlenecks = spec.monitor.into_iter().flat_map(|monitor| monitor.bottlenecks(host));
@@ -97,6 +102,12 @@ fn harm(host: &Host, then: &Prediction) -> Option<String> {
         [one] => Some(format!("would push {one} below its floor")),
         [one, ..] => Some(format!("would push {one} and {} more below their floors", names.len() - 1)),
     }
+}
+
+/// Says so if the plan would slow the guest that it was made for.
+fn backfires(host: &Host, plan: &Plan, then: &Prediction) -> Option<String> {
+    let (now, then) = (host.score.term(plan.beneficiary)?, then.score.term(plan.beneficiary)?);
+    (!plan.undoes && then.speed < now.speed - MIN_SPEEDUP).then(|| format!("would not help {}", now.name))
 }
 
 /// Sorts the steps so that the host is never worse off halfway through, in either direction. Guests that give something

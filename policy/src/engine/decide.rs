@@ -11,7 +11,7 @@ use crate::decision::{Effect, Mode, Verdict};
 use crate::family::Family;
 use crate::host::Guest;
 use crate::identify::Bottleneck;
-use crate::propose::{NOT_THE_BEST, Proposal, Rejected, propose};
+use crate::propose::{MIN_SPEEDUP, NOT_THE_BEST, Proposal, Rejected, propose};
 use crate::reason::cause;
 use crate::trial::{adjust_for_transients, can_detect};
 use crate::units::GuestId;
@@ -20,8 +20,6 @@ use crate::units::GuestId;
 const SEARCH_INTERVAL_MS: u64 = 3_000;
 /// The minimum time before the same advice is repeated.
 const ADVICE_INTERVAL_MS: u64 = 600_000;
-/// A plan counts as helping a guest if it raises the guest's speed by this much.
-const MIN_SPEEDUP: f64 = 0.01;
 
 impl Engine {
     /// Searches for proposals and acts on at most one.

@@ -6,7 +6,7 @@ use crate::host::{Guest, Host};
 use crate::identify::features::Point;
 use crate::identify::{GuestRole, role, speed};
 use crate::objective::{Term, score};
-use crate::trial::{Evidence, Tick, mean, mean_and_error};
+use crate::trial::{Evidence, Tick, adjust_for_transients, mean, mean_and_error};
 use crate::units::{GuestId, MonoNs};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,6 +20,8 @@ const FLOOR_ERRORS: f64 = 2.0;
 const STARVING: f64 = 0.5;
 /// The ticks with a vCPU overlap measurement that are needed to use overlap as the measure of work.
 const TOGETHER_POINTS: usize = 4;
+/// Less overlap counts as this much, like the lowest speed. A job that has none could not be compared with itself.
+const TOGETHER_MIN: f64 = 0.01;
 /// The maximum number of guests listed in a verdict.
 const MAX_NAMED: usize = 6;
 
@@ -46,7 +48,7 @@ impl WorkUnit {
             Self::Disk => p.disk_bps,
             Self::Requests => p.ops_per_s,
             Self::Network => p.net_bps,
-            Self::Together => p.together,
+            Self::Together => p.together.map(|together| together.max(TOGETHER_MIN)),
             Self::Instructions => p.instructions_per_s,
             Self::Cpu => Some(p.vcpu_run),
         }
@@ -75,6 +77,8 @@ struct Before {
     rates: Vec<f64>,
     /// The CPU time that it got in each tick.
     runs: Vec<f64>,
+    /// Its work in each tick, relative to the mean.
+    ticks: Vec<Tick>,
 }
 
 /// Whether a change has pushed any guest below its floor.
@@ -138,6 +142,18 @@ impl Baseline {
         let before = self.guests.get(&id)?;
         let ratio = mean(assessment.history.points(id, from, now).filter_map(|p| before.ratio(p)))?;
         Some((before.term.speed * ratio).min(1.0))
+    }
+
+    /// One guest's own work at each tick of the baseline and since `from`, adjusted like the objective.
+    pub(super) fn own_work(
+        &self,
+        assessment: &Assessment,
+        id: GuestId,
+        from: MonoNs,
+        now: MonoNs,
+    ) -> Option<[Vec<f64>; 2]> {
+        let before = self.guests.get(&id)?;
+        Some(adjust_for_transients(&before.ticks, &before.ticks(assessment, from, now)))
     }
 
     /// The throughput of these guests in the baseline and since `from`. Guests without measurements are omitted.
@@ -304,7 +320,14 @@ impl Before {
         let rates: Option<Vec<f64>> = works.iter().map(|&w| mean_work(&points, w)).collect();
         let rates = rates.filter(|r| r.iter().all(|&x| x > 0.0))?;
         let runs = points.iter().map(|p| p.run).collect();
-        Some(Self { term, works, rates, runs })
+        let before = Self { term, works, rates, runs, ticks: Vec::new() };
+        Some(Self { ticks: before.ticks(assessment, start, now), ..before })
+    }
+
+    /// Its work in each tick in (start, until], relative to the baseline.
+    fn ticks(&self, assessment: &Assessment, start: MonoNs, until: MonoNs) -> Vec<Tick> {
+        let points = assessment.history.points(self.term.guest, start, until);
+        points.filter_map(|p| Some((self.ratio(p)?, assessment.transient_cpus_at(p.at)))).collect()
     }
 
     /// The work in one tick relative to the baseline, averaged over the kinds of work.

@@ -29,6 +29,7 @@ mod refit;
 mod rules;
 mod soft_scaling;
 mod trials;
+mod yielding;
 
 pub use command::{Answer, Command, CommandError};
 
@@ -37,7 +38,6 @@ use crate::decision::{Decision, DecisionId, Effect, Lesson, Mode, Outcome, Step,
 use crate::family::{Families, Family};
 use crate::host::{Guest, Host};
 use crate::identify::habits::Habits;
-use crate::knobs::ForeignChange;
 use crate::knowledge::Knowledge;
 use crate::model::{CpuUse, cpu_uses};
 use crate::propose::Rejected;
@@ -197,6 +197,7 @@ impl Engine {
         for (guest, change) in self.ledger.read_back(&mut self.host, self.families, sample) {
             self.yield_to_admin(guest, &change);
         }
+        self.yield_to_tuners();
     }
 
     fn on_guest_event(&mut self, id: GuestId, event: GuestEvent) {
@@ -213,43 +214,9 @@ impl Engine {
             }
             GuestEvent::Missing => self.abort_trials_of(id, &format!("{name} is gone")),
             GuestEvent::Restarted => self.abort_trials_of(id, &format!("{name} was restarted")),
+            GuestEvent::NoGangAnyMore => self.end_turns(id, &name),
             GuestEvent::Gone => {}
         }
-    }
-
-    /// Accepts a knob change made by someone else. In `enforce` mode, that family of the guest is left alone from now
-    /// on.
-    fn yield_to_admin(&mut self, id: GuestId, change: &ForeignChange) {
-        if self.host.now < self.ignore_changes_until {
-            return;
-        }
-        let ForeignChange { knob, found, was_held, .. } = change;
-        let Some(family) = self.families.of(*knob).map(|family| family.spec().name) else { return };
-        let Some(guest) = self.host.guests.get_mut(&id).filter(|_| self.host.config.mode == Mode::Enforce)
-        else {
-            return;
-        };
-        let why = change.to_string();
-        let name = guest.name.clone();
-        guest.knobs.take_over(family, why.clone(), self.log.wall);
-        self.ledger.enqueue(id);
-        self.log.note(
-            Some(id),
-            format!("{name}: {why}; {family} of this guest is the admin's until restore or its restart"),
-        );
-        // Restore the knobs that only make sense together with this one.
-        self.ledger.restore(&mut self.host, Some(id), |guest, other| {
-            self.families.are_coupled(*knob, other)
-                && (*was_held || self.families.is_temporary(guest.knobs.all_held(), other))
-        });
-        let turns = |trial: &Trial| {
-            let (of_family, mut steps) = (trial.decision.knob == family, trial.decision.changes.iter());
-            steps.any(|step| step.guest == id && (of_family || step.knob == *knob))
-        };
-        self.end_trials(
-            turns,
-            &End::interrupted(format!("{knob} of {name} was set to {found} by somebody else")),
-        );
     }
 
     /// Reports the result of a turn: whether its record was saved, and the outcome of each step.

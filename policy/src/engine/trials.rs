@@ -120,7 +120,13 @@ impl Trial {
         self.before.includes(guest) || self.decision.changes.iter().any(|step| step.guest == guest)
     }
 
-    /// Whether every step has been applied, ignoring knobs that have since disappeared.
+    /// Whether the step's knob has disappeared, so that only a part of the plan is in force. One that was reset may do that.
+    fn has_lost(&self, host: &Host, step: &Step) -> bool {
+        !self.undoes
+            && host.guests.get(&step.guest).is_some_and(|guest| !guest.knobs.values.contains_key(&step.knob))
+    }
+
+    /// Whether every step has been applied, as far as its knob still exists.
     fn is_applied(&self, host: &Host) -> bool {
         let made = |step: &Step| {
             let there = |knobs: &Knobs| knobs.values.get(&step.knob).is_none_or(|value| *value == step.to);
@@ -161,6 +167,9 @@ impl Trial {
         {
             return Some(End::failed(harm));
         }
+        if let Some(step) = self.decision.changes.iter().find(|step| self.has_lost(host, step)) {
+            return Some(End::interrupted(format!("{} has no {} any more", step.guest_name, step.knob)));
+        }
         let same = host.profile == self.decision.profile
             || self.before.ticks.is_empty()
             || self.family.changes_profile;
@@ -191,6 +200,7 @@ impl Trial {
             return None;
         }
         let config = &host.config.trial;
+        let look = look_due(host.now.ms_since(from) + TICK_SLACK_MS, self.looks, config);
         let turned: BTreeSet<GuestId> = self.decision.changes.iter().map(|step| step.guest).collect();
         let verdict = match self.family.kind {
             Kind::Tried(tried) => {
@@ -198,27 +208,30 @@ impl Trial {
             }
             Kind::Lent(lent) => Some(lent.check_harmless(host, &self.decision.changes)),
         };
-        if let Some(accepted) = verdict {
-            look_due(host.now.ms_since(from) + TICK_SLACK_MS, 0, config)?;
-            self.accepted = accepted.is_ok();
-            return Some(
-                accepted
-                    .map_or_else(|summary| End::failed(format!("it does not help: {summary}")), End::Keep),
-            );
+        if let Some(verdict) = verdict {
+            let helps = self.helps(host, assessment, from, look?);
+            self.looks += 1;
+            return match (verdict, helps) {
+                (Err(summary), _) => Some(End::failed(format!("it does not help: {summary}"))),
+                (Ok(summary), Judgement::Revert) => Some(self.no_help(&summary)),
+                (Ok(_), Judgement::Undecided) => None,
+                (Ok(summary), Judgement::Keep) => {
+                    self.accepted = true;
+                    Some(End::Keep(summary))
+                }
+            };
         }
         let floor = self.before.floor(host, assessment, from);
         if let Floor::Starving(harm) = floor {
             return Some(End::failed(harm));
         }
-        let last_look = look_due(host.now.ms_since(from) + TICK_SLACK_MS, self.looks, config)?;
+        let last_look = look?;
         let criteria = Criteria {
-            min_gain: host.config.arbiter.min_gain_pct / 100.0,
-            confidence: config.confidence_pct / 100.0,
-            last_look,
             undoes: self.undoes,
             floors_restored: floor == Floor::Kept
                 && self.restores_floors
                 && self.before.floors_restored(host, assessment, from),
+            ..criteria(host, last_look)
         };
         let after = self.before.objective(assessment, from, host.now);
         let [before, after] = adjust_for_transients(&self.before.ticks, &after);
@@ -233,18 +246,38 @@ impl Trial {
         }
         self.gain = Some((evidence.gain, evidence.error()));
         let summary = self.before.summary(host, assessment, from, &evidence);
-        match (floor, judgement) {
-            (Floor::Broken(harm), _) if !self.undoes => Some(End::failed(format!("{harm}; {summary}"))),
-            (Floor::Doubtful(harm), Judgement::Keep) if !self.undoes => {
+        match (floor, judgement, self.helps(host, assessment, from, last_look)) {
+            (Floor::Broken(harm), ..) if !self.undoes => Some(End::failed(format!("{harm}; {summary}"))),
+            (Floor::Doubtful(harm), Judgement::Keep, _) if !self.undoes => {
                 last_look.then(|| End::failed(format!("{harm}; {summary}")))
             }
-            (_, Judgement::Keep) if criteria.floors_restored => {
+            (_, Judgement::Revert, _) => Some(End::failed(format!("no gain beyond the noise: {summary}"))),
+            (_, _, Judgement::Revert) => Some(self.no_help(&summary)),
+            (_, Judgement::Keep, Judgement::Keep) if criteria.floors_restored => {
                 Some(End::Keep(format!("guests are back at their floors; {summary}")))
             }
-            (_, Judgement::Keep) => Some(End::Keep(summary)),
-            (_, Judgement::Revert) => Some(End::failed(format!("no gain beyond the noise: {summary}"))),
-            (_, Judgement::Undecided) => None,
+            (_, Judgement::Keep, Judgement::Keep) => Some(End::Keep(summary)),
+            _ => None,
         }
+    }
+
+    /// Whether the guest that the plan was made for does more of its own work. What its neighbours gain does not count: they gain
+    /// from anything that slows it. Loans, and plans that only undo others, are not made for a gain.
+    fn helps(&self, host: &Host, assessment: &Assessment, from: MonoNs, last_look: bool) -> Judgement {
+        if self.undoes || self.family.lent().is_some() {
+            return Judgement::Keep;
+        }
+        let work = self.before.own_work(assessment, self.decision.guest, from, host.now);
+        let judged = work.and_then(|[before, after]| judge(&before, &after, &criteria(host, last_look)));
+        let unmeasured = if last_look { Judgement::Revert } else { Judgement::Undecided };
+        judged.map_or(unmeasured, |(judgement, _)| judgement)
+    }
+
+    fn no_help(&self, summary: &str) -> End {
+        End::failed(format!(
+            "no gain beyond the noise for {}, which it was for: {summary}",
+            self.decision.guest_name
+        ))
     }
 
     /// Checks whether a recently kept decision has pushed a guest below its floor, in which case it is reverted at
@@ -268,6 +301,17 @@ impl Trial {
     pub(super) fn is_over(&self, host: &Host) -> bool {
         let Phase::Watched { since, .. } = self.phase else { return false };
         host.now.ms_since(since) > WATCH_MS || host.profile != self.decision.profile
+    }
+}
+
+/// The configured criteria for a gain.
+fn criteria(host: &Host, last_look: bool) -> Criteria {
+    Criteria {
+        min_gain: host.config.arbiter.min_gain_pct / 100.0,
+        confidence: host.config.trial.confidence_pct / 100.0,
+        last_look,
+        undoes: false,
+        floors_restored: false,
     }
 }
 

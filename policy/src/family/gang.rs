@@ -9,7 +9,8 @@
 //! without competition. Only guests with `<job gang="yes">` in their metadata and no quota set by the admin are tuned.
 
 use super::{
-    Family, Fitted, Kind, Monitor, Plan, Scheduling, Spec, Tried, Undo, names, neediest, priority, step,
+    Family, Fitted, Kind, Monitor, Plan, Scheduling, Spec, Tried, Undo, names, neediest, priority,
+    restore_steps, step,
 };
 use crate::decision::Step;
 use crate::host::{Guest, Host};
@@ -58,11 +59,13 @@ impl Family for Gang {
         &SPEC
     }
 
-    /// Also requires that the guest's priority may be tuned and that the admin has set no quota.
+    /// Also requires that the guest's shares can be raised and that the admin has set no quota. A quota alone would only slow it.
     fn why_blocked(&self, host: &Host, guest: &Guest) -> Option<String> {
         let why = host.why_blocked(guest, SPEC.name).or_else(|| host.why_blocked(guest, priority::SPEC.name));
         why.or_else(|| match guest.knobs.original(QUOTA).and_then(KnobValue::number) {
-            Some(NO_LIMIT) => None,
+            Some(NO_LIMIT) => {
+                (!has_shares(host, guest)).then(|| "its CPU shares cannot be changed".to_owned())
+            }
             Some(most) => {
                 let most = most as f64 / PERIOD_US as f64;
                 Some(format!("it is limited to {most:.2} CPUs by its admin"))
@@ -112,7 +115,13 @@ impl Tried for Gang {
 
 impl Fitted for Gang {
     fn fit(&self, host: &Host) -> Vec<Step> {
-        tunable(host).filter(|guest| is_held(guest)).flat_map(|guest| turn_steps(host, guest)).collect()
+        let turns = tunable(host).filter(|guest| is_held(guest)).flat_map(|guest| turn_steps(host, guest));
+        let is_only_limited = |guest: &&Guest| {
+            is_gang(guest) && is_held(guest) && !has_shares(host, guest) && host.may_tune(guest, SPEC.name)
+        };
+        turns
+            .chain(host.present().filter(is_only_limited).flat_map(|guest| restore_steps(guest, self)))
+            .collect()
     }
 
     /// On any other guest, the quota only offsets a vCPU that could not be unplugged (`vcpus.rs`).
@@ -130,6 +139,10 @@ impl Monitor for Gang {
 /// Whether the guest is marked as a gang, has several vCPUs and supports a quota.
 fn is_gang(guest: &Guest) -> bool {
     guest.meta.gang && guest.vcpus.is_some_and(|vcpus| vcpus > 1) && guest.knobs.values.contains_key(&QUOTA)
+}
+
+fn has_shares(host: &Host, guest: &Guest) -> bool {
+    priority::shares(host, guest, SHARES_TIMES).is_some()
 }
 
 fn is_held(guest: &Guest) -> bool {

@@ -19,6 +19,8 @@ use crate::knob::{Knob, KnobValue, Name};
 use crate::rules::Rule;
 use crate::sample::{CpuGroups, DEFAULT_WEIGHT};
 use crate::tuners::Tuner;
+use crate::units::GuestId;
+use std::collections::BTreeMap;
 
 /// Static description of the priority family.
 pub static SPEC: Spec = Spec {
@@ -74,7 +76,8 @@ impl Family for Priority {
 impl Tried for Priority {
     fn plans(&self, host: &Host) -> Vec<Plan> {
         let Some(neediest_of_all) = neediest(host.present()) else { return Vec::new() };
-        let mut plans = vec![by_weight(host, neediest_of_all), restore_plan(host, neediest_of_all)];
+        let mut plans: Vec<Plan> =
+            by_weight(host).into_iter().chain([restore_plan(host, neediest_of_all)]).collect();
         let of = |role: GuestRole| neediest(host.present().filter(|guest| guest.finding.role == role));
         if let Some(io) = of(GuestRole::Io).or_else(|| of(GuestRole::Mixed)) {
             // Offer only the next boost: the floors leave little room, the model is only accurate to a tenth, and the
@@ -194,13 +197,29 @@ fn plan(recipe: &str, beneficiary: &Guest, steps: Vec<Step>, what: String) -> Pl
     Plan::new(&SPEC, recipe, beneficiary.id, steps, what)
 }
 
-fn by_weight(host: &Host, neediest: &Guest) -> Plan {
-    if uses_nice(host) {
-        let what = "the lighter a guest, the nicer its threads, in proportion to the weights".to_owned();
-        return plan("nice-by-weight", neediest, nice_steps(host, 1), what);
-    }
-    let steps = tunable(host).filter_map(|guest| step(guest, SHARES, shares(host, guest, 1)?)).collect();
-    plan("shares-by-weight", neediest, steps, "CPU shares in proportion to the weights".to_owned())
+/// The plan that sets priorities by weight. It is for the neediest of the guests whose priority rises against another's.
+fn by_weight(host: &Host) -> Option<Plan> {
+    let (recipe, steps, what) = if uses_nice(host) {
+        let what = "the lighter a guest, the nicer its threads, in proportion to the weights";
+        ("nice-by-weight", nice_steps(host, 1), what)
+    } else {
+        let steps = tunable(host).filter_map(|guest| step(guest, SHARES, shares(host, guest, 1)?)).collect();
+        ("shares-by-weight", steps, "CPU shares in proportion to the weights")
+    };
+    let factors: BTreeMap<GuestId, f64> =
+        steps.iter().filter_map(|step| Some((step.guest, factor(step)?))).collect();
+    let factor = |guest: &Guest| factors.get(&guest.id).copied().unwrap_or(1.0);
+    let least = active(host).map(factor).fold(f64::INFINITY, f64::min);
+    // If all change alike, they change against the host's other processes.
+    let above = |least: f64| neediest(active(host).filter(|guest| factor(guest) > least));
+    let beneficiary = above(least).or_else(|| above(1.0))?;
+    Some(plan(recipe, beneficiary, steps, what.to_owned()))
+}
+
+/// The factor by which a step changes the guest's weight in the scheduler.
+fn factor(step: &Step) -> Option<f64> {
+    let (from, to) = (step.from.number()? as f64, step.to.number()? as f64);
+    Some(if step.knob == NICE { NICE_STEP.powf(from - to) } else { to / from.max(1.0) })
 }
 
 fn boost(host: &Host, io: &Guest, times: u32) -> Plan {

@@ -165,8 +165,8 @@ pub trait Tried: Sync {
         host.present().filter(|guest| guest.is_counted()).map(|guest| guest.id).collect()
     }
 
-    /// Replaces the statistical test if the goal is not a higher objective: `Ok` accepts the change and `Err` reverts it,
-    /// each with a summary.
+    /// Replaces the test of the objective if that is not the goal: `Ok` accepts the change, provided that the plan's
+    /// beneficiary gains, and `Err` reverts it, each with a summary.
     fn custom_verdict(&self, _guests: &[Throughput]) -> Option<Result<String, String>> {
         None
     }

@@ -2,11 +2,12 @@
 
 use super::world::host::Load;
 use super::world::{PRIORITY, Priorities, QUOTA, SHARES, World};
-use trimtab_policy::decision::{Mode, Verdict};
+use trimtab_policy::decision::{Decision, Mode, Verdict};
 use trimtab_policy::family::gang::NO_LIMIT;
 use trimtab_policy::identify::Bottleneck;
 use trimtab_policy::knob::KnobValue;
 use trimtab_policy::sample::GuestMeta;
+use trimtab_policy::tuners::Tuner;
 use trimtab_policy::units::GuestId;
 
 fn job() -> GuestMeta {
@@ -156,4 +157,60 @@ fn a_limit_that_is_refused_takes_the_shares_with_it() {
     assert!(w.decisions().any(|d| d.outcome.contains("cpu.quota of job was refused")), "{}", w.story());
     assert!(w.at_originals() && w.holds_nothing(), "{}", w.differences());
     w.assert_clean();
+}
+
+/// The shares are there, but their scale is not known.
+#[test]
+fn a_job_is_not_limited_where_it_cannot_get_shares() {
+    let (mut w, job, _) = beside(Load::Burner, 2, job());
+    w.host.domain = Priorities::Nice;
+    w.seconds(60);
+    assert_eq!(w.decisions().filter(|d| d.recipe == "take-turns").count(), 0, "{}", w.story());
+    let why = w.engine.why_nothing(job).unwrap();
+    assert!(why.contains("its CPU shares cannot be changed"), "{why}");
+}
+
+/// A kernel that does not heed the shares: the quota alone gives the neighbour time that the job only spent spinning.
+#[test]
+fn turns_that_only_help_the_neighbour_are_taken_back() {
+    let (mut w, job, _) = beside(Load::Burner, 2, job());
+    let it = w.host.guests.get_mut(&job).unwrap();
+    (it.luck, it.overlap) = (1.3, Some(0.11));
+    w.seconds(90);
+    let mut tried =
+        w.decisions().filter(|d| d.recipe == "take-turns" && d.verdict != Verdict::Pending).peekable();
+    let is_refuted = |d: &&Decision| d.outcome.contains("for job, which it was for") && d.after > d.before;
+    assert!(tried.peek().is_some_and(is_refuted), "{}", w.story());
+    assert!(tried.all(|d| d.verdict == Verdict::Reverted), "{}", w.story());
+}
+
+#[test]
+fn a_limit_ends_with_what_it_needs() {
+    let ends: [fn(&mut World, GuestId); 3] = [
+        |w, _| w.host.tuners = vec![Tuner::Scheduler("lavd".to_owned())],
+        |w, _| w.host.domain = Priorities::Nice,
+        |w, job| w.host.guests.get_mut(&job).unwrap().meta = GuestMeta::default().into(),
+    ];
+    for (n, end) in ends.into_iter().enumerate() {
+        let (mut w, job, _) = beside(Load::Burner, 2, job());
+        w.seconds(45);
+        assert!(is_limited(&w, job), "{}", w.story());
+        end(&mut w, job);
+        w.seconds(3);
+        assert!(!is_limited(&w, job), "{n}: {}", w.story());
+        assert!(n == 1 || w.at_originals(), "{n}: {}", w.differences());
+    }
+}
+
+#[test]
+fn a_trial_ends_when_one_of_its_knobs_is_gone() {
+    let (mut w, job, _) = beside(Load::Burner, 2, job());
+    assert!((0..45).any(|_| {
+        w.tick();
+        is_limited(&w, job)
+    }));
+    w.host.guests.get_mut(&job).unwrap().knobs.remove(&SHARES);
+    w.seconds(6);
+    assert!(w.decisions().any(|d| d.outcome.contains("job has no cpu.shares any more")), "{}", w.story());
+    assert!(!is_limited(&w, job), "{}", w.story());
 }

@@ -115,6 +115,8 @@ pub(crate) struct Guest {
     /// The total time in which all its vCPUs ran at once.
     pub(crate) together_ns: u64,
     together_sampled: (u64, u64),
+    /// The vCPU overlap that is measured, whatever the scheduler does.
+    pub(crate) overlap: Option<f64>,
     /// Its memory by NUMA node.
     pub(crate) memory: BTreeMap<u32, u64>,
     /// The NUMA node of its passed-through card.
@@ -275,6 +277,7 @@ impl Host {
             quota: None,
             limit: None,
             together_ns: 0,
+            overlap: None,
             together_sampled: (0, 0),
             spent_ns: 0,
             throttled_ns: 0,

@@ -48,6 +48,7 @@ enum Event {
     Knobs(GuestId, Result<BTreeMap<Knob, KnobValue>, LibvirtError>),
     Metadata(GuestId, Result<GuestMetadata, LibvirtError>),
     Job(GuestId, Result<bool, LibvirtError>),
+    Polling(GuestId, Result<Option<u64>, LibvirtError>),
     Libvirt(LibvirtEvent),
     Turned(Turn, Turned),
     Timeout,
@@ -161,6 +162,7 @@ pub async fn run<H: Hypervisor>(mut control: ControlLoop, mut parts: Parts<H>) -
             Event::Knobs(id, answer) => control.on_knobs(id, answer),
             Event::Metadata(id, answer) => control.on_metadata(now, wall, id, answer),
             Event::Job(id, answer) => control.on_job(id, &answer),
+            Event::Polling(id, answer) => control.on_polling(now, id, &answer),
             Event::Libvirt(event) => {
                 if event == LibvirtEvent::Connected {
                     let mover = parts.moves.mover.clone();
@@ -269,6 +271,9 @@ fn start<H: Hypervisor>(work: Work, parts: &mut Parts<H>, events: &mpsc::Unbound
         }
         Work::QueryGuest(id, _, GuestQuery::Job) => {
             spawn(events, async move { Event::Job(id, h.job_active(id).await) });
+        }
+        Work::QueryGuest(id, _, GuestQuery::Polling) => {
+            spawn(events, async move { Event::Polling(id, h.polled_ns(id).await) });
         }
         Work::Perform(wall, effects) => {
             for effect in effects {

@@ -27,6 +27,8 @@ pub enum Obstacle {
     Paused,
     /// Shutting down, crashed, ...
     NotRunning,
+    /// libvirt has not told its state yet.
+    StateUnknown,
     /// A libvirt job is active (migration, backup).
     Job,
 }
@@ -135,6 +137,7 @@ impl Guest {
         match self.state {
             GuestState::Paused => Some(Obstacle::Paused),
             GuestState::Other => Some(Obstacle::NotRunning),
+            GuestState::Unknown => Some(Obstacle::StateUnknown),
             GuestState::Running => self.job_active.then_some(Obstacle::Job),
         }
     }
@@ -295,6 +298,7 @@ impl std::fmt::Display for Obstacle {
         f.write_str(match self {
             Self::Paused => "paused",
             Self::NotRunning => "not running",
+            Self::StateUnknown => "its state has not been read yet",
             Self::Job => "a libvirt job is active",
         })
     }

@@ -78,8 +78,38 @@ macro_rules! sign {
 }
 
 /// The built-in metrics.
-pub static METRICS: [Metric; 57] = [
+pub static METRICS: [Metric; 62] = [
     metric("cpu_cores", "cores", "CPU time that the guest's threads got.", Get::Guest(|r, _| r.run)),
+    metric(
+        "cpu_guest_cores",
+        "cores",
+        "CPU time in which the guest's own code ran; only under KVM.",
+        Get::Guest(|r, _| r.in_guest()),
+    ),
+    metric(
+        "cpu_hypervisor_cores",
+        "cores",
+        "CPU time that the vCPUs spent in KVM and qemu: exits, page faults, emulated devices; only under KVM.",
+        Get::Guest(|r, _| r.in_hypervisor()),
+    ),
+    metric(
+        "cpu_io_threads_cores",
+        "cores",
+        "CPU time of qemu's main thread and workers, IOThreads and vhost.",
+        Get::Guest(|r, _| r.in_io_threads()),
+    ),
+    metric(
+        "cpu_waiting_cores",
+        "cores",
+        "Time in which the guest's threads were ready to run and had no CPU.",
+        Get::Guest(|r, _| r.wait),
+    ),
+    metric(
+        "cpu_polling_cores",
+        "cores",
+        "CPU time in which KVM polled for halted vCPUs. It counts as idle, for the guest and for the host.",
+        Get::Guest(|r, _| r.polling),
+    ),
     metric(
         "run_delay",
         "share",

@@ -4,15 +4,21 @@
 //! counter of the same thread, disk or CPU and it has not decreased. Run and wait times are in CPUs (seconds per
 //! second).
 
+mod cpu_time;
+mod totals;
+
 use crate::health::Kind;
 use crate::knob::Name;
 use crate::sample::{
-    BlockSample, CpuTimes, GuestSample, GuestState, MemoryStats, NetSample, PerfEvents, Psi, PsiSet, Sample,
-    ThreadRole, ThreadSample,
+    BlockSample, CpuTimes, GuestSample, MemoryStats, NetSample, PerfEvents, Psi, PsiSet, Sample, ThreadRole,
+    ThreadSample,
 };
+use crate::trial::mean;
 use crate::units::{GuestId, MonoNs, UnixMs};
+use cpu_time::Polling;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use totals::ThreadTotals;
 
 /// A thread cannot run for longer than the interval. Readings up to this factor are sampling jitter and are clamped to
 /// 1; larger ones are discarded.
@@ -40,7 +46,7 @@ pub struct Rates {
 /// The host over one interval.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct HostRates {
-    /// Busy share per usable CPU, 0..=1.
+    /// Busy share per usable CPU, 0..=1, without halt polling.
     pub cpus: BTreeMap<u32, f64>,
     /// Mean of `cpus`.
     pub busy: Option<f64>,
@@ -83,8 +89,10 @@ impl HostRates {
 pub struct RoleRates {
     /// The thread role.
     pub role: ThreadRole,
-    /// Time on a CPU, in CPUs.
+    /// Time on a CPU without halt polling, in CPUs.
     pub run: f64,
+    /// The part of `run` in which the guest's own code ran; only for a vCPU of KVM.
+    pub in_guest: Option<f64>,
     /// Time runnable without a CPU, in CPUs.
     pub wait: f64,
     /// Times scheduled in per second, where known.
@@ -94,6 +102,11 @@ pub struct RoleRates {
 }
 
 impl RoleRates {
+    /// A role whose threads have neither run nor waited.
+    pub fn new(role: ThreadRole) -> Self {
+        Self { role, run: 0.0, in_guest: None, wait: 0.0, slices_per_s: None, last_cpu: None }
+    }
+
     /// The additional CPU time that the role would have used without contention.
     ///
     /// This is less than `wait`: a thread that runs in short bursts waits before each of them, but would do no more
@@ -150,6 +163,8 @@ pub struct GuestRates {
     pub run: Option<f64>,
     /// The sum of wait over `roles`; `None` whenever `run` is.
     pub wait: Option<f64>,
+    /// Halt polling of its vCPUs, in CPUs, where it was measured. It is not included in `run`.
+    pub polling: Option<f64>,
     /// The totals of all disks; `None` if this tick has no new statistics.
     pub disk: Option<DiskRates>,
     /// Each disk by its target name; empty if `disk` is `None`.
@@ -210,6 +225,8 @@ struct BulkStats {
 pub struct RateTracker {
     previous: Option<Sample>,
     bulk_stats: BTreeMap<GuestId, BulkStats>,
+    #[serde(default)]
+    polling: BTreeMap<GuestId, Polling>,
 }
 
 impl RateTracker {
@@ -232,12 +249,22 @@ impl RateTracker {
                 (Some(dt_s), Some(begin)) => guest_rates(begin, guest, dt_s),
                 _ => GuestRates { name: guest.name.clone(), ..GuestRates::default() },
             };
-            of_guest.watts = of_guest.run.and_then(|run| rates.host.watts_for(run));
+            if let Some(polled) = guest.polled {
+                let polling = self.polling.entry(id).or_insert(Polling::new(polled));
+                if let Some(cpus) = polling.update(polled, sample.at) {
+                    of_guest.take_off_polling(cpus, &mut rates.host);
+                }
+            }
             of_guest.memory = guest.memory_stats;
             self.bulk(id, guest, gap_max_ms, &mut of_guest);
             rates.guests.insert(id, of_guest);
         }
+        rates.host.busy = mean(rates.host.cpus.values());
+        for guest in rates.guests.values_mut() {
+            guest.watts = guest.run.and_then(|run| rates.host.watts_for(run));
+        }
         self.bulk_stats.retain(|id, _| sample.guests.contains_key(id));
+        self.polling.retain(|id, _| sample.guests.get(id).is_some_and(|guest| guest.polled.is_some()));
         self.previous = Some(sample);
         rates
     }
@@ -311,9 +338,9 @@ fn host_rates(begin: &Sample, end: &Sample, dt_s: f64) -> HostRates {
             cpus.insert(cpu, busy);
         }
     }
-    let mean = (!cpus.is_empty()).then(|| cpus.values().sum::<f64>() / cpus.len() as f64);
     HostRates {
-        busy: mean,
+        // Known once the guests' halt polling has been taken off.
+        busy: None,
         cpus,
         pressure: pressure(&begin.host.psi, &end.host.psi, dt_s),
         memory_kib: end.host.mem_total_kib.zip(end.host.mem_available_kib),
@@ -356,15 +383,14 @@ fn guest_rates(begin: &GuestSample, end: &GuestSample, dt_s: f64) -> GuestRates 
         let (Some(run), Some(wait)) = (share(b.run_ns, thread.run_ns, dt_s), waited(b, thread, dt_s)) else {
             continue;
         };
-        // Halt polling is neither work nor demand: KVM stops it as soon as another thread wants the CPU.
-        let run = (run - share(b.polled_ns, thread.polled_ns, dt_s).unwrap_or(0.0)).max(0.0);
         if !thread.role.is_service() {
             vcpus_seen += 1;
         }
         let slices = per_s(b.slices, thread.slices, dt_s);
-        let new = || RoleRates { role: thread.role, run: 0.0, wait: 0.0, slices_per_s: None, last_cpu: None };
-        let role = by_role(&mut roles, thread.role, |r| r.role, new);
+        let role = by_role(&mut roles, thread.role, |r| r.role, || RoleRates::new(thread.role));
         role.run += run;
+        // The kernel samples guest time at its tick, so it can exceed the exact run time.
+        role.in_guest = sum(role.in_guest, share(b.guest_ns, thread.guest_ns, dt_s).map(|it| it.min(run)));
         role.wait += wait;
         role.slices_per_s = sum(role.slices_per_s, slices);
         role.last_cpu = thread.last_cpu.or(role.last_cpu);
@@ -378,7 +404,7 @@ fn guest_rates(begin: &GuestSample, end: &GuestSample, dt_s: f64) -> GuestRates 
         left -= part;
     }
     let wanted = end.threads.iter().filter(|t| !t.role.is_service()).count() as u32;
-    let complete = vcpus_seen > 0 && vcpus_seen == wanted && end.state == GuestState::Running;
+    let complete = vcpus_seen > 0 && vcpus_seen == wanted && !end.state.is_stopped();
     let total = |f: fn(&RoleRates) -> f64| complete.then(|| roles.iter().map(f).sum());
     GuestRates {
         name: end.name.clone(),
@@ -393,48 +419,6 @@ fn guest_rates(begin: &GuestSample, end: &GuestSample, dt_s: f64) -> GuestRates 
         pressure: pressure(&begin.psi, &end.psi, dt_s),
         readings: end.readings.clone(),
         ..GuestRates::default()
-    }
-}
-
-/// The perf and I/O rates of a guest, summed over its threads.
-#[derive(Default)]
-struct ThreadTotals {
-    /// For instructions, cycles, LLC misses and L2 misses: the sum over the vCPUs, and how many of them contributed.
-    hardware: [(f64, u32); 4],
-    context_switches: Option<f64>,
-    cpu_migrations: Option<f64>,
-    block_delay: Option<f64>,
-    read: Option<f64>,
-    written: Option<f64>,
-}
-
-impl ThreadTotals {
-    fn add(&mut self, begin: &ThreadSample, end: &ThreadSample, dt_s: f64) {
-        self.block_delay = sum(self.block_delay, share(begin.blkio_ns, end.blkio_ns, dt_s));
-        self.read = sum(self.read, per_s(begin.read_bytes, end.read_bytes, dt_s));
-        self.written = sum(self.written, per_s(begin.write_bytes, end.write_bytes, dt_s));
-        let (Some(b), Some(e)) = (begin.perf, end.perf) else { return };
-        self.context_switches =
-            sum(self.context_switches, per_s_f(b.context_switches, e.context_switches, dt_s));
-        self.cpu_migrations = sum(self.cpu_migrations, per_s_f(b.cpu_migrations, e.cpu_migrations, dt_s));
-        if end.role.is_service() {
-            return;
-        }
-        let counts = |p: PerfEvents| [p.instructions, p.cycles, p.llc_misses, p.l2_misses];
-        for ((total, threads), (b, e)) in self.hardware.iter_mut().zip(counts(b).into_iter().zip(counts(e))) {
-            if let Some(rate) = per_s_f(b, e, dt_s) {
-                *total += rate;
-                *threads += 1;
-            }
-        }
-    }
-
-    /// The guest's perf rates. A hardware event is `None` unless all `vcpus` contributed.
-    fn perf(&self, vcpus: u32) -> PerfEvents {
-        let [instructions, cycles, llc_misses, l2_misses] =
-            self.hardware.map(|(total, threads)| (threads > 0 && threads == vcpus).then_some(total));
-        let (context_switches, cpu_migrations) = (self.context_switches, self.cpu_migrations);
-        PerfEvents { instructions, cycles, llc_misses, l2_misses, context_switches, cpu_migrations }
     }
 }
 

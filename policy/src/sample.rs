@@ -120,6 +120,15 @@ pub enum GuestState {
     Paused,
     /// Any other state (in shutdown, crashed, ...): not tuned.
     Other,
+    /// libvirt has not told yet: not tuned.
+    Unknown,
+}
+
+impl GuestState {
+    /// Whether the vCPUs are known to stand still.
+    pub fn is_stopped(self) -> bool {
+        matches!(self, Self::Paused | Self::Other)
+    }
 }
 
 /// What the admin wrote into the guest's libvirt metadata (namespace `urn:trimtab:guest:1`).
@@ -184,8 +193,8 @@ pub struct ThreadSample {
     pub role: ThreadRole,
     /// Time on a CPU (schedstat field 1), ns.
     pub run_ns: Option<u64>,
-    /// Part of `run_ns` in which KVM polled for the halted guest's next event instead of sleeping, ns; absent where it never does.
-    pub polled_ns: Option<u64>,
+    /// Part of `run_ns` in which the guest's own code ran (stat guest_time), ns; only a vCPU of KVM has any.
+    pub guest_ns: Option<u64>,
     /// Time runnable but waiting for a CPU (schedstat field 2), ns.
     pub wait_ns: Option<u64>,
     /// Times scheduled in (schedstat field 3).
@@ -392,6 +401,9 @@ pub struct GuestSample {
     pub psi: PsiSet,
     /// The cumulative time throttled by a quota; `None` without a quota.
     pub throttled_ns: Option<u64>,
+    /// The latest reading of the time for which KVM has polled for the halted vCPUs' next event instead of letting them sleep: when
+    /// libvirt gave it, and ns. It is only taken of a guest that [may poll](crate::rates::GuestRates::may_poll).
+    pub polled: Option<(MonoNs, u64)>,
     /// The vCPU overlap, if requested: the fraction of the time since the last sample in which all vCPUs ran at once.
     pub together: Option<f64>,
     /// Its writable disks.

@@ -54,7 +54,7 @@ fn thread() -> impl Strategy<Value = ThreadSample> {
     );
     (0..8i32, role, counter(), counter(), counter(), perf).prop_map(
         |(tid, role, run_ns, wait_ns, slices, perf)| ThreadSample {
-            polled_ns: None,
+            guest_ns: None,
             tid,
             role,
             run_ns,

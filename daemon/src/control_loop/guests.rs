@@ -7,7 +7,7 @@ use crate::sensors::GuestReading;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use trimtab_policy::knob::{Knob, KnobValue};
-use trimtab_policy::sample::{DiskPlace, GuestMeta, GuestSample, PsiSet, ThreadSample};
+use trimtab_policy::sample::{DiskPlace, GuestMeta, GuestSample, GuestState, PsiSet, ThreadSample};
 use trimtab_policy::units::{GuestId, MonoNs};
 
 /// A guest's libvirt metadata, with the parsed record of the knobs that Trimtab holds.
@@ -22,9 +22,12 @@ pub enum GuestQuery {
     Metadata,
     /// Active job.
     Job,
+    /// Time of halt polling.
+    Polling,
 }
 
 impl GuestQuery {
+    /// What has to be known of every guest.
     pub(super) const ALL: [Self; 3] = [Self::Knobs, Self::Metadata, Self::Job];
 }
 
@@ -60,7 +63,7 @@ impl TrackedGuest {
     /// A newly discovered guest, with all queries pending.
     pub fn new(name: String) -> Self {
         let meta = Arc::new(GuestMeta { excluded: true, ..GuestMeta::default() });
-        let next = GuestSample { name, meta, ..GuestSample::default() };
+        let next = GuestSample { name, meta, state: GuestState::Unknown, ..GuestSample::default() };
         Self { next, wanted: GuestQuery::ALL.into(), ..Self::default() }
     }
 

@@ -21,6 +21,8 @@ pub(super) struct Health {
     pub(super) settings: HealthSection,
     /// `None` if `sensors.health` is off.
     pub(super) hardware: Option<Hardware>,
+    /// Which drives are watched, once that is known.
+    pub(super) drives: Option<String>,
     pub(super) signs: Signs,
     pub(super) response: Response,
     /// The metrics, as of the last reading.

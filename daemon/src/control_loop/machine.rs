@@ -43,7 +43,10 @@ impl ControlLoop {
                 (power.inhibitor, power.switched_off_at) = (Some(why), None);
             }
             MachineEvent::Woke(complaint) => work.extend(Work::notes(wall, Vec::from_iter(complaint))),
-            MachineEvent::Drives(readings) => self.cluster.health.observe(now, wall, &readings),
+            MachineEvent::Drives(readings, status) => {
+                self.cluster.health.observe(now, wall, &readings);
+                self.cluster.health.drives = Some(status);
+            }
             MachineEvent::Checks(readings, problems) => {
                 self.cluster.health.observe(now, wall, &readings);
                 work.extend(Work::notes(wall, self.cluster.health.end_checks(problems)));

@@ -62,7 +62,7 @@ pub enum Work {
     ListGuests,
     /// Fetch the statistics of all domains; the result goes to `on_stats`.
     BulkStats,
-    /// Query the guest with this UUID and name; the result goes to `on_knobs`, `on_metadata` or `on_job`.
+    /// Query the guest with this UUID and name; the result goes to `on_knobs`, `on_metadata`, `on_job` or `on_polling`.
     QueryGuest(GuestId, String, GuestQuery),
     /// Perform the engine's effects. The result of each knob change goes to `on_turned`; other effects are written to the journal.
     Perform(UnixMs, Vec<Effect>),

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use trimtab_policy::knob::{Knob, KnobValue};
+use trimtab_policy::rates::{GuestRates, RoleRates};
 use trimtab_policy::units::{GuestId, MonoNs, UnixMs};
 
 /// Ticks between refreshes of the guest list, in case a lifecycle event was lost.
@@ -16,7 +17,7 @@ const RESYNC_TICKS: u64 = 30;
 const READBACK_TICKS: u64 = 30;
 /// Ticks between reads of a guest whose knobs Trimtab has changed: an admin's override must be noticed soon, even if its event is lost.
 const READBACK_TURNED_TICKS: u64 = 5;
-/// Ticks between checks for an active libvirt job, and between retries of unread metadata.
+/// Ticks between checks for an active libvirt job, retries of unread metadata and readings of halt polling.
 const JOB_TICKS: u64 = 5;
 /// Maximum number of guests per tick for each periodic query, which stretches the periods above 50 guests. Assumes that libvirt handles
 /// about 100 queries per second (200 guests, two cores), some of which admins need.
@@ -136,6 +137,21 @@ impl ControlLoop {
         self.send_next_queries(id)
     }
 
+    /// Records a guest's time of halt polling.
+    pub fn on_polling(
+        &mut self,
+        now: MonoNs,
+        id: GuestId,
+        answer: &Result<Option<u64>, LibvirtError>,
+    ) -> Vec<Work> {
+        if let Some(guest) = self.answered(id, GuestQuery::Polling, answer)
+            && let Ok(Some(ns)) = answer
+        {
+            guest.next.polled = Some((now, *ns));
+        }
+        self.send_next_queries(id)
+    }
+
     /// Marks a query as complete and returns its guest, or `None` if the reply is stale.
     fn answered<T>(
         &mut self,
@@ -208,7 +224,13 @@ impl ControlLoop {
             let often = phase.is_multiple_of(JOB_TICKS.max(least));
             let job = often.then_some(GuestQuery::Job);
             let metadata = (often && !guest.is_known).then_some(GuestQuery::Metadata);
-            self.query_queue.enqueue(id, guest, knobs.into_iter().chain(job).chain(metadata));
+            // Asking may interrupt its vCPUs. That is nothing to a guest that leaves guest mode all the time, unless it is isolated.
+            let is_isolated =
+                |vcpu: &RoleRates| vcpu.last_cpu.is_none_or(|cpu| self.sensors.is_isolated(cpu));
+            let may_poll = |rates: &GuestRates| rates.may_poll() && !rates.vcpus().any(is_isolated);
+            let polling =
+                (often && self.rates.guests.get(&id).is_some_and(may_poll)).then_some(GuestQuery::Polling);
+            self.query_queue.enqueue(id, guest, [knobs, job, metadata, polling].into_iter().flatten());
         }
         self.send_queries(work);
     }

@@ -45,7 +45,7 @@ impl QueryQueue {
 
     /// Marks the guest's queries in flight as stale.
     pub(super) fn mark_stale(&mut self, id: GuestId) {
-        let of_guest = (id, GuestQuery::Knobs)..=(id, GuestQuery::Job);
+        let of_guest = (id, GuestQuery::Knobs)..=(id, GuestQuery::Polling);
         self.in_flight.range_mut(of_guest).for_each(|(_, stale)| *stale = true);
     }
 

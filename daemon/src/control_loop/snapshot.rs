@@ -27,7 +27,10 @@ impl ControlLoop {
             let missed = rates.wait.map(|_| rates.roles.iter().map(RoleRates::missed).sum::<f64>());
             *wait_s += missed.unwrap_or_default() * dt_s;
         }
-        let run: Option<f64> = latest.guests.values().map(|rates| rates.run).sum();
+        // A paused guest has no rates, and uses next to nothing.
+        let runs = |id: &GuestId| self.guests.get(id).is_none_or(|guest| !guest.next.state.is_stopped());
+        let run: Option<f64> =
+            latest.guests.iter().filter(|(id, _)| runs(id)).map(|(_, rates)| rates.run).sum();
         // A guest's threads are read a moment later than the CPUs.
         let others = latest.host.cpus.values().sum::<f64>() - run.unwrap_or(f64::INFINITY);
         self.cluster.others_s += others.max(0.0) * dt_s;

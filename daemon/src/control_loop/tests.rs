@@ -3,6 +3,7 @@
 mod cluster;
 mod lives;
 mod machine;
+mod polling;
 mod undo;
 
 use super::guests::GuestMetadata;
@@ -327,6 +328,7 @@ fn a_crowd_is_asked_one_after_the_other() {
             GuestQuery::Job => rig
                 .control
                 .on_job(id, &Err(LibvirtError::BackedOff { subject: "g".to_owned(), retry_in_ms: 1 })),
+            GuestQuery::Polling => panic!("nothing is known of its vCPUs"),
         };
     }
     assert_eq!(asked, 150);

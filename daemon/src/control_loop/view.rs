@@ -4,6 +4,7 @@ use super::ControlLoop;
 use super::guests::TrackedGuest;
 use crate::handle::View;
 use crate::records::{GuestRecord, ManagerRecord, OriginalRecord};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use trimtab_policy::decision::HeldKnob;
 use trimtab_policy::host::Guest;
@@ -24,9 +25,6 @@ impl ControlLoop {
     /// Publishes a new view.
     pub(super) fn publish(&mut self, wall: UnixMs) {
         let host = &self.rates.host;
-        // For a family that another tuner has disabled, the reason replaces the sensors' entry.
-        let disabled =
-            self.engine.host().disabled.iter().map(|(of, why)| (of.to_string(), format!("off: {why}")));
         let power = &self.cluster.power;
         let off_s = power.sleep.record.off_s;
         let status = ManagerRecord {
@@ -37,7 +35,7 @@ impl ControlLoop {
             paused: self.engine.is_paused(),
             libvirt: self.libvirt_status.clone(),
             store: self.store_health.clone(),
-            sensors: self.sensors.status().into_iter().chain(disabled).collect(),
+            sensors: self.sensor_status(),
             cpus: host.cpus.keys().copied().collect::<CpuSet>().to_string(),
             host_busy: host.busy,
             host_pressure: host.pressure.cpu,
@@ -68,6 +66,25 @@ impl ControlLoop {
         self.view.send_replace(Arc::new(view));
     }
 
+    /// What is being watched and what is not, by sensor.
+    fn sensor_status(&self) -> BTreeMap<String, String> {
+        let mut status = self.sensors.status();
+        status.insert("energy".to_owned(), self.energy.status().to_owned());
+        let health = &self.cluster.health;
+        let (hardware, drives) = match &health.hardware {
+            Some(hardware) => {
+                (hardware.status(), health.drives.as_deref().unwrap_or("off: udisks2 has not answered"))
+            }
+            None => ("off: by configuration".to_owned(), "off: by configuration"),
+        };
+        status.extend([("hardware".to_owned(), hardware), ("drives".to_owned(), drives.to_owned())]);
+        // For a family that another tuner has disabled, the reason replaces the sensors' entry.
+        status.extend(
+            self.engine.host().disabled.iter().map(|(of, why)| (of.to_string(), format!("off: {why}"))),
+        );
+        status
+    }
+
     fn guest_record(&self, id: GuestId, guest: &TrackedGuest) -> GuestRecord {
         let known = self.engine.host().guests.get(&id);
         let found = known.map(|known| &known.finding);
@@ -78,6 +95,7 @@ impl ControlLoop {
             GuestState::Running => "running",
             GuestState::Paused => "paused",
             GuestState::Other => "other",
+            GuestState::Unknown => "unknown",
         };
         GuestRecord {
             uuid: id.to_string(),

@@ -296,6 +296,14 @@ impl Hypervisor for LibvirtDbus {
         Ok(kind != 0 && operation != Some(BACKUP))
     }
 
+    async fn polled_ns(&self, id: GuestId) -> Result<Option<u64>, LibvirtError> {
+        let limit = self.link.config.read_timeout;
+        let get = |domain: DomainProxy<'static>| async move {
+            domain.get_stats(stats::CPU_TOTAL, stats::NOWAIT).await
+        };
+        Ok(self.domain("GetStats", id, limit, get).await?.polled_ns)
+    }
+
     async fn domain_status(&self, id: GuestId) -> Result<Option<DomainStatus>, LibvirtError> {
         moving::domain_status(&self.link, id, self.path_of(id)).await
     }

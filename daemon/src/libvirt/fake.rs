@@ -283,6 +283,10 @@ impl Hypervisor for FakeHypervisor {
         self.about("GetJobStats", id, |world, id| world.read(id, |guest| guest.job)).await
     }
 
+    async fn polled_ns(&self, id: GuestId) -> Result<Option<u64>, LibvirtError> {
+        self.about("GetStats", id, |world, id| world.read(id, |_| None)).await
+    }
+
     async fn domain_status(&self, id: GuestId) -> Result<Option<DomainStatus>, LibvirtError> {
         self.check_connected()?;
         let found = |guest: &FakeGuest| DomainStatus {

@@ -185,6 +185,9 @@ pub trait Hypervisor: Send + Sync + 'static {
     fn set_held(&self, id: GuestId, xml: &str) -> impl Future<Output = Result<(), LibvirtError>> + Send;
     /// Whether a libvirt job other than a backup, such as a migration, is active.
     fn job_active(&self, id: GuestId) -> impl Future<Output = Result<bool, LibvirtError>> + Send;
+    /// The time for which KVM has polled for the guest's halted vCPUs, ns; `None` if libvirt cannot tell. In qemu 7.1 to 8.0 this
+    /// interrupts every vCPU of the guest.
+    fn polled_ns(&self, id: GuestId) -> impl Future<Output = Result<Option<u64>, LibvirtError>> + Send;
     /// The state of the guest's instance on this host; `None` if it is not active here.
     fn domain_status(
         &self,

@@ -13,6 +13,8 @@ use zbus::{Type, Variant};
 
 /// `VIR_DOMAIN_STATS_STATE`: needs no monitor.
 pub(super) const STATE: u32 = 1;
+/// `VIR_DOMAIN_STATS_CPU_TOTAL`: asks the monitor for KVM's statistics of each vCPU (`qemuDomainGetStatsCpuHaltPollTime`).
+pub(super) const CPU_TOTAL: u32 = 2;
 /// `VIR_DOMAIN_STATS_BALLOON`: asks the monitor.
 pub(super) const BALLOON: u32 = 4;
 /// `VIR_DOMAIN_STATS_INTERFACE`: read from the host's interfaces, needs no monitor.
@@ -44,6 +46,8 @@ pub(super) enum Coverage {
 pub(super) struct Record {
     pub(super) stats: GuestStats,
     pub(super) coverage: Coverage,
+    /// The time of halt polling, successful or not, ns.
+    pub(super) polled_ns: Option<u64>,
 }
 
 /// A `GetAllDomainStats` reply: the name and statistics of each domain.
@@ -67,13 +71,16 @@ impl<'de> Visitor<'de> for RecordVisitor {
         f.write_str("statistics of a domain")
     }
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Record, A::Error> {
-        let (mut stats, mut has_rss) = (GuestStats::default(), false);
+        let (mut stats, mut has_rss, mut polled_ns) = (GuestStats::default(), false, None);
         while let Some(key) = map.next_key::<&str>()? {
             if wanted(key) {
                 let value = map.next_value::<Variant<'_>>()?;
                 put(&mut stats, key, &value);
                 // Like disk counters, this is only reported if libvirt got the domain's job lock.
                 has_rss |= key == "balloon.rss";
+            } else if matches!(key, "cpu.haltpoll.success.time" | "cpu.haltpoll.fail.time") {
+                let ns = number(&map.next_value::<Variant<'_>>()?);
+                polled_ns = ns.map(|ns| ns.saturating_add(polled_ns.unwrap_or(0)));
             } else {
                 map.next_value::<IgnoredAny>()?;
             }
@@ -83,7 +90,7 @@ impl<'de> Visitor<'de> for RecordVisitor {
         let reported = stats.memory.filter(|memory| memory.updated_s > 0 && memory.total_kib > 0);
         stats.memory = reported.map(|memory| MemoryStats { current_kib, ..memory });
         let coverage = check_coverage(&mut stats, has_rss);
-        Ok(Record { stats, coverage })
+        Ok(Record { stats, coverage, polled_ns })
     }
 }
 
@@ -276,6 +283,14 @@ mod tests {
         let nets = stats.nets.as_ref().unwrap();
         assert_eq!((nets.len(), nets[0].tx_bytes), (1, Some(13)));
         assert_eq!(records[0].coverage, Coverage::Complete);
+    }
+
+    #[test]
+    fn halt_polling_counts_whether_it_succeeds_or_not() {
+        let times = [("cpu.haltpoll.success.time", 30), ("cpu.haltpoll.fail.time", 12), ("cpu.time", 900)];
+        let records =
+            decode(&[("kvm", times.map(|(key, ns)| (key, Variant::U64(ns))).into()), ("tcg", vec![])]);
+        assert_eq!((records[0].polled_ns, records[1].polled_ns), (Some(42), None));
     }
 
     #[test]

@@ -35,8 +35,8 @@ pub enum Job {
 /// A result for the control loop.
 #[derive(Debug)]
 pub enum MachineEvent {
-    /// What udisks2 knows about the drives.
-    Drives(Vec<Reading>),
+    /// What udisks2 knows about the drives, and a line on which of them are watched.
+    Drives(Vec<Reading>, String),
     /// The results of the health checks, and a message for each that gave none.
     Checks(Vec<Reading>, Vec<String>),
     /// What logind has against switching off, if anything.

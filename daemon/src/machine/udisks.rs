@@ -1,10 +1,11 @@
 //! Follows the SMART and NVMe warnings that udisks2 collects (data/org.freedesktop.UDisks2.xml in its source; NVMe since 2.10).
 //!
-//! Must not: start udisks2, or ask it to touch a disk.
+//! Must not: start udisks2, or ask it to touch a disk. trimtabd.service wants it, so an admin can stop or mask it.
 
 use super::MachineEvent;
 use crate::bus::Bus;
 use futures_util::StreamExt as _;
+use futures_util::stream::SelectAll;
 use std::collections::HashMap;
 use std::num::NonZero;
 use std::time::Duration;
@@ -17,8 +18,14 @@ use zbus::{MessageStream, OwnedObjectPath, OwnedVariant};
 const REFRESH: Duration = Duration::from_secs(600);
 /// The pause after a change, in which those of the other drives arrive.
 const SETTLE: Duration = Duration::from_secs(5);
-const CHANGES: &str =
-    "type='signal',sender='org.freedesktop.UDisks2',path_namespace='/org/freedesktop/UDisks2/drives'";
+/// The most unwatched drives that the status names.
+const MAX_NAMED: usize = 8;
+/// A drive has changed, has come or gone, and udisks2 itself has.
+const CHANGES: [&str; 3] = [
+    "type='signal',sender='org.freedesktop.UDisks2',path_namespace='/org/freedesktop/UDisks2/drives'",
+    "type='signal',sender='org.freedesktop.UDisks2',interface='org.freedesktop.DBus.ObjectManager'",
+    "type='signal',sender='org.freedesktop.DBus',member='NameOwnerChanged',arg0='org.freedesktop.UDisks2'",
+];
 
 /// Properties by interface and name.
 type Object = HashMap<String, HashMap<String, OwnedVariant>>;
@@ -46,16 +53,58 @@ pub(super) async fn watch(bus: Bus, results: UnboundedSender<MachineEvent>) {
 
 async fn report_and_wait(bus: &Bus, results: &UnboundedSender<MachineEvent>) -> zbus::Result<()> {
     let connection = bus.builder().build().await?;
-    let mut changes = MessageStream::for_match_rule(CHANGES, &connection, NonZero::new(1024)).await?;
-    match UdisksProxy::new(&connection).await?.get_managed_objects().await {
-        Ok(all) => {
-            let readings = all.keys().filter_map(|path| drive(&all, path)).flatten().collect();
-            drop(results.send(MachineEvent::Drives(readings)));
-        }
-        Err(error) => tracing::debug!(%error, "udisks2 does not answer"),
+    let mut changes = SelectAll::new();
+    for rule in CHANGES {
+        changes.push(MessageStream::for_match_rule(rule, &connection, NonZero::new(1024)).await?);
     }
+    let event = match UdisksProxy::new(&connection).await?.get_managed_objects().await {
+        Ok(all) => MachineEvent::Drives(
+            all.keys().filter_map(|path| drive(&all, path)).flatten().collect(),
+            status(&all),
+        ),
+        Err(error) => {
+            tracing::debug!(%error, "udisks2 does not answer");
+            MachineEvent::Drives(Vec::new(), "off: udisks2 does not run".to_owned())
+        }
+    };
+    drop(results.send(event));
     changes.next().await;
     Ok(())
+}
+
+/// Which drives are watched, for `trimtabctl status`.
+fn status(all: &Objects) -> String {
+    let is_fixed = |object: &Object| {
+        property::<bool>(object, "Drive", "MediaRemovable") != Some(true)
+            && property::<String>(object, "Drive", "ConnectionBus").is_some_and(|bus| bus != "usb")
+    };
+    let fixed = all.iter().filter(|(_, object)| is_fixed(object)).map(|(path, _)| path);
+    let (watched, unwatched): (Vec<_>, Vec<_>) = fixed.partition(|path| drive(all, path).is_some());
+    let mut disks: Vec<String> = unwatched.iter().flat_map(|path| disks(all, path)).collect();
+    disks.sort();
+    let more = match disks.len().saturating_sub(MAX_NAMED) {
+        0 => String::new(),
+        more => format!(" and {more} more"),
+    };
+    disks.truncate(MAX_NAMED);
+    let rest = if disks.is_empty() {
+        String::new()
+    } else {
+        format!("; no SMART data of {}{more}", disks.join(" "))
+    };
+    format!("{} watched by udisks2{rest}", watched.len())
+}
+
+/// The block devices of a drive, sorted.
+fn disks(all: &Objects, drive: &OwnedObjectPath) -> Vec<String> {
+    let blocks = all.iter().filter(|(_, block)| {
+        property::<OwnedObjectPath>(block, "Block", "Drive").as_ref() == Some(drive)
+            && !block.contains_key("org.freedesktop.UDisks2.Partition")
+    });
+    let mut disks: Vec<String> =
+        blocks.filter_map(|(path, _)| Some(path.as_str().rsplit('/').next()?.to_owned())).collect();
+    disks.sort();
+    disks
 }
 
 fn property<T: TryFrom<OwnedVariant>>(object: &Object, interface: &str, name: &str) -> Option<T> {
@@ -79,13 +128,7 @@ fn drive(all: &Objects, path: &OwnedObjectPath) -> Option<[Reading; 2]> {
         return None;
     };
     let failures: Vec<String> = warnings.extract_if(.., |warning| warning == "readonly").collect();
-    let blocks = all.iter().filter(|(_, block)| {
-        property::<OwnedObjectPath>(block, "Block", "Drive").as_ref() == Some(path)
-            && !block.contains_key("org.freedesktop.UDisks2.Partition")
-    });
-    let mut disks: Vec<String> =
-        blocks.filter_map(|(path, _)| Some(path.as_str().rsplit('/').next()?.to_owned())).collect();
-    disks.sort();
+    let disks = disks(all, path);
     // Device names can change at a reboot, so they are only a detail.
     let part = format!("disk {}, serial {}", about("Model"), about("Serial"));
     Some([(Kind::DiskWarning, warnings), (Kind::DiskFailed, failures)].map(|(kind, found)| Reading {

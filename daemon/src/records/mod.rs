@@ -114,7 +114,7 @@ record! {
         /// UUID of the domain, which survives a rename.
         #[emits_changed_signal = "const"]
         pub uuid: String,
-        /// running, paused or other.
+        /// running, paused or other; unknown until libvirt has told.
         pub state: String,
         /// Process ID of qemu; missing if unknown.
         pub pid: Option<i32>,

@@ -18,6 +18,15 @@ const PARTITIONS: [&str; 2] = ["machine.slice", "machine"];
 /// CPUs taken from the scheduler at boot (`isolcpus=`), below the sysfs root.
 const ISOLATED: &str = "devices/system/cpu/isolated";
 
+/// CPUs that run without the kernel's tick (`nohz_full=`), below the sysfs root.
+const TICKLESS: &str = "devices/system/cpu/nohz_full";
+
+/// The CPUs that the admin wants nobody to interrupt.
+pub(super) fn undisturbed(sys_root: &Path) -> CpuSet {
+    let lists = [ISOLATED, TICKLESS].map(|file| cpu_list(&std::fs::read(sys_root.join(file)).ok()?));
+    lists.into_iter().flatten().fold(CpuSet::new(), |all, cpus| all.or(&cpus))
+}
+
 /// The cached topology, and the CPU sets that invalidate it.
 #[derive(Debug)]
 pub(super) struct TopologySensor {

@@ -2,10 +2,11 @@
 //!
 //! Sources in Linux 6.12: arch/x86/events/rapl.c and drivers/hwmon/acpi_power_meter.c.
 
+use super::SETTINGS_TICKS;
 use super::files::{children, text};
 use perf_event::events::Dynamic;
 use perf_event::{Builder, Counter};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::sync::watch;
 use trimtab_policy::topology::CpuSet;
@@ -18,22 +19,47 @@ pub struct Energy {
     /// Each with its joules per count.
     counters: Vec<(Counter, f64)>,
     meter: Option<watch::Receiver<Option<f64>>>,
+    /// Where sysfs is, and whether perf may be used.
+    source: Option<(PathBuf, bool)>,
+    reads: u64,
 }
 
 impl Energy {
     /// Opens what is there.
     pub fn open(sys_root: &Path, use_perf: bool) -> Self {
-        let pmu = sys_root.join("bus/event_source/devices/power");
-        // `energy-cores` is a part of `energy-pkg`.
-        let events = ["energy-pkg", "energy-ram"].into_iter().filter(|_| use_perf);
-        Self {
-            counters: events.filter_map(|event| counters(&pmu, event)).flatten().collect(),
-            meter: meter(sys_root),
+        let mut energy = Self { source: Some((sys_root.to_owned(), use_perf)), ..Self::default() };
+        energy.open_missing();
+        energy
+    }
+
+    /// Both come from modules, which udev may load after the daemon has started.
+    fn open_missing(&mut self) {
+        let Some((sys_root, use_perf)) = &self.source else { return };
+        if self.counters.is_empty() && *use_perf {
+            let pmu = sys_root.join("bus/event_source/devices/power");
+            // `energy-cores` is a part of `energy-pkg`.
+            let events = ["energy-pkg", "energy-ram"].into_iter();
+            self.counters = events.filter_map(|event| counters(&pmu, event)).flatten().collect();
+        }
+        self.meter = self.meter.take().or_else(|| meter(sys_root));
+    }
+
+    /// What is read, for `trimtabctl status`.
+    pub fn status(&self) -> &'static str {
+        match (self.meter.is_some(), self.counters.is_empty()) {
+            (true, false) => "power meter and RAPL",
+            (true, true) => "power meter",
+            (false, false) => "RAPL",
+            (false, true) => "off: no RAPL counters and no ACPI power meter",
         }
     }
 
-    /// The energy that CPUs and memory have used since the counters were opened.
+    /// The energy that CPUs and memory have used since the counters were opened. Call it once a tick.
     pub fn cpu_joules(&mut self) -> Option<f64> {
+        self.reads += 1;
+        if self.reads.is_multiple_of(SETTINGS_TICKS) {
+            self.open_missing();
+        }
         let each =
             self.counters.iter_mut().map(|(counter, scale)| Some(counter.read().ok()? as f64 * *scale));
         each.sum::<Option<f64>>().filter(|joules| *joules > 0.0)
@@ -72,4 +98,22 @@ fn meter(sys_root: &Path) -> Option<watch::Receiver<Option<f64>>> {
         }
     });
     Some(watts)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_meter_whose_module_comes_late_is_found() {
+        let sys = tempfile::tempdir().unwrap();
+        let mut energy = Energy::open(sys.path(), true);
+        assert!(energy.status().starts_with("off: "));
+        let dir = sys.path().join("class/hwmon/hwmon3");
+        std::fs::create_dir_all(&dir).unwrap();
+        std::fs::write(dir.join("name"), "power_meter\n").unwrap();
+        std::fs::write(dir.join("power1_average"), "212000000\n").unwrap();
+        assert!((0..SETTINGS_TICKS).all(|_| energy.cpu_joules().is_none()));
+        assert_eq!(energy.status(), "power meter");
+    }
 }

@@ -125,7 +125,7 @@ pub(super) fn file_name(path: &Path) -> &str {
 pub(super) struct HostFile(Option<OwnedFd>);
 
 impl HostFile {
-    /// Opens it. A missing file is absent for the life of the daemon.
+    /// Opens it, if it is there.
     pub(super) fn open(path: &Path) -> Self {
         Self(open(path, OFlags::empty()).ok())
     }

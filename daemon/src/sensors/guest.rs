@@ -2,7 +2,7 @@
 //!
 //! The link count of `/proc/PID/task` is 2 plus the number of threads, so one `fstat` per tick detects new and exited threads. A failed
 //! read and a periodic rescan catch replaced ones. `schedstat` is read at every tick. `stat` costs four times as much, so it is only read
-//! if the thread has run since, and, without delay accounting, only every few ticks.
+//! if the thread has run since, and, without delay accounting, only every few ticks. A vCPU of KVM needs it at every tick, for its guest time.
 
 use super::Context;
 use super::files::{self, Budget, RelPath};

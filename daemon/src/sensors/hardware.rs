@@ -1,11 +1,14 @@
 //! Reads the kernel's error counters and device states. All files are world-readable, and stay open between scans.
 //!
 //! Sources in Linux 6.12: ABI/testing/sysfs-devices-edac, sysfs-bus-pci-devices-aer_stats and admin-guide/md.rst in Documentation/,
-//! mm/memory-failure.c, arch/x86/kernel/irq.c, drivers/thermal/intel/therm_throt.c and drivers/nvme/host/sysfs.c.
+//! mm/memory-failure.c, arch/x86/kernel/irq.c and drivers/nvme/host/sysfs.c.
+
+mod heat;
 
 use super::files::{HostFile, children, file_name, text};
+use heat::Socket;
 use rustix::process::{Resource, getrlimit};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use trimtab_policy::health::{Kind, Reading};
 
@@ -31,6 +34,10 @@ pub struct Hardware {
     proc_root: PathBuf,
     sys_root: PathBuf,
     probes: Vec<Probe>,
+    /// The CPU sockets by their number.
+    sockets: BTreeMap<String, Socket>,
+    /// The NVMe controllers that have been seen, by their PCI device, each with the reading for the loss of its driver.
+    controllers: BTreeMap<PathBuf, Reading>,
     round: usize,
     interrupts_due: usize,
     machine_checks: Option<u64>,
@@ -48,7 +55,7 @@ impl Hardware {
             self.probes.clear();
             self.scan_memory();
             self.scan_storage();
-            self.scan_sockets();
+            heat::scan(&self.sys_root, &mut self.sockets);
             self.scan_pci();
         }
         if self.round >= self.interrupts_due {
@@ -68,7 +75,26 @@ impl Hardware {
             Some(reading)
         };
         let cpus = self.machine_checks.map(|count| Reading::new(Kind::MachineCheck, "CPUs", count));
-        self.probes.iter().filter_map(read).chain(cpus).collect()
+        let heat = self.sockets.values_mut().filter_map(Socket::read);
+        self.controllers.retain(|device, _| device.exists());
+        let dropped = self
+            .controllers
+            .iter()
+            .map(|(device, it)| Reading { value: is_dropped(device).into(), ..it.clone() });
+        self.probes.iter().filter_map(read).chain(cpus).chain(heat).chain(dropped).collect()
+    }
+
+    /// What this machine does not report, for `trimtabctl status`.
+    pub fn status(&self) -> String {
+        let lacks = |kind| !self.probes.iter().any(|probe| probe.reading.kind == kind);
+        let all = [
+            (lacks(Kind::MemoryCorrected), "memory errors (no EDAC driver)"),
+            (self.machine_checks.is_none(), "machine checks"),
+            (lacks(Kind::PcieFatal), "PCIe errors (no AER)"),
+            (self.sockets.is_empty(), "throttling by heat"),
+        ];
+        let unwatched: Vec<&str> = all.iter().filter(|(lacks, _)| *lacks).map(|(_, what)| *what).collect();
+        if unwatched.is_empty() { "on".to_owned() } else { format!("not watched: {}", unwatched.join("; ")) }
     }
 
     fn add(&mut self, path: PathBuf, kind: Kind, part: &str, parse: Parser) -> Option<&mut Reading> {
@@ -105,23 +131,11 @@ impl Hardware {
         }
     }
 
-    fn scan_sockets(&mut self) {
-        let mut seen = BTreeSet::new();
-        for cpu in children(&self.sys_root.join("devices/system/cpu"), "cpu") {
-            let file = cpu.join("thermal_throttle/package_throttle_total_time_ms");
-            if file.exists()
-                && let Some(socket) = text(&cpu.join("topology/physical_package_id"))
-                && seen.insert(socket.clone())
-            {
-                // Each CPU counts for itself, so another CPU's counter must have another name.
-                let part = format!("CPU socket {socket} ({})", file_name(&cpu));
-                self.add(file, Kind::Throttled, &part, |ms| Some(last_number(ms)? / 1000));
-            }
-        }
-    }
-
     fn scan_pci(&mut self) {
         let slots = children(&self.sys_root.join("bus/pci/slots"), "");
+        // Only a hot-plug driver gives its slots this file (drivers/pci/hotplug/pci_hotplug_core.c).
+        let hot_plug = slots.iter().filter(|slot| slot.join("adapter").exists());
+        let hot_plug: Vec<String> = hot_plug.filter_map(|slot| text(&slot.join("address"))).collect();
         let slots: Vec<_> =
             slots.iter().filter_map(|slot| Some((text(&slot.join("address"))?, file_name(slot)))).collect();
         for device in children(&self.sys_root.join("bus/pci/devices"), "") {
@@ -132,7 +146,10 @@ impl Hardware {
             let slot = slots.iter().find(|(prefix, _)| address.starts_with(prefix));
             let slot = slot.map(|(_, name)| format!(" in slot {name}")).unwrap_or_default();
             let part = format!("PCI device {address}{slot}");
-            self.add(device.join("aer_dev_fatal"), Kind::PcieFatal, &part, last_number);
+            let is_hot_plug =
+                bus_below(&device).is_some_and(|bus| hot_plug.iter().any(|slot| slot.starts_with(&bus)));
+            let fatal = if is_hot_plug { without_removals } else { last_number };
+            self.add(device.join("aer_dev_fatal"), Kind::PcieFatal, &part, fatal);
             self.add(device.join("aer_dev_nonfatal"), Kind::PcieNonFatal, &part, last_number);
             self.add(device.join("aer_dev_correctable"), Kind::PcieCorrected, &part, last_number);
         }
@@ -153,11 +170,37 @@ impl Hardware {
             }
             let part = format!("{} ({}, serial {})", file_name(&controller), about("model"), about("serial"));
             let is_dead = |state: &str| Some(u64::from(state.trim() == "dead"));
+            let disks: Vec<String> =
+                children(&controller, "nvme").iter().map(|it| namespace(file_name(it))).collect();
             if let Some(it) = self.add(controller.join("state"), Kind::DiskFailed, &part, is_dead) {
-                it.disks = children(&controller, "nvme").iter().map(|it| namespace(file_name(it))).collect();
+                it.disks.clone_from(&disks);
+            }
+            if let Ok(device) = controller.join("device").canonicalize() {
+                let detail = "its driver has let go of it".to_owned();
+                self.controllers
+                    .insert(device, Reading { detail, disks, ..Reading::new(Kind::DiskWarning, &part, 0) });
             }
         }
     }
+}
+
+/// Whether an NVMe controller's PCI device has been left without a driver, as a dead one is by Linux 6.1 (`nvme_remove_dead_ctrl`). An
+/// admin can do that too, so it is only a warning. One that is being passed through names its next driver first.
+fn is_dropped(device: &Path) -> bool {
+    !device.join("driver").exists()
+        && text(&device.join("driver_override")).is_none_or(|next| next == "(null)")
+}
+
+/// The start of the addresses on the bus that a PCI bridge leads to: `0000:3b:`.
+fn bus_below(bridge: &Path) -> Option<String> {
+    let bus: u8 = text(&bridge.join("secondary_bus_number"))?.parse().ok()?;
+    Some(format!("{}:{bus:02x}:", file_name(bridge).split(':').next()?))
+}
+
+/// The total of a table of PCIe errors, less those of the kind Surprise Down. At a hot-plug slot, that is somebody pulling a drive.
+fn without_removals(table: &str) -> Option<u64> {
+    let removals = table.lines().find_map(|line| last_number(line.strip_prefix("SDES ")?));
+    Some(last_number(table)?.saturating_sub(removals.unwrap_or(0)))
 }
 
 /// The block device of an NVMe namespace. With multipath, `nvme0c1n2` is a path to `nvme0n2`.
@@ -201,39 +244,4 @@ fn machine_checks(interrupts: &str) -> Option<u64> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use proptest::prelude::*;
-
-    #[test]
-    fn a_late_driver_is_found_and_an_array_knows_its_disks() {
-        let root = tempfile::tempdir().unwrap();
-        let put = |path: &str, text: &str| {
-            let path = root.path().join(path);
-            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
-            std::fs::write(path, text).unwrap();
-        };
-        let mut hardware = Hardware::new(root.path(), root.path());
-        assert_eq!(hardware.read(), []);
-        put("block/md0/md/degraded", "1\n");
-        put("block/md0/md/dev-sdb1/state", "faulty\n");
-        put("block/md0/slaves/sda/dev", "8:0\n");
-        put("block/sdb/sdb1/partition", "1\n");
-        std::os::unix::fs::symlink("../../sdb/sdb1", root.path().join("block/md0/slaves/sdb1")).unwrap();
-        let found: Vec<_> = (0..SCAN_EVERY).flat_map(|_| hardware.read()).collect();
-        let (detail, disks) = ("sdb1 faulty".to_owned(), vec!["sda".to_owned(), "sdb".to_owned()]);
-        assert_eq!(found, [Reading { detail, disks, ..Reading::new(Kind::ArrayDegraded, "array md0", 1) }]);
-        assert_eq!(["nvme0n2", "nvme0c11n2"].map(namespace), ["nvme0n2"; 2]);
-    }
-
-    proptest! {
-        #[test]
-        fn counters_are_found_after_any_text(noise in "\\PC*", a: u64, b: u64) {
-            let _ = (last_number(&noise), retired_kib(&noise), machine_checks(&noise), namespace(&noise));
-            assert_eq!(last_number(&format!("{noise}\nTOTAL_ERR_COR {a}\n")), Some(a));
-            assert_eq!(retired_kib(&format!("{noise}\nHardwareCorrupted: {a} kB\nHugetlb: {b} kB")), Some(a));
-            let table = format!("{noise}\n MCE: {a} {b} Machine check exceptions\n MCP: {}", u64::MAX);
-            assert_eq!(machine_checks(&table), Some(a.max(b)));
-        }
-    }
-}
+mod tests;

@@ -13,6 +13,7 @@ mod host;
 pub mod parse;
 pub mod perf;
 pub mod source;
+mod status;
 #[cfg(test)]
 mod tests;
 mod thread;
@@ -139,8 +140,6 @@ struct Context {
     has_sched_stat: bool,
     /// The kernel accounts block I/O delays.
     has_delay_accounting: bool,
-    /// KVM halt polling is enabled.
-    halt_polls: bool,
     /// Context switches and migrations are due for this guest at this tick.
     with_software_events: bool,
 }
@@ -198,7 +197,6 @@ impl Sensors {
             stat_ticks: config.stat_ticks.max(1),
             has_sched_stat: has_sched_stat(&config.proc_root),
             has_delay_accounting: has_delay_accounting(&config.proc_root),
-            halt_polls: halt_polls(&config.sys_root),
             with_software_events: false,
         };
         let hierarchies = Hierarchies::find(&config.cgroup_root);
@@ -217,7 +215,7 @@ impl Sensors {
             budget: config.descriptors.map_or_else(Budget::of_process, Budget::new),
             hierarchies,
             config,
-            about: describe_host(),
+            about: status::describe_host(),
             sources: Vec::new(),
             together: OverlapSampler::default(),
         })
@@ -253,10 +251,7 @@ impl Sensors {
             self.adopt_vhost();
         }
         if tick % SETTINGS_TICKS == 1 {
-            self.tuners = tuners::find(&self.config);
-            self.context.has_delay_accounting = has_delay_accounting(&self.config.proc_root);
-            // The kvm module may be loaded after the daemon has started.
-            self.context.halt_polls = halt_polls(&self.config.sys_root);
+            self.look_again();
         }
         self.cpu_groups = guests_groups(&self.config, &self.hierarchies, !self.guests.is_empty());
         let memory = self.host.memory();
@@ -273,6 +268,26 @@ impl Sensors {
             tuners: self.tuners.clone(),
             ..HostSample::default()
         }
+    }
+
+    /// Finds out anew what the host has. Modules, mounts and other services come in any order, and admins change settings.
+    fn look_again(&mut self) {
+        let SensorsConfig { proc_root, sys_root, cgroup_root, perf, .. } = &self.config;
+        self.tuners = tuners::find(&self.config);
+        self.context.has_delay_accounting = has_delay_accounting(proc_root);
+        self.host = HostSensor::open(proc_root, self.context.tick_ns);
+        self.perf.refresh(proc_root, *perf);
+        self.perf.isolated = allowed::undisturbed(sys_root);
+        let hierarchies = Hierarchies::find(cgroup_root);
+        if hierarchies != self.hierarchies {
+            self.topology = TopologySensor::open(&self.config, &hierarchies);
+            self.hierarchies = hierarchies;
+        }
+    }
+
+    /// Whether the admin wants nobody to interrupt this CPU.
+    pub fn is_isolated(&self, cpu: u32) -> bool {
+        self.perf.isolated.contains(cpu)
     }
 
     /// Samples the guest whose qemu has this `pid`. `None` if the process does not exist.
@@ -330,6 +345,10 @@ impl Sensors {
         let Some(guest) = self.guests.get_mut(&pid) else { return Default::default() };
         // Quotas and memory placement change rarely.
         let due = phase || guest.sampled_at == guest.found_at;
+        if phase {
+            // qemu runs before libvirt has put it into its group, and a group's pressure files can be switched on later.
+            guest.group = GuestGroup::find(&self.config.proc_root, pid, &self.hierarchies);
+        }
         if due || quota_changed {
             guest.group.find_quotas();
         }
@@ -352,56 +371,6 @@ impl Sensors {
         if let Some(guest) = self.guests.get_mut(&pid) {
             guest.threads.set_with_io(wanted);
         }
-    }
-
-    /// The state of each sensor, for `trimtabctl status`.
-    pub fn status(&self) -> BTreeMap<String, String> {
-        let mut status = BTreeMap::new();
-        let mut report = |name: &str, text: String| status.insert(name.to_owned(), text);
-        let on = |has: bool, without: &str| if has { "on".to_owned() } else { without.to_owned() };
-        let context = &self.context;
-        report("host", self.about.clone());
-        report(
-            "schedstat",
-            on(context.has_sched_stat, "off: not in this kernel; run time from stat, waits unknown"),
-        );
-        report("blkio-delay", on(context.has_delay_accounting, "off: kernel.task_delayacct is 0"));
-        let older = self.guests.values().filter(|guest| guest.threads.lacks_delays()).count();
-        if context.has_delay_accounting && older > 0 {
-            let text = format!(
-                "unknown of {older} guests: they never waited, or began before kernel.task_delayacct was 1"
-            );
-            report("blkio-delay of guests", text);
-        }
-        if self.guests.values().any(|guest| guest.threads.io_is_denied()) {
-            report("storage", "off: /proc/PID/io is only for the guest's own user".to_owned());
-        }
-        // With hidepid, only root and the mount's gid= group can see other users' processes.
-        if std::fs::read(self.config.proc_root.join("1/stat")).is_err() {
-            let text = "off: /proc hides the processes of others; mount it with hidepid=0, or with gid= of a group of trimtabd's user";
-            report("guests", text.to_owned());
-        }
-        report("psi", on(self.host.has_psi(), "off: no /proc/pressure (old kernel, or booted with psi=0)"));
-        report("perf", self.perf.text());
-        report(
-            "priority",
-            match (self.cpu_groups, &self.config.without_groups) {
-                (CpuGroups::V1, _) => "CPU shares of cgroup v1".to_owned(),
-                (CpuGroups::V2, _) => "CPU weight of cgroup v2".to_owned(),
-                (CpuGroups::None, Some(instead)) => instead.clone(),
-                (CpuGroups::None, None) => "off: no cpu controller of cgroups".to_owned(),
-            },
-        );
-        if !self.tuners.is_empty() {
-            report("others", self.tuners.iter().map(Tuner::to_string).collect::<Vec<_>>().join(", "));
-        }
-        let reopened: usize = self.guests.values().map(|guest| guest.threads.reopened()).sum();
-        let files = match reopened {
-            0 => format!("kept open, at most {}", self.budget.limit()),
-            n => format!("{n} threads opened for each read: more than {} files needed", self.budget.limit()),
-        };
-        report("files", files);
-        status
     }
 
     fn open_guest(&mut self, pid: i32) -> Result<(), Errno> {
@@ -427,25 +396,6 @@ impl Sensors {
 /// The CPU controller that this daemon's guests are in, or would be in.
 fn guests_groups(config: &SensorsConfig, hierarchies: &Hierarchies, has_guests: bool) -> CpuGroups {
     if config.without_groups.is_some() { CpuGroups::None } else { hierarchies.cpu_groups(has_guests) }
-}
-
-/// Describes the OS, kernel and memory. Only called once, because it costs as much as a hundred samples.
-fn describe_host() -> String {
-    use sysinfo::{MemoryRefreshKind, RefreshKind, System};
-    let memory = RefreshKind::nothing().with_memory(MemoryRefreshKind::nothing().with_ram());
-    let total = System::new_with_specifics(memory).map_or_else(
-        |_| "memory unknown".to_owned(),
-        |system| format!("{:.1} GiB", system.total_memory() as f64 / f64::from(1 << 30)),
-    );
-    let name = System::long_os_version().unwrap_or_else(|_| "unknown system".to_owned());
-    let kernel = System::kernel_version().unwrap_or_else(|_| "of unknown version".to_owned());
-    format!("{name}, kernel {kernel}, {total}")
-}
-
-/// Whether KVM halt polling is enabled.
-fn halt_polls(sys_root: &Path) -> bool {
-    let longest = std::fs::read_to_string(sys_root.join("module/kvm/parameters/halt_poll_ns"));
-    longest.is_ok_and(|ns| ns.trim().parse::<u64>().is_ok_and(|ns| ns > 0))
 }
 
 /// Whether the kernel provides `schedstat`. If not, the file is missing or all zeros even for this running process.

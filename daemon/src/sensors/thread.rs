@@ -3,7 +3,7 @@
 use super::Context;
 use super::files::{self, Budget, RelPath};
 use super::parse;
-use super::perf::{PerfSensor, Progress, ThreadPerf};
+use super::perf::{PerfSensor, Progress, Request, ThreadPerf};
 use rustix::io::Errno;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use trimtab_policy::sample::{PerfEvents, ThreadRole, ThreadSample};
@@ -13,9 +13,6 @@ const STAT_SHARE: f64 = 0.7;
 /// The fraction of the budget up to which `io` files stay open; few guests need them.
 const IO_SHARE: f64 = 0.5;
 
-/// Ticks between estimates of a vCPU's halt polling.
-const POLL_TICKS: u64 = 10;
-
 /// Ticks between checks whether a vCPU that makes no progress is sleeping or starved.
 const STARVED_TICKS: u64 = 3;
 /// The fraction of the budget up to which perf events are opened, two to six per thread.
@@ -24,12 +21,12 @@ const PERF_SHARE: f64 = 0.9;
 /// The perf events of a thread.
 #[derive(Debug)]
 enum PerfState {
-    /// The thread is short-lived, or opening failed.
+    /// The thread is short-lived.
     Never,
     /// To be opened at the next sample.
     Pending,
-    /// Open.
-    Open(Box<ThreadPerf>),
+    /// What came of opening these events.
+    Opened(Request, Option<Box<ThreadPerf>>),
 }
 
 /// A thread's open files and the state carried between its samples.
@@ -44,11 +41,8 @@ pub(super) struct Thread {
     io: Option<OwnedFd>,
     /// Run time and slices at the last sample.
     progress: Progress,
-    /// Estimated total time spent in KVM halt polling. It grows by `polling_share` of the run time, which is estimated from the change in
-    /// `cpu_ticks`, the user and system time in `stat`.
-    polled_ns: u64,
-    polling_share: f64,
-    cpu_ticks: Option<(u64, u64)>,
+    /// Its time in guest mode, once it has any: then it is a vCPU of KVM.
+    guest_ns: Option<u64>,
     /// Runnable, but has not run since the last sample.
     starved: bool,
     /// `slices` when `stat` was last read; absent if it never was.
@@ -69,9 +63,7 @@ impl Thread {
             stat: None,
             io: None,
             progress: (None, None),
-            polled_ns: 0,
-            polling_share: 0.0,
-            cpu_ticks: None,
+            guest_ns: None,
             starved: false,
             stat_slices: None,
             last_cpu: None,
@@ -89,7 +81,8 @@ impl Thread {
 
     /// Number of open file descriptors.
     pub(super) fn descriptors(&self) -> usize {
-        let events = if let PerfState::Open(perf) = &self.perf_state { perf.descriptors() } else { 0 };
+        let events =
+            if let PerfState::Opened(_, Some(perf)) = &self.perf_state { perf.descriptors() } else { 0 };
         [&self.sched_stat, &self.stat, &self.io].into_iter().flatten().count() + events
     }
 
@@ -119,11 +112,6 @@ impl Thread {
             sample.slices = Some(seen.slices);
         }
         let progress = (sample.run_ns, sample.slices);
-        if context.halt_polls && !self.role.is_service() {
-            let ran = progress.0.zip(self.progress.0).map_or(0, |(now, then)| now.saturating_sub(then));
-            self.polled_ns += (ran as f64 * self.polling_share) as u64;
-            sample.polled_ns = Some(self.polled_ns);
-        }
         // A vCPU without progress is asleep or starved. Once starved, it stays so until it runs.
         let stalled = context.has_sched_stat && !self.role.is_service() && progress == self.progress;
         self.progress = progress;
@@ -138,19 +126,20 @@ impl Thread {
             self.starved = stat.runnable;
         }
         sample.starved = self.starved;
-        if self.stat_due(sample.slices, context)
+        if self.stat_due(sample.slices, stalled, context)
             && let Some(stat) = files.read::<1024, _>(&mut self.stat, "stat", STAT_SHARE, parse::stat)?
         {
             self.stat_slices = sample.slices;
             self.last_cpu = stat.processor;
-            self.estimate_polling(stat.utime_ticks, stat.stime_ticks);
             let ns = |ticks: u64| ticks.checked_mul(context.tick_ns);
+            self.guest_ns =
+                stat.guest_ticks.filter(|ticks| *ticks > 0 && !self.role.is_service()).and_then(ns);
             self.blkio_ns = stat.blkio_ticks.filter(|_| context.has_delay_accounting).and_then(ns);
             if !context.has_sched_stat {
                 sample.run_ns = stat.utime_ticks.checked_add(stat.stime_ticks).and_then(ns);
             }
         }
-        (sample.last_cpu, sample.blkio_ns) = (self.last_cpu, self.blkio_ns);
+        (sample.last_cpu, sample.blkio_ns, sample.guest_ns) = (self.last_cpu, self.blkio_ns, self.guest_ns);
         let parse_io = |text: &[u8]| Some(parse::io(text));
         if with_io && let Some(io) = files.read::<512, _>(&mut self.io, "io", IO_SHARE, parse_io)? {
             (sample.read_bytes, sample.write_bytes) = (io.read_bytes, io.write_bytes);
@@ -164,7 +153,7 @@ impl Thread {
             tid: self.tid,
             role: self.role,
             run_ns: None,
-            polled_ns: None,
+            guest_ns: None,
             wait_ns: None,
             slices: None,
             starved: false,
@@ -183,32 +172,27 @@ impl Thread {
         perf: &mut PerfSensor,
         budget: &mut Budget,
     ) -> Option<PerfEvents> {
-        if matches!(self.perf_state, PerfState::Pending) {
-            let opened = perf.open(self.tid, budget, PERF_SHARE);
-            self.perf_state = opened.map_or(PerfState::Never, |events| PerfState::Open(Box::new(events)));
+        let wanted = perf.request(self.guest_ns.is_some(), self.last_cpu);
+        match self.perf_state {
+            PerfState::Never => return None,
+            PerfState::Opened(request, _) if request == wanted => {}
+            PerfState::Pending | PerfState::Opened(..) => {
+                let opened = perf.open(self.tid, wanted, budget, PERF_SHARE);
+                self.perf_state = PerfState::Opened(wanted, opened.map(Box::new));
+            }
         }
-        let PerfState::Open(events) = &mut self.perf_state else { return None };
+        let PerfState::Opened(_, Some(events)) = &mut self.perf_state else { return None };
         events.read(progress, context.with_software_events)
     }
 
     /// Whether `stat` has to be read at this tick (see guest.rs for the reasons).
-    fn stat_due(&self, slices: Option<u64>, context: &Context) -> bool {
-        let Some(slices) = slices else { return true };
-        let Some(then) = self.stat_slices else { return true };
+    fn stat_due(&self, slices: Option<u64>, stalled: bool, context: &Context) -> bool {
+        let (Some(slices), Some(then)) = (slices, self.stat_slices) else { return true };
         let is_due =
-            |ticks| context.tick.wrapping_add(u64::from(self.tid.unsigned_abs())).is_multiple_of(ticks);
-        // A polling vCPU keeps running without being rescheduled, so `slices` does not change.
-        let may_poll = context.halt_polls && !self.role.is_service();
-        (may_poll && is_due(POLL_TICKS))
-            || ((context.has_delay_accounting || is_due(context.stat_ticks)) && then != slices)
-    }
-
-    /// Estimates the fraction of run time spent in halt polling. Guest code counts as user time and polling as system time. Other kernel
-    /// work rarely exceeds the user time, so any excess is attributed to polling.
-    fn estimate_polling(&mut self, user: u64, system: u64) {
-        let Some((user_then, system_then)) = self.cpu_ticks.replace((user, system)) else { return };
-        let (user, system) = (user.saturating_sub(user_then), system.saturating_sub(system_then));
-        self.polling_share = system.saturating_sub(user) as f64 / (user + system).max(1) as f64;
+            context.tick.wrapping_add(u64::from(self.tid.unsigned_abs())).is_multiple_of(context.stat_ticks);
+        // A vCPU can keep running without being rescheduled, so `slices` does not tell whether it has run.
+        let has_guest_time = !self.role.is_service() && !stalled && (self.guest_ns.is_some() || is_due);
+        has_guest_time || ((context.has_delay_accounting || is_due) && then != slices)
     }
 }
 

@@ -315,7 +315,14 @@ fn moved(id: &str, guest: &str, from: &str, to: &str) -> MoveView {
 
 /// What was sensed of the host and of the writer; of the burner nothing.
 fn rates() -> Rates {
-    let role = |role, run, wait, last_cpu| RoleRates { role, run, wait, slices_per_s: Some(250.0), last_cpu };
+    let role = |role, run, wait, last_cpu| RoleRates {
+        role,
+        run,
+        in_guest: (!ThreadRole::is_service(role)).then_some(0.9 * run),
+        wait,
+        slices_per_s: Some(250.0),
+        last_cpu,
+    };
     let writer = GuestRates {
         roles: vec![
             role(ThreadRole::Vcpu(0), 0.21, 0.1, Some(1)),

@@ -70,3 +70,42 @@ async fn a_state_that_could_not_be_written_is_written_later() {
     run(machine, Job::AskLogind).await;
     assert!(bus.dir().join("state/machine.json").exists());
 }
+
+/// A drive of which udisks2 has no SMART data, as any NVMe drive before its version 2.10.
+struct Drive;
+
+#[zbus::interface(name = "org.freedesktop.UDisks2.Drive")]
+impl Drive {
+    #[zbus(property)]
+    fn connection_bus(&self) -> &str {
+        ""
+    }
+}
+
+struct Block;
+
+#[zbus::interface(name = "org.freedesktop.UDisks2.Block")]
+impl Block {
+    #[zbus(property)]
+    fn drive(&self) -> zbus::OwnedObjectPath {
+        "/org/freedesktop/UDisks2/drives/d".try_into().unwrap()
+    }
+}
+
+#[tokio::test]
+async fn udisks2_may_start_after_the_daemon() {
+    let bus = PrivateBus::start();
+    let mut machine =
+        Machine::start(bus.bus(), bus.dir().into(), bus.dir().join("wake"), true, || ready(Ok(0)));
+    let mut status = async || {
+        let event = tokio::time::timeout(std::time::Duration::from_secs(60), machine.events.recv()).await;
+        let Ok(Some(MachineEvent::Drives(_, status))) = event else { panic!("{event:?}") };
+        status
+    };
+    assert_eq!(status().await, "off: udisks2 does not run");
+    let udisks = bus.bus().builder().serve_at("/org/freedesktop/UDisks2", fdo::ObjectManager);
+    let udisks = udisks.serve_at("/org/freedesktop/UDisks2/drives/d", Drive);
+    let udisks = udisks.serve_at("/org/freedesktop/UDisks2/block_devices/nvme0n1", Block);
+    let _udisks = udisks.name("org.freedesktop.UDisks2").build().await.unwrap();
+    assert_eq!(status().await, "0 watched by udisks2; no SMART data of nvme0n1");
+}

@@ -10,7 +10,7 @@
       <annotation name="org.gtk.GDBus.DocString" value="UUID of the domain, which survives a rename."/>
     </property>
     <property name="State" type="s" access="read">
-      <annotation name="org.gtk.GDBus.DocString" value="running, paused or other."/>
+      <annotation name="org.gtk.GDBus.DocString" value="running, paused or other; unknown until libvirt has told."/>
     </property>
     <property name="Pid" type="i" access="read">
       <annotation name="org.gtk.GDBus.DocString" value="Process ID of qemu; missing if unknown."/>

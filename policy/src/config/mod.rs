@@ -96,7 +96,8 @@ config_section! {
         /// A guest counts as waiting for CPUs when it loses more than this percentage of its speed.
         // The same tolerance as the floor's.
         contention_pct: f64 = 10.0, range 1.0..=100.0;
-        /// A guest counts as idle when it wants less than this percentage of one CPU.
+        /// A guest counts as idle when its own work wants less than this percentage of one CPU. qemu's main thread does not
+        /// count, and under KVM neither does the time that vCPUs spend outside the guest.
         // The timer ticks and daemons of an idle Linux guest stay below it, even under TCG.
         idle_cpu_pct: f64 = 5.0, range 0.1..=100.0;
         /// A guest counts as doing I/O at this many disk requests per second.

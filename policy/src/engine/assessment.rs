@@ -154,6 +154,9 @@ impl Assessment {
         guest: &Guest,
         idle: &IdleOutside,
     ) -> Option<Finding> {
+        if guest.state.is_stopped() {
+            return Some(Finding::stopped());
+        }
         let config = &host.config.identify;
         let features = self.features(host, guest, config.window_ms, guest.stable_since);
         match features.filter(|f| f.points >= POINTS_MIN) {

@@ -51,6 +51,8 @@ pub struct Point {
     pub run: f64,
     /// The CPU time of the vCPUs, in CPUs.
     pub vcpu_run: f64,
+    /// The part of that in which the guest's own code ran, if known.
+    pub in_guest: Option<f64>,
     /// Bytes per second to and from disks, if known at this tick.
     pub disk_bps: Option<f64>,
     /// Disk requests per second, if known.
@@ -75,6 +77,7 @@ impl Point {
             at,
             run: rates.run?,
             vcpu_run: rates.vcpus().map(|r| r.run).sum(),
+            in_guest: rates.in_guest(),
             roles: rates.roles.iter().map(|r| RoleLoad { role: r.role, run: r.run, wait: r.wait }).collect(),
             disk_bps: rates.disk.map(|d| d.bytes_per_s()),
             ops_per_s: rates.disk.map(|d| d.ops_per_s),
@@ -98,6 +101,8 @@ pub struct Features {
     pub roles: Vec<RoleLoad>,
     /// Total run, CPUs.
     pub run: f64,
+    /// The part of the vCPUs' run time in which the guest's own code ran, in CPUs, where known.
+    pub in_guest: Option<f64>,
     /// Total wait, CPUs.
     pub wait: f64,
     /// Bytes per second to and from disks, where known.
@@ -135,6 +140,22 @@ impl Features {
         }
         self.wait += std::mem::take(&mut self.throttled);
         self
+    }
+
+    /// How much CPU time the guest's own work wants, for telling whether it is idle.
+    ///
+    /// That leaves out what an idle guest costs, too: qemu's main and monitor threads, which answer libvirt's queries, and the exits of
+    /// its timer ticks. I/O that the main thread does for the guest shows in the disks' and interfaces' counters. The threads add up as a
+    /// root of squares: every vCPU has ticks, and 64 idle ones must not make one that works.
+    pub fn own_demand(&self) -> f64 {
+        let run = self.vcpu().0;
+        let in_guest = self.in_guest.filter(|_| run > 0.0).map_or(1.0, |in_guest| (in_guest / run).min(1.0));
+        let own = |load: &RoleLoad| match load.role {
+            ThreadRole::Vcpu(_) => in_guest * load.wanted(),
+            ThreadRole::Iothread(_) | ThreadRole::Vhost => load.wanted(),
+            ThreadRole::Emulator => 0.0,
+        };
+        self.roles.iter().map(|load| own(load).powi(2)).sum::<f64>().sqrt()
     }
 
     /// Run and wait of the vCPUs.
@@ -176,6 +197,7 @@ impl Features {
             run: roles.iter().map(|r| r.run).sum(),
             wait: roles.iter().map(|r| r.wait).sum(),
             roles,
+            in_guest: known(|p| p.in_guest),
             disk_bps: known(|p| p.disk_bps),
             ops_per_s: known(|p| p.ops_per_s),
             in_flight: known(|p| p.in_flight),

@@ -22,7 +22,7 @@ pub enum GuestRole {
     /// Not enough is known: counters missing or too few ticks.
     #[default]
     Unknown,
-    /// Uses almost no CPU.
+    /// Uses almost no CPU, or is paused.
     Idle,
     /// Computes, with little I/O.
     Cpu,
@@ -115,8 +115,7 @@ pub fn role(features: &Features, was: GuestRole, config: &IdentifyConfig) -> Gue
     // A vCPU that is always runnable does not wait for its I/O. With hysteresis around 0.9, since a contended writer's
     // vCPU comes close to it.
     let saturated = features.busiest_vcpu() >= if was == GuestRole::Io { 0.97 } else { 0.90 };
-    let wants: f64 = features.roles.iter().map(RoleLoad::wanted).sum();
-    let is_idle = wants < config.idle_cpu_pct / 100.0 * ease(was.is_active());
+    let is_idle = features.own_demand() < config.idle_cpu_pct / 100.0 * ease(was.is_active());
     // Without request counters, assume that a guest that is neither idle nor saturated waits for I/O.
     let does_io = does_io || (features.uncounted_disk && !saturated && !is_idle);
     match (does_io, saturated) {
@@ -186,6 +185,11 @@ fn idle_elsewhere(features: &Features, role: GuestRole, idle_outside: impl Fn(Th
 }
 
 impl Finding {
+    /// The finding for a guest whose vCPUs stand still.
+    pub fn stopped() -> Self {
+        Self { role: GuestRole::Idle, bottleneck: Bottleneck::None, ..Self::default() }
+    }
+
     /// Assesses a guest. `cpus` is the number of host CPUs, and `idle_outside` gives the idle CPUs outside a thread
     /// role's affinity.
     pub fn of(

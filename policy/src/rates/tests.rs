@@ -12,7 +12,7 @@ fn thread(tid: i32, role: ThreadRole, counts: PerfEvents, k: u64) -> ThreadSampl
         tid,
         role,
         run_ns: Some(k * 500_000_000),
-        polled_ns: None,
+        guest_ns: None,
         wait_ns: Some(k * 250_000_000),
         slices: Some(k * 100),
         blkio_ns: Some(k * 125_000_000),
@@ -71,18 +71,81 @@ fn huge_pages_are_no_memory_that_could_be_available() {
     assert_eq!(HostRates { memory_kib: Some((200, 0)), ..host }.ordinary_kib(), None);
 }
 
-/// Documentation/virt/kvm/halt-polling.rst: a timer each 50 us keeps the CPU of an idle guest busy.
+/// After `k` seconds: a vCPU of KVM that never leaves CPU 0 and spends `in_guest` of that in guest mode, and an emulator that runs 0.1 on
+/// CPU 1. KVM's counter of `polling` is read every five seconds.
+fn under_kvm(k: u64, in_guest: f64, polling: Option<f64>) -> Sample {
+    let ns = |cpus: f64, seconds: u64| (cpus * 1e9) as u64 * seconds;
+    let busy = |tid, role, run, last_cpu| ThreadSample {
+        run_ns: Some(ns(run, k)),
+        wait_ns: Some(0),
+        last_cpu: Some(last_cpu),
+        ..thread(tid, role, PerfEvents::default(), k)
+    };
+    let mut sample = sample(k);
+    let times = |cpus| CpuTimes { user_ns: ns(cpus, k), ..CpuTimes::default() };
+    sample.host.cpus = [(0, times(1.0)), (1, times(0.1))].into();
+    let guest = sample.guests.get_mut(&GUEST).unwrap();
+    let vcpu = ThreadSample { guest_ns: Some(ns(in_guest, k)), ..busy(1, ThreadRole::Vcpu(0), 1.0, 0) };
+    guest.threads = vec![vcpu, busy(3, ThreadRole::Emulator, 0.1, 1)];
+    guest.polled = polling.map(|cpus| (MonoNs(ns(1.0, k / 5 * 5)), ns(cpus, k / 5 * 5)));
+    sample
+}
+
+/// In the guest, in the hypervisor, polling, in I/O threads, in all, and the host's busy time, in hundredths of a CPU.
+fn where_time_goes(samples: impl Iterator<Item = Sample>) -> [Option<i64>; 6] {
+    let mut tracker = RateTracker::default();
+    let Rates { guests, host, .. } = samples.map(|sample| tracker.next(sample, 5_000)).last().unwrap();
+    let (g, busy) = (&guests[&GUEST], host.busy.map(|busy| 2.0 * busy));
+    [g.in_guest(), g.in_hypervisor(), g.polling, g.in_io_threads(), g.run, busy]
+        .map(|cpus| cpus.map(|cpus| (cpus * 100.0).round() as i64))
+}
+
 #[test]
-fn polling_is_no_work() {
-    let polled = |k: u64| {
-        let mut sample = sample(k);
-        sample.guests.get_mut(&GUEST).unwrap().threads[0].polled_ns = Some(k * 450_000_000);
+fn polling_is_neither_the_guests_work_nor_the_hosts() {
+    let of = |in_guest, polling| where_time_goes((1..9).map(|k| under_kvm(k, in_guest, polling)));
+    assert_eq!(of(0.02, Some(0.95)), [2, 3, 95, 10, 15, 15].map(Some), "idle, with a timer each 50 us");
+    assert_eq!(of(0.5, Some(0.48)), [50, 2, 48, 10, 62, 62].map(Some), "at work half of the time");
+    assert_eq!(of(0.3, Some(0.0)), [30, 70, 0, 10, 110, 110].map(Some), "page faults");
+    assert_eq!(of(0.9, Some(0.5)), [90, 0, 10, 10, 100, 100].map(Some), "it polled more a moment ago");
+    assert_eq!(of(0.5, None), [Some(50), Some(50), None, Some(10), Some(110), Some(110)], "not read");
+}
+
+#[test]
+fn an_old_rate_of_polling_does_not_count() {
+    let stuck = |k: u64| {
+        let mut sample = under_kvm(k, 0.3, None);
+        sample.guests.get_mut(&GUEST).unwrap().polled =
+            under_kvm(k.min(5), 0.3, Some(0.6)).guests[&GUEST].polled;
         sample
     };
-    let mut tracker = RateTracker::default();
-    tracker.next(polled(1), 5_000);
-    let run = tracker.next(polled(2), 5_000).guests[&GUEST].run.unwrap();
-    assert!((run - 1.05).abs() < 1e-9, "{run}");
+    assert_eq!(where_time_goes((1..=20).map(stuck))[2], Some(60));
+    assert_eq!(where_time_goes((1..=21).map(stuck))[2], None);
+}
+
+#[test]
+fn polling_is_taken_off_the_cpus_that_a_vcpu_has_left() {
+    let moved = |k: u64| {
+        let mut sample = under_kvm(k, 0.1, Some(0.9));
+        sample.guests.get_mut(&GUEST).unwrap().threads[0].last_cpu = Some(1);
+        sample
+    };
+    assert_eq!(where_time_goes((1..9).map(moved))[5], Some(20));
+}
+
+#[test]
+fn an_emulated_guest_has_no_guest_time() {
+    let seen = where_time_goes((1..3).map(sample));
+    assert_eq!(seen[..5], [None, None, None, Some(50), Some(150)]);
+}
+
+#[test]
+fn only_a_guest_that_may_poll_is_asked() {
+    let may_poll = |in_guest, wait| {
+        let vcpu = RoleRates { run: 0.5, in_guest, wait, ..RoleRates::new(ThreadRole::Vcpu(0)) };
+        GuestRates { roles: vec![vcpu], run: Some(0.5), ..GuestRates::default() }.may_poll()
+    };
+    assert!(may_poll(Some(0.1), 0.01));
+    assert_eq!([may_poll(Some(0.48), 0.0), may_poll(Some(0.1), 0.5), may_poll(None, 0.0)], [false; 3]);
 }
 
 /// iopsystems/rezolus 1038 (kind): 137 s of waiting are booked in one second.
@@ -125,7 +188,7 @@ fn interfaces_without_names_are_not_mixed_up() {
 #[test]
 fn what_a_thread_has_missed_is_what_it_would_do_alone() {
     let missed = |role, run, wait| {
-        let rates = RoleRates { role, run, wait, slices_per_s: None, last_cpu: None };
+        let rates = RoleRates { run, wait, ..RoleRates::new(role) };
         (rates.missed() * 100.0).round() / 100.0
     };
     let vcpu = ThreadRole::Vcpu(0);

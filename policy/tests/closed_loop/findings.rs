@@ -69,3 +69,20 @@ fn what_is_unusual_for_a_load_is_said_and_triggers_nothing() {
     assert_eq!(w.notes.iter().filter(|note| note.starts_with("works waits for CPUs")).count(), 1);
     assert_eq!(w.writes, 0);
 }
+
+#[test]
+fn paused_guests_want_nothing() {
+    let mut w = World::new(2, Priorities::CgroupV2, Mode::Observe, 1);
+    let ids = ["a", "b", "c"].map(|name| w.guest(name, Load::Burner, 2, 1024));
+    w.seconds(8);
+    let demand = |w: &World| w.engine.cpu_uses().iter().map(|cpu| cpu.load.demand).sum::<f64>();
+    assert!(demand(&w) > 5.0);
+    for id in &ids {
+        w.host.guests.get_mut(id).unwrap().state = trimtab_policy::sample::GuestState::Paused;
+    }
+    for _ in 0..20 {
+        w.tick();
+        assert_eq!(demand(&w), 0.0);
+        assert!(w.engine.host().guests.values().all(|guest| guest.finding.bottleneck == Bottleneck::None));
+    }
+}

@@ -60,8 +60,16 @@ fn waiting_alone_is_no_wish_for_cpu() {
         (guest((0.02, 0.97), (0.0, 0.0)), GuestRole::Cpu),
         (guest((0.001, 0.95), (0.0, 0.0)), GuestRole::Cpu),
         (guest((0.05, 0.5), (0.0, 0.0)), GuestRole::Cpu),
-        // Several helper threads wait at once for more than a CPU: nothing is known of each.
-        (guest((0.0, 0.0), (0.01, 1.2)), GuestRole::Cpu),
+        // qemu's main and monitor threads answer libvirt's queries.
+        (guest((0.01, 0.0), (0.09, 0.0)), GuestRole::Idle),
+        (guest((0.0, 0.0), (0.01, 1.2)), GuestRole::Idle),
+        // Every vCPU has its timer.
+        (features(&[(0.003, 0.0); 64], (0.0, 0.0), Some(0.0)), GuestRole::Idle),
+        (features(&[(0.03, 0.0); 4], (0.0, 0.0), Some(0.0)), GuestRole::Cpu),
+        // The vCPU of an idle guest is mostly in the hypervisor, for its timer or polling.
+        (Features { in_guest: Some(0.02), ..guest((0.4, 0.0), (0.0, 0.0)) }, GuestRole::Idle),
+        (Features { in_guest: Some(0.2), ..guest((0.4, 0.0), (0.0, 0.0)) }, GuestRole::Cpu),
+        (Features { in_guest: Some(0.02), ..guest((1.0, 0.0), (0.0, 0.0)) }, GuestRole::Cpu),
     ];
     for (features, expected) in table {
         assert_eq!(role(&features, GuestRole::Idle, &config()), expected, "{features:?}");

@@ -86,6 +86,7 @@ fn render(
         ("Weight", g.weight.to_string()),
         ("Job", or_absent(g.job.as_deref())),
         ("CPU", format!("{} CPUs", number(g.cpu_cores, 2))),
+        ("CPU time", cpu_time(counters)),
         ("Run delay", format!("{} % of the CPU time it wanted", percent(g.run_delay))),
         (
             "Disks",
@@ -136,6 +137,26 @@ fn render(
         text.push_str(&decisions::table(recent).render(output));
     }
     text
+}
+
+/// Where the guest's CPU time goes. Only KVM tells the guest's own code from the hypervisor's.
+fn cpu_time(counters: &BTreeMap<String, f64>) -> String {
+    let cpus = |name: &str| counters.get(name).copied();
+    let (all, io) = (cpus("cpu_cores"), cpus("cpu_io_threads_cores"));
+    let vcpus =
+        all.zip(io).filter(|_| cpus("cpu_guest_cores").is_none()).map(|(all, io)| (all - io).max(0.0));
+    let parts = [
+        (cpus("cpu_guest_cores"), "in the guest"),
+        (cpus("cpu_hypervisor_cores"), "in the hypervisor"),
+        (vcpus, "in its vCPUs"),
+        (io, "in I/O threads"),
+        (cpus("cpu_waiting_cores"), "waiting"),
+        (cpus("throttled"), "throttled"),
+        (cpus("cpu_polling_cores"), "polling while halted"),
+    ];
+    let known: Vec<String> =
+        parts.iter().filter_map(|(cpus, what)| Some(format!("{:.2} {what}", (*cpus)?))).collect();
+    or_absent((!known.is_empty()).then(|| known.join(", ")))
 }
 
 /// A table of the counters, sorted by name.

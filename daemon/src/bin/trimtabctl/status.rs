@@ -82,7 +82,7 @@ fn render(
     let (io, lack) = (pressure("io"), pressure("memory"));
     lines.push(("Pressure", format!("{io} % of the time some task waited for I/O, {lack} % for memory")));
     let sensors: Vec<String> = status.sensors.iter().map(|(name, base)| format!("{name}: {base}")).collect();
-    lines.push(("Sensors", sensors.join(", ")));
+    lines.push(("Sensors", sensors.join(&format!("\n{:13}", ""))));
     lines.push(("Cluster", others.to_owned()));
     lines.extend(power::summary(status).map(|text| ("Power", text)));
     lines.extend(power::energy(status, counters).map(|text| ("Energy", text)));

@@ -35,6 +35,8 @@ pub struct Stat {
     pub processor: Option<u32>,
     /// Field 42, time blocked on block I/O; always 0 when delay accounting is off.
     pub blkio_ticks: Option<u64>,
+    /// Field 43, time in guest mode. It is part of the user time.
+    pub guest_ticks: Option<u64>,
 }
 
 /// Parses `stat`. The comm in field 2 may hold spaces and parentheses: fields are counted from the *last* `)`.
@@ -47,7 +49,8 @@ pub fn stat(text: &[u8]) -> Option<Stat> {
     let stime_ticks = whole_number(rest.next()?)?;
     let processor = rest.nth(39 - 16).and_then(whole_number).and_then(|cpu| u32::try_from(cpu).ok());
     let blkio_ticks = rest.nth(42 - 40).and_then(whole_number);
-    Some(Stat { runnable, utime_ticks, stime_ticks, processor, blkio_ticks })
+    let guest_ticks = rest.next().and_then(whole_number);
+    Some(Stat { runnable, utime_ticks, stime_ticks, processor, blkio_ticks, guest_ticks })
 }
 
 /// Storage traffic from `io`, bytes.

@@ -39,8 +39,8 @@ impl Event {
         }
     }
 
-    /// A disabled counter of this event in user, kernel and guest mode.
-    fn builder(self, tid: i32) -> Builder<'static> {
+    /// A disabled counter of this event in user and kernel mode, of the guest and, unless `guest_only`, of the host.
+    fn builder(self, tid: i32, guest_only: bool) -> Builder<'static> {
         let mut builder = match self {
             Self::Instructions => Builder::new(Hardware::INSTRUCTIONS),
             Self::Cycles => Builder::new(Hardware::CPU_CYCLES),
@@ -49,7 +49,7 @@ impl Event {
             Self::ContextSwitches => Builder::new(Software::CONTEXT_SWITCHES),
             Self::CpuMigrations => Builder::new(Software::CPU_MIGRATIONS),
         };
-        builder.exclude_kernel(false).exclude_hv(false).observe_pid(tid);
+        builder.exclude_kernel(false).exclude_hv(false).exclude_host(guest_only).observe_pid(tid);
         builder
     }
 
@@ -71,7 +71,7 @@ impl Event {
 /// Instructions or cycles cannot be opened, or the instruction count stays at zero, as with the dummy PMU of some hypervisors.
 pub(super) fn probe_hardware(model: &CpuModel) -> io::Result<Vec<Event>> {
     let mut events = vec![Event::Instructions, Event::Cycles];
-    let mut group = Group::open(0, &events)?;
+    let mut group = Group::open(0, &events, false)?;
     let mut counts = PerfEvents::default();
     std::hint::black_box((0..10_000u32).fold(0u32, |sum, n| std::hint::black_box(sum ^ n)));
     group.read_into(&mut counts);
@@ -81,7 +81,7 @@ pub(super) fn probe_hardware(model: &CpuModel) -> io::Result<Vec<Event>> {
     drop(group);
     for event in [Event::LlcMisses].into_iter().chain(l2_misses(model).map(Event::L2Misses)) {
         events.push(event);
-        if Group::open(0, &events).is_err() {
+        if Group::open(0, &events, false).is_err() {
             events.pop();
         }
     }
@@ -99,13 +99,15 @@ pub(super) struct Group {
 }
 
 impl Group {
-    /// Opens the events on thread `tid` (0 for the caller) and starts them together.
-    pub(super) fn open(tid: i32, events: &[Event]) -> io::Result<Self> {
+    /// Opens the events on thread `tid` (0 for the caller) and starts them together. `guest_only` is for hardware events.
+    pub(super) fn open(tid: i32, events: &[Event], guest_only: bool) -> io::Result<Self> {
         let (first, rest) = events.split_first().ok_or(io::ErrorKind::InvalidInput)?;
         let times = ReadFormat::TOTAL_TIME_ENABLED | ReadFormat::TOTAL_TIME_RUNNING;
         let mut leader =
-            first.builder(tid).read_format(ReadFormat::GROUP | ReadFormat::ID | times).build()?;
-        let members = rest.iter().map(|event| event.builder(tid).enabled(true).build_with_group(&mut leader));
+            first.builder(tid, guest_only).read_format(ReadFormat::GROUP | ReadFormat::ID | times).build()?;
+        let members = rest
+            .iter()
+            .map(|event| event.builder(tid, guest_only).enabled(true).build_with_group(&mut leader));
         let members = members.collect::<io::Result<Vec<_>>>()?;
         leader.enable_group()?;
         Ok(Self { leader, _members: members, events: events.to_vec(), scaler: Scaler::default() })

@@ -1,9 +1,10 @@
 //! Per-thread perf_event counters: hardware events if there is a PMU, otherwise only software events.
 //!
-//! The level is probed once at startup, and the reason for any fallback is kept for the status. Kernel and guest mode are counted too,
-//! which needs CAP_PERFMON or perf_event_paranoid <= 1. Context switches and migrations form a separate group, so they stay exact under
-//! multiplexing; they are only read in two of every thirty ticks. A read interrupts the thread's CPU, so threads that have not run are
-//! skipped.
+//! The level is probed at startup and when perf_event_paranoid changes, and the reason for any fallback is kept for the status. It needs
+//! CAP_PERFMON or perf_event_paranoid <= 1. Under KVM a vCPU's hardware events count in guest mode only, since exits and halt polling are
+//! not the guest's work. Context switches and migrations form a separate group, so they stay exact under multiplexing; they are only read
+//! in two of every thirty ticks. A read interrupts the thread's CPU, so threads that have not run are skipped, and those on isolated CPUs
+//! are not counted at all.
 
 mod events;
 mod scale;
@@ -16,6 +17,7 @@ use events::{Group, SOFTWARE};
 use std::io;
 use std::path::Path;
 use trimtab_policy::sample::PerfEvents;
+use trimtab_policy::topology::CpuSet;
 
 /// Which perf events are available.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,13 +30,22 @@ pub enum Level {
     Off,
 }
 
-/// The result of probing perf at startup.
+/// Which events a thread should have. They are opened anew when this changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Request {
+    level: Level,
+    guest_only: bool,
+}
+
+/// The result of probing perf.
 #[derive(Debug)]
 pub(super) struct PerfSensor {
     level: Level,
     text: String,
     hardware: Vec<events::Event>,
     paranoid: Option<i32>,
+    /// The CPUs that must not be interrupted.
+    pub(super) isolated: CpuSet,
     /// Number of threads whose events could not be opened, and the latest reason.
     refused: (usize, String),
 }
@@ -47,6 +58,7 @@ impl PerfSensor {
             text: "off: by configuration".to_owned(),
             hardware: Vec::new(),
             paranoid: paranoid(proc_root),
+            isolated: CpuSet::new(),
             refused: (0, String::new()),
         };
         if wanted {
@@ -54,7 +66,7 @@ impl PerfSensor {
             (sensor.level, sensor.text) = probe_levels(
                 |level| match level {
                     Level::Hardware => events::probe_hardware(&model).map(|found| sensor.hardware = found),
-                    Level::Software | Level::Off => Group::open(0, &SOFTWARE).map(drop),
+                    Level::Software | Level::Off => Group::open(0, &SOFTWARE, false).map(drop),
                 },
                 sensor.paranoid,
             );
@@ -64,6 +76,20 @@ impl PerfSensor {
             sensor.text = format!("{}: {}", sensor.text, names.join(", "));
         }
         sensor
+    }
+
+    /// Probes again if the admin has changed who may use it.
+    pub(super) fn refresh(&mut self, proc_root: &Path, wanted: bool) {
+        if self.paranoid != paranoid(proc_root) {
+            *self = Self { isolated: std::mem::take(&mut self.isolated), ..Self::probe(proc_root, wanted) };
+        }
+    }
+
+    /// The events for a thread that last ran on this CPU.
+    pub(super) fn request(&self, is_kvm_vcpu: bool, last_cpu: Option<u32>) -> Request {
+        let level =
+            if last_cpu.is_some_and(|cpu| self.isolated.contains(cpu)) { Level::Off } else { self.level };
+        Request { level, guest_only: is_kvm_vcpu && level == Level::Hardware }
     }
 
     /// The status text.
@@ -76,14 +102,24 @@ impl PerfSensor {
 
     /// Opens a thread's events. `None` if the kernel refuses or more than `share` of the budget would be used. If only the hardware group
     /// fails, the software group is still returned.
-    pub(super) fn open(&mut self, tid: i32, budget: &mut Budget, share: f64) -> Option<ThreadPerf> {
+    pub(super) fn open(
+        &mut self,
+        tid: i32,
+        request: Request,
+        budget: &mut Budget,
+        share: f64,
+    ) -> Option<ThreadPerf> {
+        let Request { level, guest_only } = request;
         let needed = SOFTWARE.len() + self.hardware.len();
-        if self.level == Level::Off || !budget.take(needed, share) {
+        if level == Level::Off || !budget.take(needed, share) {
             return None;
         }
-        let software = self.note(Group::open(tid, &SOFTWARE))?;
-        let hardware =
-            if self.level == Level::Hardware { self.note(Group::open(tid, &self.hardware)) } else { None };
+        let software = self.note(Group::open(tid, &SOFTWARE, false))?;
+        let hardware = if level == Level::Hardware {
+            self.note(Group::open(tid, &self.hardware, guest_only))
+        } else {
+            None
+        };
         Some(ThreadPerf { software: CachedGroup::new(software), hardware: hardware.map(CachedGroup::new) })
     }
 
@@ -186,4 +222,19 @@ fn reason(error: &io::Error, paranoid: Option<i32>) -> String {
 fn paranoid(proc_root: &Path) -> Option<i32> {
     let text = std::fs::read_to_string(proc_root.join("sys/kernel/perf_event_paranoid")).ok()?;
     text.trim().parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_vcpu_of_kvm_is_counted_in_guest_mode_unless_it_is_isolated() {
+        let isolated = "2-3".parse().unwrap();
+        let sensor =
+            PerfSensor { level: Level::Hardware, isolated, ..PerfSensor::probe(Path::new("/"), false) };
+        assert_eq!(sensor.request(true, Some(1)), Request { level: Level::Hardware, guest_only: true });
+        assert_eq!(sensor.request(false, None), Request { level: Level::Hardware, guest_only: false });
+        assert_eq!(sensor.request(true, Some(2)).level, Level::Off);
+    }
 }

@@ -86,23 +86,23 @@ fn block_delays_where_they_are_accounted() {
     }
 }
 
-/// A vCPU that halts and gets a timer each 50 us: the guest's code runs for a tenth of the time, KVM polls for the rest.
+/// A vCPU that has its CPU to itself is never rescheduled. An emulated one has no guest time.
 #[test]
-fn polling_for_an_idle_guest_is_known() {
+fn guest_time_is_read_at_every_tick() {
     let host = guest();
-    host.put("sys/module/kvm/parameters/halt_poll_ns", "200000\n");
     let mut sensors = host.sensors();
-    let mut polled = Vec::new();
-    for second in 1..=30_u64 {
+    let mut second = |second: u64, guest_ticks: u64| {
         host.put("proc/100/task/101/schedstat", &format!("{} 0 5\n", second * 1_000_000_000));
         let mut fields: Vec<String> = (4..=52).map(|field| field.to_string()).collect();
-        (fields[14 - 4], fields[15 - 4]) = ((second * 10).to_string(), (second * 90).to_string());
+        fields[43 - 4] = guest_ticks.to_string();
         host.put("proc/100/task/101/stat", &format!("9 (CPU 0/KVM) R {}\n", fields.join(" ")));
         let threads = tick(&mut sensors, 100);
-        assert_eq!(threads[0].polled_ns, None, "no vCPU");
-        polled.push(threads[1].polled_ns.unwrap());
-    }
-    assert_eq!(polled[29] - polled[28], 800_000_000, "{polled:?}");
+        assert_eq!(threads[0].guest_ns, None, "no vCPU");
+        threads[1].guest_ns.map(|ns| ns * rustix::param::clock_ticks_per_second() / 1_000_000_000)
+    };
+    assert_eq!(second(1, 0), None);
+    let seen: Vec<_> = (2..=40).map(|n| second(n, 10 * n)).collect();
+    assert_eq!(seen[36..], [380, 390, 400].map(Some));
 }
 
 /// The kernel keeps no delays for threads that are older than the switch, and says 0. /proc/PID/io is of mode 0400.

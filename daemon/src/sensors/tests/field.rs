@@ -1,8 +1,9 @@
 //! Hosts as admins have reported them.
 
 use super::fake_host::FakeHost;
+use crate::sensors::Sensors;
 use std::collections::BTreeMap;
-use trimtab_policy::sample::CpuGroups;
+use trimtab_policy::sample::{CpuGroups, Wanted};
 
 /// Intel's hybrid CPUs, Arm's big.LITTLE (canonical/lxd 16404).
 #[test]
@@ -55,18 +56,37 @@ fn little_cores_are_known_when_the_kernel_reports_equal_capacities() {
 }
 
 #[test]
-fn kernel_settings_are_picked_up_without_a_restart() {
+fn what_comes_after_the_daemon_is_picked_up() {
     let host = FakeHost::with_topology("xeon-2s-smt");
     host.put("proc/sys/kernel/task_delayacct", "0\n");
+    host.put("proc/meminfo", "MemTotal: 9000 kB\nMemAvailable: 1000 kB\n");
     host.thread(100, 100, "CPU 0/KVM", 1);
-    let mut sensors = host.sensors();
-    sensors.host();
-    assert!(sensors.status()["blkio-delay"].starts_with("off"));
+    let mut early = host.sensors();
+    let tick = |sensors: &mut Sensors| (sensors.host(), sensors.read(100, Wanted::default()).unwrap().psi);
+    tick(&mut early);
+    let before = early.status();
+
+    let psi = "some avg10=0.00 avg60=0.00 avg300=0.00 total=11\n";
     host.put("proc/sys/kernel/task_delayacct", "1\n");
-    host.put("sys/module/kvm/parameters/halt_poll_ns", "200000\n");
-    (0..30).for_each(|_| drop(sensors.host()));
-    assert_eq!(sensors.status()["blkio-delay"], "on");
-    assert!(sensors.guest(100).unwrap()[0].polled_ns.is_some());
+    host.put("proc/pressure/cpu", psi);
+    host.put("proc/spl/kstat/zfs/arcstats", "name type data\nc_min 4 0\nsize 4 1024000\n");
+    host.put("cgroup/cgroup.controllers", "cpuset cpu memory\n");
+    host.put("cgroup/machine.slice/cpuset.cpus.effective", "0-7\n");
+    host.put(&format!("cgroup/{SCOPE}/cpu.pressure"), psi);
+    host.put("proc/100/cgroup", &format!("0::/{SCOPE}/libvirt/emulator\n"));
+    host.put("sys/devices/system/cpu/nohz_full", "4-7\n");
+    host.put("run/numad.pid", "40\n");
+    host.put("proc/40/comm", "numad\n");
+    (0..30).for_each(|_| drop(tick(&mut early)));
+    host.thread(100, 100, "CPU 0/KVM", 5_000);
+    (0..30).for_each(|_| drop(tick(&mut early)));
+
+    let mut restarted = host.sensors();
+    let seen = tick(&mut early);
+    assert_eq!(seen, tick(&mut restarted));
+    assert_eq!(early.status(), restarted.status());
+    assert_ne!(early.status(), before);
+    assert!(seen.1.cpu.is_some() && seen.0.mem_available_kib == Some(2000) && early.is_isolated(4));
 }
 
 /// `CPUAffinity=` of systemd, as tuned's cpu-partitioning sets it (redhat-performance/tuned 98), is for process 1 and its services.

@@ -28,6 +28,7 @@ fn stat_counts_fields_from_the_last_parenthesis() {
         stime_ticks: 15,
         processor: Some(39),
         blkio_ticks: Some(42),
+        guest_ticks: Some(43),
     };
     assert!(stat(stat_line("x").replace(") S", ") R").as_bytes()).is_some_and(|stat| stat.runnable));
     for comm in ["CPU 0/KVM", "odd ) (name", ")))", "", " ", "a) S 1 2 3"] {
@@ -35,7 +36,7 @@ fn stat_counts_fields_from_the_last_parenthesis() {
     }
     let line = stat_line("x");
     let cut = line.find(" 40").unwrap();
-    assert_eq!(stat(&line.as_bytes()[..cut]), Some(Stat { blkio_ticks: None, ..seen }));
+    assert_eq!(stat(&line.as_bytes()[..cut]), Some(Stat { blkio_ticks: None, guest_ticks: None, ..seen }));
     assert_eq!(stat(b"77 (x) S 4 5"), None);
     assert_eq!(stat(b"77 x S 4 5"), None);
 }
@@ -209,7 +210,7 @@ proptest! {
         fields[42 - 3] = blkio.to_string();
         let text = format!("1 ({comm}) {}\n", fields.join(" "));
         let (processor, blkio_ticks) = (Some(cpu), Some(blkio));
-        let seen = Stat { runnable: false, utime_ticks: utime, stime_ticks: 15, processor, blkio_ticks };
+        let seen = Stat { runnable: false, utime_ticks: utime, stime_ticks: 15, processor, blkio_ticks, guest_ticks: Some(43) };
         prop_assert_eq!(stat(text.as_bytes()), Some(seen));
     }
 }

@@ -61,7 +61,7 @@ impl Guest {
         let (sampled, then) = std::mem::replace(&mut self.together_sampled, (self.together_ns, now_ns));
         let together = (self.together_ns - sampled) as f64 / now_ns.saturating_sub(then).max(1) as f64;
         let threads = self.threads.iter_mut().map(|t| ThreadSample {
-            polled_ns: None,
+            guest_ns: None,
             tid: t.tid,
             role: t.role,
             run_ns: Some(t.run_ns),
@@ -90,7 +90,7 @@ impl Guest {
             unresponsive: self.unresponsive,
             knobs: (with_knobs && !self.unresponsive).then(|| self.read_knobs()),
             throttled_ns: self.limit.map(|_| self.throttled_ns),
-            together: Some(together),
+            together: self.overlap.or(Some(together)),
             memory: self.memory.clone(),
             memory_stats: self.ram.as_ref().map(Ram::stats),
             definition: Some(Arc::new(Definition {

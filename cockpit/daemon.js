@@ -168,6 +168,16 @@ export class Daemon {
         return why?.v;
     }
 
+    /**
+     * A guest's metrics by name. They change at every tick, so they have no signal.
+     * @param {string} uuid
+     * @returns {Promise<Record<string, number>>}
+     */
+    async counters(uuid) {
+        const [counters] = await this.call("Counters", "s", uuid).catch(() => [{}]);
+        return counters;
+    }
+
     async loadMoves() {
         const [moves] = await this.client.call(CLUSTER_PATH, CLUSTER, "Moves", [{}], { type: "a{sv}" }).catch(() => [[]]);
         this.moves = moves.map(unwrap);

@@ -133,7 +133,7 @@ const labels = (name, ...texts) => h("span", { class: name, "aria-hidden": "true
 const filter = h("input", { type: "search", placeholder: "Filter by name or reason", "aria-label": "Filter guests", input: () => draw() });
 const columns = labels("columns", "", "Name", "Speed", "Last hour", "What holds it back");
 const noGuests = h("p", { class: "empty" });
-const guests = new Rows(h("ul", { class: "guests" }), () => new GuestRow(uuid => daemon.whyNothing(uuid)));
+const guests = new Rows(h("ul", { class: "guests" }), () => new GuestRow(daemon));
 const noDecisions = h("p", { class: "empty" });
 const decisions = new Rows(h("ul", { class: "decisions" }), () => new DecisionRow(undo));
 const cluster = new ClusterCard(proposeAdmission);

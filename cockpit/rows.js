@@ -1,6 +1,7 @@
 // The expandable list rows for guests and decisions.
 
 import { Chart } from "./chart.js";
+import { cpuTime } from "./cpu-time.js";
 import { fill, h, setText, show } from "./dom.js";
 import { VERDICTS, localTime, gain, heldBack, percent, rate } from "./text.js";
 
@@ -56,13 +57,13 @@ class Row {
     }
 }
 
-/** How often an expanded row asks why nothing is being done for its guest, in ms. */
+/** How often an expanded row asks why nothing is being done for its guest and where its CPU time goes, in ms. */
 const POLL_EVERY = 5000;
 
 /** @extends {Row<GuestItem>} */
 export class GuestRow extends Row {
-    /** @param {(uuid: string) => Promise<string | undefined>} why asks why nothing is being done for a guest */
-    constructor(why) {
+    /** @param {import("./daemon.js").Daemon} daemon asked for what has no signal, while the row is expanded */
+    constructor(daemon) {
         const [name, speed, held] = ["name", "speed", "held"].map(name => h("span", { class: name }));
         const chart = new Chart();
         super([name, speed, chart.element, held]);
@@ -70,14 +71,17 @@ export class GuestRow extends Row {
         this.speed = speed;
         this.held = held;
         this.chart = chart;
-        this.why = why;
+        this.daemon = daemon;
         this.polledAt = 0;
+        this.cpuTime = h("div", { class: "cpu-time" });
+        this.details.append(this.cpuTime);
     }
 
     drawDetails() {
         if (this.details.open && this.item && Date.now() - this.polledAt > POLL_EVERY) {
             this.polledAt = Date.now();
-            this.why(this.item.guest.Uuid).then(reason => { this.reason = reason });
+            this.daemon.whyNothing(this.item.guest.Uuid).then(reason => { this.reason = reason });
+            this.daemon.counters(this.item.guest.Uuid).then(counters => fill(this.cpuTime, counters, cpuTime));
         }
         super.drawDetails();
     }

@@ -47,6 +47,9 @@ fn live_the_page_shows_guests_and_undoes_decisions() {
     browser.reads(&[&format!("Decision {} is undone", open.id), "taken back"]).unwrap();
     assert_eq!(stage.unlike(&untouched), NONE);
 
+    browser.click(".guests li:last-child summary").unwrap();
+    browser.reads(&["CPU time, in CPUs", "in I/O threads", "waiting"]).unwrap();
+
     // Idling both burners must raise the writer's graph. First wait for the trial's effect to wear off.
     let slow = wait_for("the end of the writer's line, low", SOON, || {
         let now = speed(&mut browser, "writer");

@@ -13,6 +13,7 @@ const SOON: Duration = Duration::from_secs(60);
 struct Peer {
     name: Option<String>,
     cpus: Option<f64>,
+    version: Option<String>,
 }
 
 /// Waits until a host sees these others, each with what it says of itself.
@@ -20,7 +21,9 @@ fn sees(trimtab: &Trimtab, others: &[&str]) {
     wait_for(&format!("others: {others:?}"), SOON, || {
         let peers: Vec<Peer> = trimtab.json(&["cluster", "peers"]).map_err(|error| error.to_string())?;
         let names: Vec<&str> = peers.iter().filter_map(|peer| peer.name.as_deref()).collect();
-        if names == others && peers.iter().all(|peer| peer.cpus.is_some()) {
+        let has_told =
+            |peer: &Peer| peer.cpus.is_some() && peer.version.as_deref() == Some(env!("CARGO_PKG_VERSION"));
+        if names == others && peers.iter().all(has_told) {
             return Ok(());
         }
         Err(format!("{peers:?}"))

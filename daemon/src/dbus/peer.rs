@@ -7,6 +7,7 @@ use super::request::ask_host;
 use crate::handle::{Handle, PeerView};
 use trimtab_policy::cluster::peer::HostId;
 use trimtab_policy::cluster::summary::Summary;
+use trimtab_policy::cluster::version::Version;
 use trimtab_policy::cluster::wire::Message;
 use zbus::interface;
 
@@ -107,5 +108,11 @@ impl Peer {
     #[zbus(property)]
     fn admission(&self) -> Result<String, Error> {
         self.summary_field(|it| Some(it.admission.to_string()))
+    }
+
+    /// The version of its trimtabd.
+    #[zbus(property)]
+    fn version(&self) -> Result<String, Error> {
+        self.summary_field(|it| Some(it.version.unwrap_or(Version::UNTOLD).to_string()))
     }
 }

@@ -35,5 +35,8 @@
     <property name="Reason" type="s" access="read">
       <annotation name="org.gtk.GDBus.DocString" value="Why it takes no guests; missing if no reason is known."/>
     </property>
+    <property name="Version" type="s" access="read">
+      <annotation name="org.gtk.GDBus.DocString" value="The version of its trimtabd."/>
+    </property>
     <annotation name="org.gtk.GDBus.DocString" value="Another host of the cluster that is alive. A property that it has not told, or does not know, is missing from GetAll; in a large cluster each host tells only some others."/>
   </interface>

@@ -16,4 +16,5 @@ pub mod room;
 pub mod room_search;
 pub mod settle;
 pub mod summary;
+pub mod version;
 pub mod wire;

@@ -4,6 +4,7 @@ use super::load::{Load, Mean};
 use super::plan::{Constraints, Guest, Hold};
 use super::room::{Cpu, MAX_WAIT_SHARE, Memory};
 use super::summary::{Admission, Summary};
+use super::version::Version;
 use crate::sample::CpuGroups;
 use crate::units::{GuestId, MonoNs};
 use std::collections::{BTreeMap, BTreeSet};
@@ -171,6 +172,7 @@ impl LocalHost {
             used_mib: *used_mib,
             excess_mib: memory.map_or(0, |memory| promised_mib.saturating_sub(memory.total_mib)),
             overcommit_percent: self.snapshot.overcommit_percent,
+            version: Version::own(),
             memory_wait: self.memory_wait(),
             normal_pages_mib: self.snapshot.normal_pages_mib,
             labels: guests.iter().flat_map(|guest| guest.rules.labels()).collect(),

@@ -6,6 +6,7 @@ use super::migration::Calibration;
 use super::peer::HostId;
 use super::plan::Guest;
 use super::room::{Cpu, MAX_WAIT_SHARE, Memory};
+use super::version::Version;
 use crate::sample::CpuGroups;
 use crate::units::MonoNs;
 use serde::{Deserialize, Serialize};
@@ -79,6 +80,8 @@ pub struct Summary {
     pub excess_mib: u64,
     /// How far `cluster.memory_factor` inflates the total: 50 for a factor of 1.5.
     pub overcommit_percent: u16,
+    /// The release that its daemon belongs to. 0.1.0 does not send it.
+    pub version: Option<Version>,
     /// Share of the time that guests stall on memory. Known only for the local host.
     #[serde(skip)]
     pub memory_wait: f64,
@@ -243,6 +246,7 @@ mod tests {
             used_mib: Some(64 << 20),
             excess_mib: 64 << 20,
             overcommit_percent: 900,
+            version: Version::own(),
             normal_pages_mib: None,
             memory_wait: 0.0,
             calibration: Calibration::default(),

@@ -8,6 +8,7 @@ use trimtab_policy::cluster::peer::{HostId, Peer};
 use trimtab_policy::cluster::plan::Constraints;
 use trimtab_policy::cluster::room::{Cpu, Memory};
 use trimtab_policy::cluster::summary::{Admission, Label, Summary};
+use trimtab_policy::cluster::version::Version;
 use trimtab_policy::cluster::wire::{Dropped, Frame, Keys, MAX_FRAME, Message, VERSION, Wire};
 use trimtab_policy::units::{GuestId, MonoNs};
 
@@ -182,9 +183,19 @@ fn the_format_is_that_of_its_version() {
         [
             "0102030000ac02020100c0000201c0200162",
             "010203000103010203",
-            "0102030002066e6f646531370100000000000040400000000000803440000000000000d03f01808008808004000701ce9ee4c903000000000000",
+            "0102030002066e6f646531370100000000000040400000000000803440000000000000d03f01808008808004000701ce9ee4c90300000000000000",
         ]
     );
+}
+
+#[test]
+fn the_version_follows_all_that_release_0_1_0_reads() {
+    let Message::Summary(untold) = summary() else { unreachable!() };
+    let told = frame(Message::Summary(Summary { version: Some(Version(0, 2, 0)), ..untold })).encode();
+    let released = "0102030002066e6f646531370100000000000040400000000000803440000000000000d03f01808008808004000701ce9ee4c903000000000000";
+    let hex: String = told.iter().map(|byte| format!("{byte:02x}")).collect();
+    assert!(hex.starts_with(&format!("{released}01000200")), "{hex}");
+    assert_eq!(Frame::decode(told[..released.len() / 2].to_vec()), Some(frame(summary())));
 }
 
 proptest! {

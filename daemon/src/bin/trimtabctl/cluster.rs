@@ -311,6 +311,7 @@ fn table(peers: &[PeerRecord]) -> Table {
         ("WAITING", Right),
         ("FREE GiB", Right),
         ("OF", Right),
+        ("VERSION", Left),
     ]);
     let gib = |mib: Option<u64>| number(mib.map(|mib| mib as f64 / 1024.0), 1);
     for peer in peers {
@@ -323,6 +324,7 @@ fn table(peers: &[PeerRecord]) -> Table {
             number(peer.cpus_waiting, 2).into(),
             gib(peer.memory_free_mib).into(),
             gib(peer.memory_mib).into(),
+            or_absent(peer.version.as_deref()).into(),
         ]);
     }
     table

@@ -71,6 +71,8 @@ record! {
         pub admission: Option<String>,
         /// Why it takes no guests, if a reason is known.
         pub reason: Option<String>,
+        /// The version of its trimtabd.
+        pub version: Option<String>,
     }
 }
 

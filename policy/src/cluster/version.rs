@@ -1,0 +1,28 @@
+//! The release of Trimtab that a host runs. It is only shown to the admin: no decision depends on it.
+
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// Major, minor and patch number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Version(pub u16, pub u16, pub u16);
+
+impl Version {
+    /// The one release whose hosts do not tell their version.
+    pub const UNTOLD: Self = Self(0, 1, 0);
+
+    /// This program's; `None` if a number is too large.
+    pub fn own() -> Option<Self> {
+        Some(Self(
+            env!("CARGO_PKG_VERSION_MAJOR").parse().ok()?,
+            env!("CARGO_PKG_VERSION_MINOR").parse().ok()?,
+            env!("CARGO_PKG_VERSION_PATCH").parse().ok()?,
+        ))
+    }
+}
+
+impl fmt::Display for Version {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}.{}", self.0, self.1, self.2)
+    }
+}

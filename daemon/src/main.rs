@@ -1,7 +1,6 @@
 //! The `trimtabd` executable.
 
 use anyhow::Context as _;
-use clap::Parser as _;
 use std::io::IsTerminal as _;
 use std::process::ExitCode;
 use tracing_subscriber::EnvFilter;
@@ -11,7 +10,7 @@ use trimtabd::{cli::Cli, config, restore::restore, setup::Registry, setup::read_
 const EXIT_CONFIG: u8 = 2;
 
 fn main() -> ExitCode {
-    let cli = Cli::parse();
+    let cli: Cli = trimtab_cli::arguments::parse(trimtab_version::version!());
     if let Some(status) = cli.man.run::<Cli>(include_str!("../../systemd/trimtabd.8")) {
         return status;
     }

@@ -28,13 +28,12 @@ mod store;
 mod tools;
 mod tune;
 
-use clap::Parser;
 use std::process::ExitCode;
 
 /// The program.
 #[must_use]
-pub fn main() -> ExitCode {
-    match commands::run(&cli::Cli::parse()) {
+pub fn main(version: &'static str) -> ExitCode {
+    match commands::run(&trimtab_cli::arguments::parse(version)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             eprintln!("{failure}");

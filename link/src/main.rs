@@ -29,6 +29,10 @@ const QUEUE_LEN: usize = 256;
 const LINGER: Duration = Duration::from_millis(200);
 
 fn main() -> ExitCode {
+    if std::env::args_os().nth(1).is_some_and(|option| option == "--version" || option == "-V") {
+        let written = writeln!(std::io::stdout(), "trimtab-link {}", trimtab_version::version!());
+        return if written.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
+    }
     match serve() {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

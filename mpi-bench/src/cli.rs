@@ -18,8 +18,6 @@ mod xhpl;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::Parser as _;
-
 use crate::document::Document;
 use crate::error::{Exit, Result};
 use crate::{charts, compare, page, print, registry, say, summary};
@@ -27,10 +25,10 @@ use command::{Cli, Command};
 
 /// Runs the program. See [`Exit`] for the exit codes.
 #[must_use]
-pub fn main() -> ExitCode {
+pub fn main(version: &'static str) -> ExitCode {
     let is_root = launch::rank_from_environment() == 0;
-    let parsed = Cli::try_parse_from(iozone::expand_args(links::expand_args(std::env::args_os())));
-    let cli = match parsed {
+    let arguments = iozone::expand_args(links::expand_args(std::env::args_os()));
+    let cli: Cli = match trimtab_cli::arguments::try_parse(version, arguments) {
         Ok(cli) => cli,
         Err(error) => {
             // Clap reports --help and --version as errors too.

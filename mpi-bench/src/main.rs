@@ -3,5 +3,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    trimtab_bench::cli::main()
+    trimtab_bench::cli::main(trimtab_version::version!())
 }

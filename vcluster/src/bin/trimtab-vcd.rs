@@ -53,7 +53,7 @@ struct Cli {
 }
 
 fn main() -> ExitCode {
-    let cli = Cli::parse();
+    let cli: Cli = trimtab_cli::arguments::parse(trimtab_version::version!());
     if let Some(status) = cli.man.run::<Cli>(include_str!("../../../systemd/trimtab-vcd.8")) {
         return status;
     }

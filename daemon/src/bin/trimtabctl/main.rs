@@ -26,7 +26,6 @@ mod text;
 mod top;
 
 use agent::PasswordAgent;
-use clap::Parser;
 use cli::{Cli, Command, PolicyCommand};
 use exit::Failure;
 use output::Output;
@@ -35,7 +34,7 @@ use trimtab_cli::{exit, output, table};
 use trimtabd::dbus::proxy::Client;
 
 fn main() -> ExitCode {
-    let cli = Cli::parse();
+    let cli: Cli = trimtab_cli::arguments::parse(trimtab_version::version!());
     let output = Output::new(cli.json, cli.color);
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,

@@ -12,7 +12,6 @@ mod slurm;
 mod spool;
 mod ssh;
 
-use clap::Parser as _;
 use cli::{Cli, Command};
 use output::{Failure, Output};
 use std::ffi::OsString;
@@ -26,7 +25,8 @@ fn main() -> ExitCode {
     if let Some(name) = called.filter(|name| slurm::conf::HOOKS.contains(&name.as_str())) {
         arguments.splice(..1, ["trimtab-vc", "power", &name].map(OsString::from));
     }
-    let cli = Cli::parse_from(arguments);
+    let cli: Cli = trimtab_cli::arguments::try_parse(trimtab_version::version!(), arguments)
+        .unwrap_or_else(|error| error.exit());
     let output = Output::new(cli.json);
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,

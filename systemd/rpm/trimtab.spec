@@ -16,7 +16,6 @@ Version: %{version}
 Release: 1
 Summary: Keeps virtualised HPC hosts in trim
 License: MIT OR Apache-2.0
-URL: https://github.com/trimtab/trimtab
 # rpmbuild adds the versioned dependency on glibc.
 Requires: dbus, libvirt-dbus, polkit, systemd >= 252
 Recommends: libvirt-daemon-kvm

@@ -37,7 +37,7 @@ use trimtabd::libvirt::held::Saved;
 use trimtabd::libvirt::{GuestRef, GuestStats, LibvirtEvent, Metadata};
 use trimtabd::sensors::{Sensors, SensorsConfig};
 
-/// Bounds of docs/reference/SPECIFICATION.md.
+/// Bounds of docs/figures.toml.
 const CPU_MS_BOUND: f64 = 3.0;
 const RSS_MIB_BOUND: f64 = 40.0;
 /// Memory of a guest that has knobs of all families.

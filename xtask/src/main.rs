@@ -7,6 +7,7 @@ mod bench;
 mod cmd;
 mod demo;
 mod dist;
+mod figures;
 mod ground;
 mod hosts;
 mod mpi;
@@ -33,8 +34,10 @@ enum Command {
     Test(test::Args),
     /// Show Trimtab at work on a private, real libvirt host: the noisy-neighbour scenario
     Demo(demo::Args),
-    /// Measure the figures in docs/reference/SPECIFICATION.md and compare each with its bound
+    /// Run the benchmarks, and compare each result with its bound
     Bench(bench::Args),
+    /// Write docs/reference/PERFORMANCE.md and the README's headlines from docs/figures.toml
+    Figures(figures::Args),
     /// Start two private libvirt hosts with guests and run a command, such as an experiment
     Hosts(hosts::Args),
     /// Run a command in another environment: pure cgroup v2 or Debian 13
@@ -49,6 +52,7 @@ fn main() -> ExitCode {
         Command::Test(args) => test::run(&args),
         Command::Demo(args) => demo::run(&args),
         Command::Bench(args) => bench::run(&args),
+        Command::Figures(args) => figures::run(&args),
         Command::Hosts(args) => hosts::run(&args),
         Command::Ground(args) => ground::run(&args),
         Command::Dist(args) => dist::run(&args),

@@ -1,4 +1,4 @@
-//! The figures that docs/reference/SPECIFICATION.md promises of trimtab-lab, each beside its bound: `cargo xtask bench lab`.
+//! The benchmarks of trimtab-lab, each result beside its bound: `cargo xtask bench lab`.
 //!
 //! Runs the program as a user would. What needs real guests is measured by the experiments beside this directory.
 
@@ -75,7 +75,8 @@ fn verdicts() -> Vec<Row> {
     let equal = simulation::called_different(1000, 1.0, 0.03) * 100.0;
     let found = simulation::called_different(1000, 1.05, 0.03) * 100.0;
     vec![
-        Row::at_most("two equal arms called different, 1,000 simulated batches", equal, 8.0, "%"),
+        Row::at_most("two equal arms called different, 1,000 simulated batches", equal, 8.0, "%")
+            .figure("lab.false-verdicts"),
         Row::at_least("a true difference of 5 % found at 3 % noise", found, 95.0, "%"),
     ]
 }

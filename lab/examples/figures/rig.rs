@@ -9,6 +9,8 @@ use tempfile::TempDir;
 
 /// A figure and its bound.
 pub(crate) struct Row {
+    /// Its id in docs/figures.toml, if it is recorded there.
+    id: Option<&'static str>,
     name: String,
     value: f64,
     /// `None`: reported only.
@@ -19,7 +21,7 @@ pub(crate) struct Row {
 
 impl Row {
     pub(crate) fn at_most(name: &str, value: f64, bound: f64, unit: &'static str) -> Self {
-        Self { name: name.to_owned(), value, bound: Some(bound), most: true, unit }
+        Self { id: None, name: name.to_owned(), value, bound: Some(bound), most: true, unit }
     }
 
     pub(crate) fn at_least(name: &str, value: f64, bound: f64, unit: &'static str) -> Self {
@@ -30,13 +32,17 @@ impl Row {
         Self { bound: None, ..Self::at_most(name, value, 0.0, unit) }
     }
 
+    pub(crate) fn figure(self, id: &'static str) -> Self {
+        Self { id: Some(id), ..self }
+    }
+
     pub(crate) fn passes(&self) -> bool {
         let keeps = |bound| if self.most { self.value <= bound } else { self.value >= bound };
         self.bound.is_none_or(keeps)
     }
 
     pub(crate) fn json(&self) -> Value {
-        json!({"name": self.name, "value": self.value, "bound": self.bound(), "unit": self.unit, "pass": self.passes()})
+        json!({"id": self.id, "name": self.name, "value": self.value, "bound": self.bound(), "unit": self.unit, "pass": self.passes()})
     }
 
     /// `<= 2`.

@@ -70,7 +70,7 @@ every = "1s"
 times = 8
 "#;
 
-/// Ten million lines of vmstat from a hundred runs, written by hand: measuring them would take months.
+/// Ten million lines of vmstat from a hundred runs, written directly: measuring them would take months.
 pub(crate) fn store() -> Vec<Row> {
     let rig = Rig::new(PROFILE);
     rig.time(rig.lab(&["run", "x.toml"]));

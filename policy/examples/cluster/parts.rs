@@ -10,6 +10,8 @@ use trimtab_policy::cluster::peer::HostId;
 /// A measured value and its bound.
 #[derive(Debug, Serialize)]
 pub(crate) struct Row {
+    /// Its id in docs/figures.toml, if it is recorded there.
+    pub(crate) id: Option<&'static str>,
     pub(crate) name: String,
     pub(crate) value: Option<f64>,
     pub(crate) bound: String,
@@ -21,7 +23,11 @@ impl Row {
     /// A row that passes if the value is at most `bound`.
     pub(crate) fn new(name: String, value: Option<f64>, bound: f64, unit: &'static str) -> Self {
         let pass = value.is_some_and(|value| value <= bound);
-        Self { name, value, bound: format!("<= {bound}"), unit, pass }
+        Self { id: None, name, value, bound: format!("<= {bound}"), unit, pass }
+    }
+
+    pub(crate) fn figure(self, id: &'static str) -> Self {
+        Self { id: Some(id), ..self }
     }
 }
 
@@ -64,7 +70,8 @@ pub(crate) fn many(hosts: usize) -> Vec<Row> {
             Some(sent as f64 / 120.0 / hosts as f64 / 1e3),
             25.0,
             "KB/s",
-        ),
+        )
+        .figure("cluster.traffic"),
         Row::new(
             format!("{name}: death known to 99 %"),
             gone.get((gone.len() * 99).div_ceil(100).saturating_sub(1)).copied(),

@@ -197,5 +197,5 @@ pub(crate) fn each_for_itself(clusters: usize) -> Vec<Row> {
         }
     }
     let name = format!("{clusters} small clusters, each host decides for itself: guests left behind");
-    vec![Row::new(name, Some(left as f64 / leaving as f64 * 100.0), 1.0, "%")]
+    vec![Row::new(name, Some(left as f64 / leaving as f64 * 100.0), 1.0, "%").figure("evacuation.left")]
 }

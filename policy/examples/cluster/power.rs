@@ -246,7 +246,14 @@ pub(crate) fn week(hosts: usize, broken: usize) -> Vec<Row> {
     ];
     rows.push(if broken == 0 {
         let (name, share) = (name("hours off, of those with foresight"), 100.0 * off / could_be_off);
-        Row { name, value: Some(share), bound: ">= 70".to_owned(), unit: "%", pass: share >= 70.0 }
+        Row {
+            id: Some("power.off"),
+            name,
+            value: Some(share),
+            bound: ">= 70".to_owned(),
+            unit: "%",
+            pass: share >= 70.0,
+        }
     } else {
         let notes = || site.hosts.iter().flat_map(|it| &it.waker.notes);
         let is_reported = |at: &usize| notes().any(|note| note.starts_with(&format!("{at} does not wake")));

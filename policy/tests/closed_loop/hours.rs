@@ -163,7 +163,7 @@ fn figures(came: &[(HostResult, HostResult)]) -> [f64; 4] {
     [done[done.len() / 100], mean(&done), mean(&ratios(|came| came.restored)), mean(&writes)]
 }
 
-/// The bounds in docs/reference/SPECIFICATION.md are for the full set; a small one varies more.
+/// The bounds in docs/figures.toml are for the full set; a small one varies more.
 #[test]
 fn an_hour_of_a_few_hosts() {
     let [least, mean, restored, writes] = figures(&all(6, 3600));

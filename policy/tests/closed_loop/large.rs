@@ -428,7 +428,7 @@ fn figures(hosts: u64) -> [f64; 6] {
     ]
 }
 
-/// The bounds in docs/reference/SPECIFICATION.md are for the full set; a small one varies more.
+/// The bounds in docs/figures.toml are for the full set; a small one varies more.
 #[test]
 fn a_few_large_hosts() {
     let all @ [mean, least, of_best, _, seconds, _] = figures(8);

@@ -212,6 +212,7 @@ pub fn bench(json: Option<&Path>) -> Result<bool> {
     let progress = Progress::new(Duration::from_secs(800));
     let mut sheet = Sheet::default()
         .with(GAIN, Bound::AtLeast(1.8), "x")
+        .figure("balance.gain", GAIN)
         .with(SETTLED, Bound::AtMost(180.0), "s")
         .with(LATER, Bound::AtMost(0.0), "");
     let mut measure = || -> Result<()> {

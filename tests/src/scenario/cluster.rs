@@ -39,10 +39,13 @@ fn sheet() -> Sheet {
     Sheet::default()
         .with(JOIN, AtMost(2.0), "s")
         .with(KILL, AtMost(10.0), "s")
+        .figure("cluster.failure", KILL)
         .with(WHOLE, AtMost(10.0), "s")
         .with(CPU, AtMost(0.1), "% core")
+        .figure("cluster.cpu", CPU)
         .with(TRAFFIC, AtMost(2.0), "KB/s")
         .with(DEAD_CPU, AtMost(0.5), "% core")
+        .figure("cluster.dead-peers", DEAD_CPU)
         .with(FLOOD_CPU, AtMost(10.0), "% core")
         .with(FLOOD_RSS, AtMost(4.0), "MiB")
 }

@@ -55,6 +55,7 @@ pub fn moves(json: Option<&Path>) -> Result<bool> {
         .with(STILL_ERROR, Bound::AtMost(25.0), "%")
         .with(TOOK, Bound::Reported, "s")
         .with(DOWNTIME, Bound::AtMost(300.0), "ms")
+        .figure("move.downtime", DOWNTIME)
         .with(BY_HAND, Bound::Reported, "ms");
     let mut measure = || -> Result<()> {
         progress.step("starting two private libvirt hosts");

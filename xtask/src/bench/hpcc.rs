@@ -118,12 +118,12 @@ pub(super) fn run(scale: Scale, only: Option<&str>) -> Result<(Vec<Value>, bool)
     let trimtab = build(library)?;
     let (mut rows, mut all_met) = (Vec::new(), true);
     for &(set, core) in &cpu.sets {
-        println!("{}, nothing newer; OPENBLAS_CORETYPE={}", cpu.column_title(set), core.unwrap_or_default());
+        println!("{}, nothing newer; OPENBLAS_CORETYPE={}", cpu.title(set), core.unwrap_or_default());
         let setting = Setting { library, trimtab: &trimtab, set, core };
         let mut measured = setting.pairs(scale.pairs, scale.n, &METRICS)?;
         measured.extend(setting.pairs(SHORT * scale.pairs, SHORT_N, &LATENCIES)?);
         let (new, met) = Row::table(&measured);
-        rows.extend(tag_with_cpu(&cpu.column_title(set), new));
+        rows.extend(tag_with_cpu(&cpu.title(set), new));
         all_met &= met;
     }
     Ok((rows, all_met))
@@ -183,10 +183,11 @@ impl Setting<'_> {
         }
         let row = |(metric, samples): (&Metric, &Vec<Sample>)| {
             let bound = metric.bound(self.set);
-            match metric.better {
+            let row = match metric.better {
                 Better::More => Row::new(metric.name, metric.better, bound, samples),
                 Better::Less => Row::new(metric.name, metric.better, bound, &lower_quartiles(samples)),
-            }
+            };
+            row.figure(format!("hpcc.{}", metric.name))
         };
         Ok(metrics.iter().zip(&samples).map(row).collect())
     }

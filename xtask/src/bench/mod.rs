@@ -1,7 +1,6 @@
-//! `cargo xtask bench [GROUP]`: runs the measurements of docs/reference/SPECIFICATION.md and prints each result beside its bound.
+//! `cargo xtask bench [GROUP]`: runs the benchmarks and prints each result beside its bound.
 
 mod cluster;
-mod columns;
 mod hosts;
 mod hpcc;
 mod io;
@@ -9,11 +8,10 @@ mod lab;
 mod node;
 mod npb;
 mod openblas;
-mod record;
 mod rows;
 
 use crate::setup::{self, Consent, Purpose};
-use crate::{cmd, demo, workspace};
+use crate::{cmd, demo, figures, workspace};
 use anyhow::{Context, Result, bail};
 use clap::ValueEnum;
 use serde_json::{Value, json};
@@ -27,16 +25,17 @@ pub(crate) struct Args {
     /// The group to measure (default: all)
     #[arg(value_enum)]
     group: Option<Group>,
-    /// Write [{"name","value","bound","unit","pass"}] there
+    /// Write [{"id","name","value","bound","unit","pass"}] there
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
-    /// Enter the values into docs/reference/SPECIFICATION.md
-    #[arg(long)]
+    /// Enter the results that have a figure in docs/figures.toml there, and write the pages anew
+    #[arg(long, conflicts_with_all = ["order", "hosts"])]
     record: bool,
     /// Fail instead of installing missing system packages
     #[arg(long)]
     no_install: bool,
-    /// Only this part of a group. cluster: plan, three, many, waves, live, faults, moves, balance or still; lab: small, agents, lines, store,
+    /// Only this part of a group. cluster: plan, places, three, many, week, waves, live, faults, moves, balance, still, health,
+    /// health-cost or power; lab: small, agents, lines, store,
     /// verdicts, equal, tune, agent, first or faults; node: gang, disk, memory, named, job, rules or simulated; vcluster: spread, guests, images,
     /// faults, crowd, thousand, networks, slurm, array, site, plain-site, survive, park-faults or move-faults;
     /// hpcc: avx512, avx2 or baseline, the newest instructions that both programs may use
@@ -68,7 +67,7 @@ pub(crate) struct Args {
     jube: Option<PathBuf>,
 }
 
-/// Groups of numbers, as in docs/reference/SPECIFICATION.md.
+/// Groups of benchmarks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Group {
     /// The control loop on a real libvirt host
@@ -185,7 +184,7 @@ pub(crate) fn run(args: &Args) -> Result<ExitCode> {
         // After Ctrl-C, do not start the next group.
         cmd::SignalGuard::take().check()?;
         if args.record {
-            record_in(&workspace::root().join("docs/reference/SPECIFICATION.md"), group, &new)?;
+            figures::record(&new)?;
         }
         rows.extend(new);
         all_met &= met;
@@ -197,12 +196,9 @@ pub(crate) fn run(args: &Args) -> Result<ExitCode> {
     Ok(if all_met { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Records the rows in the specification with today's date.
-fn record_in(file: &Path, group: Group, rows: &[Value]) -> Result<()> {
-    let text = fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
-    let date = cmd::output(std::process::Command::new("date").arg("+%F"))?;
-    let entered = record::enter(&text, &group.name(), rows, date.trim());
-    fs::write(file, entered).with_context(|| format!("cannot write {}", file.display()))
+/// The model name of this machine's CPU.
+pub(crate) fn cpu_name() -> Result<String> {
+    Ok(openblas::Cpu::detect(None)?.name)
 }
 
 /// The scenario program prints its own table; its rows come back as a file, which it writes after each part.

@@ -12,8 +12,14 @@ const SIMULATED: &str = "simulated";
 
 /// The simulation's figures and their bounds.
 const ROWS: [hosts::Row; 2] = [
-    ("bottleneck named right, 10,000 simulated hosts", "%", 97.0, false),
-    ("windows beside neighbours that are known as the load that they are alone, simulated", "%", 90.0, false),
+    ("bottleneck.simulated", "bottleneck named right, 10,000 simulated hosts", "%", 97.0, false),
+    (
+        "habits.known",
+        "windows beside neighbours that are known as the load that they are alone, simulated",
+        "%",
+        90.0,
+        false,
+    ),
 ];
 
 /// Runs one part, or all. Returns the rows and whether every bound is met.

@@ -50,7 +50,7 @@ pub(super) fn run(dir: &Path, pairs: u32) -> Result<(Vec<Value>, bool)> {
     let rows: Vec<Row> = cases.iter().map(Case::row).collect();
     let (rows, all_met) = Row::table(&rows);
     let cpu = Cpu::detect(None)?;
-    Ok((tag_with_cpu(&cpu.column_title(cpu.newest()), rows), all_met))
+    Ok((tag_with_cpu(&cpu.title(cpu.newest()), rows), all_met))
 }
 
 impl Case {
@@ -75,6 +75,7 @@ impl Case {
         let ranks = if self.ranks == 1 { "1 rank".to_owned() } else { format!("{} ranks", self.ranks) };
         let name = format!("npb-{} class A Mop/s, {ranks}", self.kernel);
         Row::new(&name, Better::More, Some(BOUND), &self.samples)
+            .figure(format!("npb.{}.{}", self.kernel, self.ranks))
     }
 }
 

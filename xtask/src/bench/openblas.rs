@@ -42,7 +42,7 @@ const NEON: InstructionSet = InstructionSet { name: "baseline", title: "NEON", c
 #[derive(Debug)]
 pub(super) struct Cpu {
     /// The model name.
-    name: String,
+    pub(super) name: String,
     /// Supported sets, newest first, each with its `OPENBLAS_CORETYPE` if one is needed.
     pub(super) sets: Vec<(&'static InstructionSet, Option<&'static str>)>,
 }
@@ -68,8 +68,8 @@ impl Cpu {
         self.sets.first().map_or(&NEON, |(set, _)| set)
     }
 
-    /// The specification's column title for this CPU and instruction set.
-    pub(super) fn column_title(&self, set: &InstructionSet) -> String {
+    /// The name of this CPU with an instruction set.
+    pub(super) fn title(&self, set: &InstructionSet) -> String {
         format!("{}, {}", self.name, set.title)
     }
 

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Tags JSON rows with the CPU, which selects their column in the specification.
+/// Tags JSON rows with the CPU and its instruction set.
 pub(super) fn tag_with_cpu(cpu: &str, mut rows: Vec<Value>) -> Vec<Value> {
     for row in &mut rows {
         row["cpu"] = cpu.into();
@@ -92,6 +92,7 @@ pub(super) fn lower_quartiles(samples: &[Sample]) -> Vec<Sample> {
 /// One metric over all pairs.
 #[derive(Clone, Debug)]
 pub(super) struct Row {
+    id: Option<String>,
     name: String,
     /// Minimum, median and maximum ratio; absent when any pair lacks a figure.
     ratios: Option<[f64; 3]>,
@@ -125,7 +126,12 @@ impl Row {
             ]
         });
         let pass = ratios.is_some_and(|[_, median, _]| bound.is_none_or(|bound| median >= bound));
-        Row { name: name.to_owned(), ratios, figures, bound, pass, why }
+        Row { id: None, name: name.to_owned(), ratios, figures, bound, pass, why }
+    }
+
+    /// Gives it the id by which docs/figures.toml may record it.
+    pub(super) fn figure(self, id: String) -> Row {
+        Row { id: Some(id), ..self }
     }
 
     /// Prints the rows; gives them as JSON, and whether every bound is met.
@@ -152,6 +158,7 @@ impl Row {
     /// The row for `--json`.
     fn json(&self) -> Value {
         json!({
+            "id": self.id,
             "name": format!("{} ratio", self.name),
             "value": self.ratios.map(|[_, median, _]| median),
             "bound": self.bound.map(|bound| format!(">= {bound:.3}")),

@@ -39,14 +39,18 @@ fn rhythm_name() -> String {
 /// The steps of the `daemon` part.
 pub(super) fn steps() -> Vec<Step> {
     let many_sheet = || {
-        Sheet::default().with(MANY_CPU, Bound::AtMost(3.0), "ms").with(MANY_RSS, Bound::AtMost(40.0), "MiB")
-    };
-    let cost_sheet = || {
-        Sheet::default().with(COST_CPU, Bound::AtMost(0.3), "% core").with(
-            COST_RSS,
-            Bound::AtMost(24.0),
+        Sheet::default().with(MANY_CPU, Bound::AtMost(3.0), "ms").figure("tick.cpu", MANY_CPU).with(
+            MANY_RSS,
+            Bound::AtMost(40.0),
             "MiB",
         )
+    };
+    let cost_sheet = || {
+        Sheet::default()
+            .with(COST_CPU, Bound::AtMost(0.3), "% core")
+            .figure("daemon.cpu", COST_CPU)
+            .with(COST_RSS, Bound::AtMost(24.0), "MiB")
+            .figure("daemon.memory", COST_RSS)
     };
     vec![
         Step { sheet: many_sheet, measure: many_guests },
@@ -57,7 +61,11 @@ pub(super) fn steps() -> Vec<Step> {
 }
 
 pub(super) fn rules_sheet() -> Sheet {
-    Sheet::default().with(RULES_CPU, Bound::AtMost(5.0), "ms").with(RULES_RSS, Bound::AtMost(48.0), "MiB")
+    Sheet::default().with(RULES_CPU, Bound::AtMost(5.0), "ms").figure("tick.rules", RULES_CPU).with(
+        RULES_RSS,
+        Bound::AtMost(48.0),
+        "MiB",
+    )
 }
 
 /// Like `many_guests`, with 100 rules.

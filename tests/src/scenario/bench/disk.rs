@@ -43,7 +43,14 @@ pub(super) fn sheet() -> Sheet {
     };
     let sheet = CASES.into_iter().zip(bounds).fold(Sheet::default(), with);
     let sheet = sheet.with(LEAVES, Bound::AtMost(5.0), "s").with(RETURNS, Bound::AtMost(5.0), "s");
-    sheet.with(HUNG, Bound::Reported, "s")
+    let [direct, cached, cpus] = CASES;
+    sheet
+        .with(HUNG, Bound::Reported, "s")
+        .figure("disk.shares", &deviation(direct))
+        .figure("disk.sum", &sum(direct))
+        .figure("disk.cached", &deviation(cached))
+        .figure("disk.cpu-shares", &deviation(cpus))
+        .figure("disk.cpu-sum", &sum(cpus))
 }
 
 pub(super) fn measure(bench: &Bench, sheet: &mut Sheet) -> Result<()> {

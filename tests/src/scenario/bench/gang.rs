@@ -21,9 +21,12 @@ const ONE: &str = "MPI guest beside one busy vCPU: its CPU, tuned / untouched, m
 pub(super) fn sheet() -> Sheet {
     Sheet::default()
         .with(RANKS, Bound::AtLeast(3.0), "1")
+        .figure("gang.job", RANKS)
         .with(BURNER, Bound::AtLeast(0.9), "1")
+        .figure("gang.neighbour", BURNER)
         .with(TWO, Bound::AtLeast(2.5), "1")
         .with(WRITER, Bound::AtLeast(0.9), "1")
+        .figure("gang.writer", WRITER)
         .with(ONE, Bound::AtLeast(0.9), "1")
 }
 

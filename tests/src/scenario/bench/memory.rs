@@ -34,8 +34,12 @@ const BURST: &str = "dd if=/dev/zero of=/tmp/m bs=1M count=120 2>/dev/null && ec
 const LOOP: &str = "(n=0; echo $n > /tmp/n; while :; do cat $FILE > /dev/null; n=$((n+1)); echo $n > /tmp/n; done) > /dev/null 2>&1 &";
 
 pub(super) fn sheet() -> Sheet {
-    let sheet = Sheet::default().with(FREED, Bound::AtLeast(200.0), "MiB");
-    let sheet = sheet.with(SPEED, Bound::AtLeast(0.97), "1").with(TAKES, Bound::AtMost(5.0), "s");
+    let sheet = Sheet::default().with(FREED, Bound::AtLeast(200.0), "MiB").figure("memory.freed", FREED);
+    let sheet = sheet
+        .with(SPEED, Bound::AtLeast(0.97), "1")
+        .figure("memory.speed", SPEED)
+        .with(TAKES, Bound::AtMost(5.0), "s")
+        .figure("memory.burst", TAKES);
     let sheet = sheet.with(BACK, Bound::Reported, "s");
     sheet.with(KILLED, Bound::AtMost(0.0), "1").with(FAULTS, Bound::AtMost(0.0), "1")
 }

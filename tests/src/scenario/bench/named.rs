@@ -21,7 +21,11 @@ const NAMED: &str = "bottleneck named right, 6 causes made 3 times each";
 const TIME: &str = "time until it is, p95";
 
 pub(super) fn sheet() -> Sheet {
-    Sheet::default().with(NAMED, Bound::AtLeast(95.0), "%").with(TIME, Bound::AtMost(12.0), "s")
+    Sheet::default().with(NAMED, Bound::AtLeast(95.0), "%").figure("bottleneck.live", NAMED).with(
+        TIME,
+        Bound::AtMost(12.0),
+        "s",
+    )
 }
 
 /// How to provoke a bottleneck on a guest: the three guests' loads, and virsh commands to set it up and undo it.

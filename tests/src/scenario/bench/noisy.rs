@@ -1,7 +1,7 @@
 //! The noisy neighbour: gain of the writer, objective against untouched and against the oracle, rank correlation of the live
 //! objective with the true one.
 
-use super::rounds::{Rounds, WINDOW, promise};
+use super::rounds::{Rounds, WINDOW, harmed, promise};
 use super::{Bench, Bound, Sheet};
 use crate::scenario::Result;
 use crate::scenario::arms::{Pass, Search, Solo, Tried, refine, screen};
@@ -34,8 +34,12 @@ fn correlation() -> String {
 }
 
 pub(super) fn weighted_sheet() -> Sheet {
-    let sheet = Sheet::default().with(WRITER, Bound::AtLeast(1.6), "1").with(OBJECTIVE, Bound::Reported, "1");
-    promise(sheet, WEIGHTS)
+    let sheet = Sheet::default().with(WRITER, Bound::AtLeast(1.6), "1").figure("noisy.writer", WRITER).with(
+        OBJECTIVE,
+        Bound::Reported,
+        "1",
+    );
+    promise(sheet, WEIGHTS).figure("noisy.harm", &harmed(WEIGHTS))
 }
 
 /// Measures the gain with a writer of weight 2048.
@@ -55,7 +59,7 @@ pub(super) fn weighted(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
 pub(super) fn equal_sheet() -> Sheet {
     let sheet =
         Sheet::default().with(GAIN, Bound::AtLeast(1.05), "1").with(against(), Bound::AtLeast(0.90), "1");
-    promise(sheet, EVEN)
+    promise(sheet, EVEN).figure("equal.best", &against())
 }
 
 /// Measures the gain with equal weights, and compares it with the best static configuration.
@@ -85,7 +89,7 @@ pub(super) fn equal(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
 }
 
 pub(super) fn ranking_sheet() -> Sheet {
-    Sheet::default().with(correlation(), Bound::AtLeast(0.8), "1")
+    Sheet::default().with(correlation(), Bound::AtLeast(0.8), "1").figure("objective.rank", &correlation())
 }
 
 /// Measures how well the daemon's live objective ranks static configurations, compared with the true objective.

@@ -49,7 +49,7 @@ fn sheet(case: &str) -> Sheet {
 }
 
 pub(super) fn burners_sheet() -> Sheet {
-    sheet(BURNERS)
+    sheet(BURNERS).figure("still.burners", &loss(BURNERS))
 }
 
 pub(super) fn idle_sheet() -> Sheet {
@@ -61,7 +61,7 @@ pub(super) fn lone_sheet() -> Sheet {
 }
 
 pub(super) fn job_sheet() -> Sheet {
-    sheet(JOB)
+    sheet(JOB).figure("still.job", &loss(JOB))
 }
 
 /// A lone MPI job, measured in rounds per second.

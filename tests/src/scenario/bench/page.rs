@@ -40,11 +40,11 @@ pub(super) fn steps() -> Vec<Step> {
         )
     };
     let many = || {
-        Sheet::default().with(CROWDED, Bound::AtMost(2.0), "s").with(DRAWN, Bound::Reported, "s").with(
-            SCRAPE,
-            Bound::AtMost(20.0),
-            "ms",
-        )
+        Sheet::default()
+            .with(CROWDED, Bound::AtMost(2.0), "s")
+            .figure("page.crowded", CROWDED)
+            .with(DRAWN, Bound::Reported, "s")
+            .with(SCRAPE, Bound::AtMost(20.0), "ms")
     };
     vec![Step { sheet: few, measure: few_guests }, Step { sheet: many, measure: many_guests }]
 }

@@ -15,7 +15,11 @@ const KEPT: &str = "load change to kept decision, median of 5";
 const WORST: &str = "load change to kept decision, worst of 5";
 
 pub(super) fn sheet() -> Sheet {
-    Sheet::default().with(KEPT, Bound::AtMost(20.0), "s").with(WORST, Bound::AtMost(45.0), "s")
+    Sheet::default().with(KEPT, Bound::AtMost(20.0), "s").figure("react.median", KEPT).with(
+        WORST,
+        Bound::AtMost(45.0),
+        "s",
+    )
 }
 
 /// Each load change gets a freshly started daemon and an untouched host.

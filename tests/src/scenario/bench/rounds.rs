@@ -28,7 +28,7 @@ pub(super) struct Round {
 /// All rounds; each starts with an empty journal.
 pub(super) struct Rounds(pub(super) Vec<Round>);
 
-fn harmed(case: &str) -> String {
+pub(super) fn harmed(case: &str) -> String {
     format!("{case}: nobody harmed beyond the noise, worst round")
 }
 

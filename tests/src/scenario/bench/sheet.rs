@@ -7,6 +7,8 @@ use serde::Serialize;
 /// One result.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Row {
+    /// Its id in docs/figures.toml, if it is recorded there.
+    pub id: Option<&'static str>,
     /// What was measured.
     pub name: String,
     /// Its value, absent when it could not be measured.
@@ -35,7 +37,7 @@ impl Row {
             Bound::AtMost(most) => (Some(format!("<= {most}")), value.is_some_and(|v| v <= most)),
             Bound::Reported => (None, value.is_some()),
         };
-        Self { name: name.to_owned(), value, bound: text, unit, pass }
+        Self { id: None, name: name.to_owned(), value, bound: text, unit, pass }
     }
 
     /// Formats the row for the terminal.
@@ -57,6 +59,7 @@ pub(crate) struct Sheet(Vec<Promise>);
 
 #[derive(Clone, Debug)]
 struct Promise {
+    id: Option<&'static str>,
     name: String,
     bound: Bound,
     unit: &'static str,
@@ -67,24 +70,32 @@ impl Sheet {
     /// Declares a row.
     #[must_use]
     pub(crate) fn with(mut self, name: impl Into<String>, bound: Bound, unit: &'static str) -> Self {
-        self.0.push(Promise { name: name.into(), bound, unit, value: None });
+        self.0.push(Promise { id: None, name: name.into(), bound, unit, value: None });
+        self
+    }
+
+    /// Gives a declared row the id under which docs/figures.toml records it.
+    #[must_use]
+    pub(crate) fn figure(mut self, id: &'static str, name: &str) -> Self {
+        self.declared(name).id = Some(id);
         self
     }
 
     /// Sets the value of a declared row; `None` means it could not be measured.
-    ///
+    pub(crate) fn fill(&mut self, name: &str, value: Option<f64>) {
+        self.declared(name).value = value;
+    }
+
     /// # Panics
     /// If no such row was declared.
-    pub(crate) fn fill(&mut self, name: &str, value: Option<f64>) {
-        match self.0.iter_mut().find(|promise| promise.name == name) {
-            Some(promise) => promise.value = value,
-            None => panic!("no row is called {name}"),
-        }
+    fn declared(&mut self, name: &str) -> &mut Promise {
+        let found = self.0.iter_mut().find(|promise| promise.name == name);
+        found.unwrap_or_else(|| panic!("no row is called {name}"))
     }
 
     /// The rows with their current values.
     pub(crate) fn rows(&self) -> impl Iterator<Item = Row> {
-        self.0.iter().map(|p| Row::new(&p.name, p.value, p.bound, p.unit))
+        self.0.iter().map(|p| Row { id: p.id, ..Row::new(&p.name, p.value, p.bound, p.unit) })
     }
 }
 
@@ -105,11 +116,14 @@ mod tests {
 
     #[test]
     fn what_was_promised_and_not_measured_is_a_row_that_missed() {
-        let mut sheet = Sheet::default().with("a", Bound::AtLeast(1.0), "1").with("b", Bound::Reported, "s");
+        let mut sheet = Sheet::default()
+            .with("a", Bound::AtLeast(1.0), "1")
+            .with("b", Bound::Reported, "s")
+            .figure("x.b", "b");
         sheet.fill("a", Some(2.0));
         let rows: Vec<Row> = sheet.rows().collect();
         assert!(rows[0].pass && !rows[1].pass);
         let row = serde_json::to_value(&rows[1]).unwrap();
-        assert!(row["value"].is_null() && row["name"] == "b" && row["pass"] == false);
+        assert!(row["value"].is_null() && row["id"] == "x.b" && row["name"] == "b" && row["pass"] == false);
     }
 }

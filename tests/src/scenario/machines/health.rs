@@ -141,6 +141,7 @@ pub fn bench(json: Option<&Path>) -> Result<bool> {
         sheet = sheet.with(row, Bound::AtMost(30.0), "s");
         sheet.fill(row, seconds.as_ref().ok().map(|seconds| seconds[at]));
     }
+    let sheet = sheet.figure("health.emptied", rows[1]);
     finish(&progress, &sheet, seconds.err().as_ref(), json)
 }
 

@@ -132,6 +132,7 @@ fn spread_rows(sheet: Sheet) -> Sheet {
         .with(SLOW, Bound::AtMost(2.5), "copies")
         .with(DAMAGED, Bound::Reported, "copies")
         .with(CHAIN, Bound::AtMost(1.6), "copies")
+        .figure("vc.image", CHAIN)
         .with(TREE, Bound::Reported, "copies")
         .with(RATIO, Bound::AtMost(0.333), "1")
 }
@@ -163,6 +164,7 @@ fn guests_rows(sheet: Sheet) -> Sheet {
         .with(SIZE, Bound::AtMost(30.0), "MB")
         .with(MEMORY, Bound::AtMost(26.0), "MB")
         .with(OUTPUT, Bound::Reported, "s")
+        .figure("vc.run", OUTPUT)
         .with(GONE, Bound::Reported, "s")
         .with(SLURM[0], Bound::Reported, "s")
         .with(SLURM[1], Bound::Reported, "s")

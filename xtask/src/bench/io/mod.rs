@@ -144,6 +144,7 @@ impl Case {
             let samples: Vec<Sample> =
                 self.pairs.iter().map(|(original, trimtab)| Sample::of(name, original, trimtab)).collect();
             Row::new(&format!("{head} {name} MiB/s"), Better::More, Some(BOUND), &samples)
+                .figure(format!("io.{}.{name}", head.replace(' ', "")))
         };
         names.into_iter().map(row).collect()
     }

@@ -19,12 +19,16 @@ const BACK: &str = "the same: from `unpark` to the next step, worst";
 const SPREAD: &str = "16 stub nodes on 4 hosts: spread of the moments at which they are stopped, worst of 5";
 
 pub(in crate::scenario::vcluster) fn rows(sheet: Sheet) -> Sheet {
-    let sheet = sheet.with(WRONG, Bound::AtMost(0.0), "1").with(STEP, Bound::AtMost(2.0), "s");
-    sheet.with(PARK, Bound::AtMost(3.0), "s").with(BACK, Bound::AtMost(5.0), "s").with(
-        SPREAD,
-        Bound::AtMost(0.5),
-        "s",
-    )
+    let sheet = sheet
+        .with(WRONG, Bound::AtMost(0.0), "1")
+        .with(STEP, Bound::AtMost(2.0), "s")
+        .figure("vc.move", STEP);
+    sheet
+        .with(PARK, Bound::AtMost(3.0), "s")
+        .figure("vc.park", PARK)
+        .with(BACK, Bound::AtMost(5.0), "s")
+        .figure("vc.unpark", BACK)
+        .with(SPREAD, Bound::AtMost(0.5), "s")
 }
 
 pub(in crate::scenario::vcluster) fn measure(progress: &Progress, sheet: &mut Sheet) -> Result<()> {

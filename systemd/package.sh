@@ -17,7 +17,7 @@ cd "$work"
 ln -s "$src" src
 ln -s "$binaries" bin
 cp -r src/systemd/debian .
-printf 'trimtab (%s) unstable; urgency=medium\n\n  * See CHANGELOG.md.\n\n -- %s  %s\n' \
+printf 'trimtab (%s) unstable; urgency=medium\n\n  * See CHANGELOG.md in the manual.\n\n -- %s  %s\n' \
     "$version" "$(sed -n 's/^Maintainer: //p' debian/control)" "$(date -uRd "@$SOURCE_DATE_EPOCH")" >debian/changelog
 for file in debian/*copyright; do
     sed 's/^$/./; s/^/ /' src/LICENSE-MIT >>"$file"
@@ -44,8 +44,9 @@ for package in trimtab trimtab-vc; do
     install -Dm644 "src/systemd/$package.rules" "debian/$package/usr/share/polkit-1/rules.d/60-$package.rules"
 done
 mkdir -p debian/trimtab/etc/trimtab/{config.d,health.d,rules.d}
+# A package that can be installed alone has the whole manual, laid out as in the source, so that its links work.
 dh_install
-dh_installdocs --all src/CHANGELOG.md
+dh_installdocs
 dh_link
 # Documents link to each other, and examples are used where they are.
 dh_compress --exclude=share/doc

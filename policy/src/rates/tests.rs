@@ -1,4 +1,4 @@
-//! Rates of samples made by hand.
+//! Rates of made-up samples.
 
 use super::*;
 use crate::topology::Topology;

@@ -33,7 +33,7 @@ fn turned(host: &Host, name: &str, knob: Knob, to: KnobValue) -> Prediction {
     Baseline::of(host, Families::default()).predict(host, &[change]).unwrap()
 }
 
-/// Lost time of the writer relative to untouched, as the tables of docs/internals/algorithms/model.md have it.
+/// Lost time of the writer relative to untouched, as fitted to real hosts (docs/internals/algorithms/model.md).
 fn lost(host: &Host, then: &Prediction) -> f64 {
     let lost = |speed: f64| 1.0 / speed - 1.0;
     lost(term(then, "w").speed) / lost(host.score.term(id("w")).unwrap().speed)

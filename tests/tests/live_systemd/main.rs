@@ -145,7 +145,7 @@ fn installs(machine: &Machine<'_>, deb: &Path) {
     // Containers forbid packages to start services; a real host does not.
     machine.ok(&["rm", "-f", "/usr/sbin/policy-rc.d"]);
     // When a policy file changes, dbus-daemon looks up its users in systemd-machined. If machined is calling the bus
-    // just then, both block for 90 s (one upgrade in four with systemd 252, confirmed by stack traces).
+    // just then, both block for 90 s. docs/guide/UPGRADE.md has this remedy for admins.
     machine.ok(&["rm", "-f", "/run/systemd/userdb/io.systemd.Machine"]);
     machine.dpkg(&["--install", deb.to_str().unwrap()]);
     machine.wait_active("trimtabd after its installation");

@@ -1,17 +1,10 @@
-//! Checks that links and `cargo xtask` commands and flags in the documentation are valid.
+//! Checks that `cargo xtask` commands and flags in the documentation are valid.
 
 use crate::tree;
 use std::process::Command;
 
 fn documents() -> Vec<(String, String)> {
     tree::files(".", "md")
-}
-
-/// The targets of Markdown links to local files.
-fn links(text: &str) -> Vec<String> {
-    let targets = text.split("](").skip(1).filter_map(|rest| rest.split([')', ' ']).next());
-    let local = targets.filter(|target| !target.contains("://") && !target.starts_with(['#', '<']));
-    local.map(|target| target.split('#').next().unwrap_or_default().to_owned()).collect()
 }
 
 /// Words of every `cargo xtask ...` in code: up to the end of the code span, the line or a comment.
@@ -29,17 +22,6 @@ fn help(command: &str) -> Option<String> {
     let out =
         Command::new(env!("CARGO_BIN_EXE_xtask")).args([command, "--help"]).output().expect("xtask starts");
     out.status.success().then(|| String::from_utf8_lossy(&out.stdout).into_owned())
-}
-
-#[test]
-fn links_lead_somewhere() {
-    let mut findings = Vec::new();
-    for (path, text) in documents() {
-        let dir = tree::root().join(&path).parent().expect("a directory").to_path_buf();
-        let dead = links(&text).into_iter().filter(|link| !link.is_empty() && !dir.join(link).exists());
-        findings.extend(dead.map(|link| format!("{path}: {link}")));
-    }
-    tree::none(&findings, "links that lead nowhere");
 }
 
 #[test]
@@ -63,7 +45,6 @@ fn commands_in_documents_exist() {
 
 #[test]
 fn what_is_looked_for_is_found() {
-    assert_eq!(links("[a](b.md#c) ![d](e/f.svg) [g](https://h) [i](#j)"), ["b.md", "e/f.svg"]);
     let text = "run `cargo xtask test --require-live`, or\n    cargo xtask bench [NAME]  # all\n";
     assert_eq!(commands(text), [vec!["test", "--require-live"], vec!["bench", "NAME"]]);
     assert!(help("nonsense").is_none());

@@ -167,3 +167,23 @@ fn table_of(counters: &BTreeMap<String, f64>) -> Table {
     }
     table
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cpu_time_is_split_as_far_as_it_is_known() {
+        let text = |all: &[(&str, f64)]| {
+            cpu_time(&all.iter().map(|(name, cpus)| ((*name).to_owned(), *cpus)).collect())
+        };
+        let any = [("cpu_cores", 1.5), ("cpu_io_threads_cores", 0.25), ("cpu_waiting_cores", 0.5)];
+        assert_eq!(text(&any), "1.25 in its vCPUs, 0.25 in I/O threads, 0.50 waiting");
+        let kvm = [("cpu_guest_cores", 1.0), ("cpu_hypervisor_cores", 0.25), ("cpu_polling_cores", 0.4)];
+        assert_eq!(
+            text(&[any, kvm].concat()),
+            "1.00 in the guest, 0.25 in the hypervisor, 0.25 in I/O threads, 0.50 waiting, 0.40 polling while halted"
+        );
+        assert_eq!(text(&[]), "-");
+    }
+}

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use trimtab_policy::advice::Advice;
 use trimtab_policy::cluster::peer::HostId;
 use trimtab_policy::cluster::plan::{Guest, MovePlan};
@@ -154,6 +154,15 @@ pub enum RequestError {
 /// The channel on which a request is answered.
 pub type Reply<T> = oneshot::Sender<Result<T, RequestError>>;
 
+/// A piece of a recording on its way to a client.
+#[derive(Debug)]
+pub struct Chunk {
+    /// The bytes to send.
+    pub bytes: Arc<[u8]>,
+    /// Its part of what may wait for that client.
+    pub room: OwnedSemaphorePermit,
+}
+
 /// A request to the control loop.
 #[derive(Debug)]
 pub enum Request {
@@ -194,6 +203,8 @@ pub enum Request {
     Revert(DecisionId, Reply<Vec<String>>),
     /// Restore the knobs of one guest, or of all. Replies with one line per knob once they are restored.
     Restore(Option<GuestId>, Reply<Vec<String>>),
+    /// Record every tick from now on, until the receiver is dropped or falls behind.
+    Record(Reply<mpsc::UnboundedReceiver<Chunk>>),
     /// Reload the configuration. If it is invalid, the old one stays in effect.
     Reload(Reply<()>),
     /// Join or leave a cluster, or rotate its key. Replies with the admin's next step.

@@ -17,6 +17,7 @@ pub mod libvirt;
 mod local_time;
 pub mod machine;
 pub mod moves;
+pub mod recording;
 pub mod records;
 pub mod restore;
 pub mod run;

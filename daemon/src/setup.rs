@@ -133,6 +133,7 @@ pub async fn run_daemon(cli: Cli, config: Config, registry: Registry) -> anyhow:
 fn loop_options(config: &Config, pid_dir: PathBuf) -> LoopOptions {
     LoopOptions {
         pid_dir,
+        interval_ms: config.sensors.interval_ms,
         journal_every_ticks: (u64::from(config.store.sample_every_s) * 1000 / config.sensors.interval_ms)
             .max(1),
         max_queries: (config.libvirt.calls as usize).saturating_sub(1).max(1),

@@ -107,7 +107,7 @@ pub(super) fn read(dirs: &[PathBuf]) -> Result<(Vec<Fragment>, Vec<ConfigError>)
     Ok((fragments, errors))
 }
 
-fn read_one(path: PathBuf) -> Result<Fragment, ConfigError> {
+pub(super) fn read_one(path: PathBuf) -> Result<Fragment, ConfigError> {
     let unread = |error: io::Error| ConfigError::file(&path, format!("cannot be read: {error}"));
     let mut bytes = Vec::new();
     // A link to /dev/null masks a file; any other device or pipe would be read up to the limit.

@@ -89,6 +89,19 @@ pub fn from_bytes(path: &Path, bytes: Vec<u8>) -> Result<Config, ConfigErrors> {
     combine(vec![layers::parse(path.to_owned(), bytes)?], Vec::new())
 }
 
+/// Loads a file or a configuration directory, with `under` in the place of the defaults.
+///
+/// # Errors
+/// All errors in all fragments.
+pub fn load_over(under: &Config, path: &Path) -> Result<Config, ConfigErrors> {
+    let (mut fragments, errors) = match path.is_dir() {
+        true => layers::read(&[path.to_owned()])?,
+        false => (vec![layers::read_one(path.to_owned())?], Vec::new()),
+    };
+    fragments.insert(0, layers::parse("the recorded configuration".into(), under.to_toml().into_bytes())?);
+    combine(fragments, errors)
+}
+
 /// Parses a rules file that is not installed yet, and returns its rules as they would be after merging with those in
 /// `dirs`.
 ///

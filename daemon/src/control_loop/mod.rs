@@ -17,6 +17,7 @@ mod orders;
 mod polling;
 mod power;
 mod query_queue;
+mod recording;
 pub mod requests;
 mod snapshot;
 #[cfg(test)]
@@ -37,6 +38,7 @@ use cluster::Cluster;
 use guests::{GuestQuery, TrackedGuest};
 use legacy::Legacy;
 use query_queue::QueryQueue;
+use recording::Recordings;
 use requests::JournalQuery;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -115,6 +117,8 @@ struct PendingSample {
 pub struct LoopOptions {
     /// Directory of qemu's pid files.
     pub pid_dir: PathBuf,
+    /// The time between two ticks.
+    pub interval_ms: u64,
     /// Ticks between two samples written to the journal.
     pub journal_every_ticks: u64,
     /// Maximum number of per-guest queries in flight. Fewer than the libvirt call slots, to leave one for the bulk statistics.
@@ -144,6 +148,7 @@ pub struct ControlLoop {
     /// Recent decisions, newest first. In `Arc`s because every view shares them.
     decisions: Vec<Arc<Decision>>,
     restore_waiters: Vec<undo::RestoreWaiter>,
+    recordings: Recordings,
     view: watch::Sender<Arc<View>>,
     policy_toml: String,
     /// Changed configuration keys that need a restart.
@@ -188,6 +193,7 @@ impl ControlLoop {
             rates: Arc::default(),
             decisions: newest.into_iter().map(Arc::new).collect(),
             restore_waiters: Vec::new(),
+            recordings: Recordings::default(),
             view,
             policy_toml,
             awaits_restart: Vec::new(),
@@ -405,7 +411,7 @@ impl ControlLoop {
                 (id, guest.sample(threads, psi))
             })
             .collect();
-        let tick = self.engine.observe(Sample { at, wall, host, guests });
+        let tick = self.recordings.observe(&mut self.engine, Sample { at, wall, host, guests });
         self.update_rates(tick.rates);
         self.update_cluster_node(at);
         self.perform(wall, tick.effects, work);
@@ -433,6 +439,7 @@ impl ControlLoop {
 
     /// Queues the engine's effects as work, and caches the decisions among them.
     fn perform(&mut self, wall: UnixMs, effects: Vec<Effect>, work: &mut Vec<Work>) {
+        self.recordings.note(&effects);
         for effect in &effects {
             if let Effect::Record(decision) = effect {
                 self.cache_decision(decision.clone());

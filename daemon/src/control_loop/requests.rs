@@ -4,6 +4,7 @@ use super::{ControlLoop, Work};
 use crate::config::Config;
 use crate::handle::{Filter, MoveView, Reply, Request, RequestError};
 use crate::libvirt::metadata;
+use crate::recording::Header;
 use crate::records::{NoteRecord, SpeedRecord};
 use trimtab_policy::advice;
 use trimtab_policy::decision::{Decision, DecisionId};
@@ -100,6 +101,7 @@ impl ControlLoop {
                 let unknown = || RequestError::Failed("its definition has not been read yet".to_owned());
                 drop(reply.send(answer.ok_or_else(unknown)));
             }
+            Request::Record(reply) => self.recordings.begin(&self.recording_header(), reply),
             Request::Reload(reply) => work.push(Work::Reload(reply)),
             Request::Cluster(command, reply) => {
                 work.extend(self.cluster.on_command(now, wall, command, reply));
@@ -111,6 +113,15 @@ impl ControlLoop {
         }
         self.publish(wall);
         work
+    }
+
+    fn recording_header(&self) -> Header {
+        Header {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            host: self.cluster.around.name.clone(),
+            interval_ms: self.options.interval_ms,
+            is_anonymous: false,
+        }
     }
 
     /// Looks a decision up among the recent ones, without the journal.

@@ -35,7 +35,12 @@ impl Rig {
     fn in_mode(mode: Mode) -> Self {
         let (sender, view) = watch::channel(Arc::new(View::default()));
         let sensors = Sensors::new(SensorsConfig { perf: false, ..SensorsConfig::default() }).unwrap();
-        let around = LoopOptions { pid_dir: "/nonexistent".into(), journal_every_ticks: 2, max_queries: 3 };
+        let around = LoopOptions {
+            pid_dir: "/nonexistent".into(),
+            interval_ms: 1_000,
+            journal_every_ticks: 2,
+            max_queries: 3,
+        };
         let config = PolicyConfig { mode, ..PolicyConfig::default() };
         let engine = Engine::new(Start { config, next_decision: 1, ..Start::default() });
         let legacy = Legacy::default();

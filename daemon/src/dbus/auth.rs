@@ -59,6 +59,8 @@ pub enum Action {
     Restore,
     /// Read the configuration again.
     Reload,
+    /// Record what the daemon senses.
+    Record,
     /// Enter or leave a cluster, or change its key.
     Cluster,
     /// Cordon, uncordon or evacuate the host.
@@ -80,6 +82,7 @@ impl Action {
             Self::Revert => "org.trimtab1.revert",
             Self::Restore => "org.trimtab1.restore",
             Self::Reload => "org.trimtab1.reload",
+            Self::Record => "org.trimtab1.record",
             Self::Cluster => "org.trimtab1.cluster",
             Self::Evacuate => "org.trimtab1.evacuate",
             Self::Adopt => "org.trimtab1.adopt",

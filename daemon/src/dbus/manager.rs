@@ -9,6 +9,7 @@ use super::proxy::{
     CpuLoadRecord, DecisionRecord, Error, MAX_DECISIONS, MAX_POINTS, NoteRecord, SpeedRecord,
 };
 use super::record::{cpu_load, find_guest, guest_path, parse_mode, share};
+use super::recording;
 use super::request::{LONG, QUICK, ask};
 use crate::handle::{Filter, Request, View};
 use crate::records::{GuestRecord, ManagerRecord, Property};
@@ -19,7 +20,7 @@ use trimtab_policy::metrics::Metric;
 use trimtab_policy::units::GuestId;
 use zbus::message::Header;
 use zbus::object_server::SignalEmitter;
-use zbus::{Connection, OwnedObjectPath, OwnedVariant, interface};
+use zbus::{Connection, OwnedFd, OwnedObjectPath, OwnedVariant, interface};
 
 /// Default time span of `Speeds`.
 const HOUR_MS: i64 = 3_600_000;
@@ -191,6 +192,22 @@ impl Manager {
     ) -> Result<(), Error> {
         self.allow(connection, &header, Action::Reload).await?;
         ask(&self.shared.handle, LONG, Request::Reload).await
+    }
+
+    /// Record what the daemon senses and finds, tick by tick. Returns a socket from which the recording is read as MessagePack, until the
+    /// caller closes it. At most 4 run at once, and one whose reader is 16 MiB or 60 s behind is ended.
+    /// Needs org.trimtab1.record. Errors: Conflict, Failed, NotAuthorized.
+    #[zbus(out_args("socket"))]
+    async fn record(
+        &self,
+        #[zbus(connection)] connection: &Connection,
+        #[zbus(header)] header: Header<'_>,
+    ) -> Result<OwnedFd, Error> {
+        self.allow(connection, &header, Action::Record).await?;
+        let chunks = ask(&self.shared.handle, QUICK, Request::Record).await?;
+        let socket =
+            recording::stream(chunks).map_err(|error| Error::Failed(format!("no socket: {error}")))?;
+        Ok(socket.into())
     }
 
     /// The last interval's metrics for one guest (UUID or name) or for the host (empty string); unavailable ones are omitted. Metrics

@@ -16,6 +16,7 @@ mod peer;
 pub mod proxy;
 mod publish;
 mod record;
+mod recording;
 mod request;
 
 pub use auth::{Action, AuthConfig, Authorizer};

@@ -15,7 +15,7 @@ fn policy_file() -> &'static Path {
 }
 
 /// Every mutating command and its action.
-const MUTATING: [(&[&str], &str); 10] = [
+const MUTATING: [(&[&str], &str); 11] = [
     (&["mode", "observe"], "org.trimtab1.set-mode"),
     (&["pause"], "org.trimtab1.pause"),
     (&["pause", "--restore"], "org.trimtab1.pause"),
@@ -23,6 +23,7 @@ const MUTATING: [(&[&str], &str); 10] = [
     (&["revert", "2"], "org.trimtab1.revert"),
     (&["restore", "--all"], "org.trimtab1.restore"),
     (&["reload"], "org.trimtab1.reload"),
+    (&["record", "never-written.rec"], "org.trimtab1.record"),
     (&["cluster", "leave"], "org.trimtab1.cluster"),
     (&["cordon"], "org.trimtab1.evacuate"),
     (&["adopt", "writer"], "org.trimtab1.adopt"),
@@ -117,8 +118,8 @@ async fn without_polkit_root_and_the_group_may() {
     assert_eq!(w.fake.asked(), Vec::<String>::new(), "the loop never heard of it");
     assert_eq!(as_nobody(&w, "nogroup", &["status"]).await.0, 0, "reading is free");
     for (args, _) in MUTATING {
-        // The fake loop refuses to reload: that it was asked is what counts.
-        let want = if args == ["reload"] { 2 } else { 0 };
+        // The fake loop refuses to reload and to record: that it was asked is what counts.
+        let want = if ["reload", "record"].contains(&args[0]) { 2 } else { 0 };
         assert_eq!(as_nobody(&w, GROUP, args).await.0, want, "{args:?}");
         assert_eq!(as_root(&w, args).await, want, "{args:?}");
     }
@@ -148,7 +149,7 @@ async fn polkit_decides_where_it_runs() {
     }
     assert_eq!(w.fake.asked(), ["pause", "pause and restore", "resume"]);
     for (args, _) in MUTATING {
-        let want = if args == ["reload"] { 2 } else { 0 };
+        let want = if ["reload", "record"].contains(&args[0]) { 2 } else { 0 };
         assert_eq!(as_root(&w, args).await, want, "{args:?}");
     }
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use trimtabd::dbus::proxy::{Client, ClientError, HistoryQuery};
 
 /// trimtabd with nothing of this machine's: its directories are below `dir`.
-fn trimtabd(dir: &Path, arguments: &[&str]) -> Command {
+pub(crate) fn trimtabd(dir: &Path, arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_trimtabd"));
     command.env_clear().env("RUNTIME_DIRECTORY", dir.join("run")).env("STATE_DIRECTORY", dir.join("state"));
     command.args(arguments).stdin(Stdio::null());
@@ -16,7 +16,7 @@ fn trimtabd(dir: &Path, arguments: &[&str]) -> Command {
 }
 
 /// One that is killed in the end, whatever the test comes to.
-struct Running(Child);
+pub(crate) struct Running(pub(crate) Child);
 
 impl Drop for Running {
     fn drop(&mut self) {

@@ -95,6 +95,10 @@ async fn answer(
                 let text = "trimtab.toml:3: mode: 'enforced' is not a mode".to_owned();
                 let _ = reply.send(Err(RequestError::InvalidArgs(text)));
             }
+            Request::Record(reply) => {
+                note("record".to_owned());
+                let _ = reply.send(Err(RequestError::InvalidArgs("there is nothing to record".to_owned())));
+            }
             Request::Revert(id, reply) => {
                 note(format!("revert {id}"));
                 let _ = reply.send(match id {

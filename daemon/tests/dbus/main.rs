@@ -15,5 +15,6 @@ mod introspection;
 mod libvirt;
 mod machine;
 mod polkit;
+mod record;
 mod registry;
 mod signals;

@@ -45,6 +45,10 @@
     <method name="Reload">
       <annotation name="org.gtk.GDBus.DocString" value="Reload the configuration. An invalid one is rejected with file, line and key, and the old one stays in effect. AwaitsRestart lists the changed keys that need a restart. Needs org.trimtab1.reload. Errors: InvalidArgs, Failed, NotAuthorized."/>
     </method>
+    <method name="Record">
+      <arg name="socket" type="h" direction="out"/>
+      <annotation name="org.gtk.GDBus.DocString" value="Record what the daemon senses and finds, tick by tick. Returns a socket from which the recording is read as MessagePack, until the caller closes it. At most 4 run at once, and one whose reader is 16 MiB or 60 s behind is ended. Needs org.trimtab1.record. Errors: Conflict, Failed, NotAuthorized."/>
+    </method>
     <method name="Counters">
       <arg name="guest" type="s" direction="in"/>
       <arg name="counters" type="a{sd}" direction="out"/>

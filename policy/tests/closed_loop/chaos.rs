@@ -1,11 +1,11 @@
 //! Random event sequences: guests start, stop, hang and migrate; loads and weights change; the admin sets knobs and
 //! gives commands; writes fail; the daemon is killed; CPUs go offline. The linter must find nothing, and `restore` must
-//! bring every knob back at the end.
+//! bring every knob back at the end. A recording that begins on the way must replay with the same findings.
 //!
 //! The seed is fixed. For other cases, set `PROPTEST_RNG_SEED` and `PROPTEST_CASES` and run the test `chaos::nothing`.
 
 use super::world::host::{Load, guest_id};
-use super::world::{PLACEMENT, Priorities, QUOTA, SHARES, World, vcpu};
+use super::world::{PLACEMENT, Priorities, QUOTA, SHARES, Tape, World, vcpu};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use std::sync::Arc;
@@ -197,7 +197,11 @@ fn live_in(mut w: World, events: Vec<Event>) -> Result<(), TestCaseError> {
     w.guest(NAMES[1], Load::Burner, 2, 1024);
     w.guest(NAMES[2], Load::Burner, 2, 1024);
     w.seconds(5);
-    for e in events {
+    let recorded_from = events.len() / 3;
+    for (n, e) in events.into_iter().enumerate() {
+        if n == recorded_from {
+            w.tape = Some(Tape::new(&w.engine));
+        }
         happen(&mut w, e);
     }
     // Clear all faults. Restoring must then bring back every knob that the admin has not overridden.

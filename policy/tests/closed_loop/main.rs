@@ -16,6 +16,7 @@ mod neighbours;
 mod originals;
 mod passing;
 mod quiet;
+mod recorded;
 mod rules;
 mod soft_scaling;
 mod vcpus;

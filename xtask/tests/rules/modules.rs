@@ -4,7 +4,7 @@ use crate::{paths, tree};
 
 /// A top-level module of the daemon and the others it may name. `None`: the loop and what puts the parts together see everything.
 /// `libvirt` alone means the trait and its types; a module below it is named with it. A new module needs a line here.
-const MAY_SEE: [(&str, Option<&[&str]>); 22] = [
+const MAY_SEE: [(&str, Option<&[&str]>); 23] = [
     ("", None),
     ("setup", None),
     ("run", None),
@@ -20,6 +20,7 @@ const MAY_SEE: [(&str, Option<&[&str]>); 22] = [
     ("local_time", Some(&[])),
     ("cluster", Some(&[])),
     ("machine", Some(&["bus", "cluster"])),
+    ("recording", Some(&["config"])),
     ("records", Some(&[])),
     ("handle", Some(&["records"])),
     ("libvirt", Some(&["absent", "bus"])),
@@ -29,10 +30,14 @@ const MAY_SEE: [(&str, Option<&[&str]>); 22] = [
     ("dbus", Some(&["handle", "records", "bus"])),
 ];
 
-/// The parts of this workspace that trimtabctl may use: the daemon's D-Bus proxies, and the planner and rule checker, which need no
-/// daemon.
-const CONTROL_PROGRAM: [[&str; 3]; 3] =
-    [["trimtabd", "dbus", "proxy"], ["trimtab_policy", "cluster", "plan"], ["trimtabd", "check", "rules"]];
+/// The parts of this workspace that trimtabctl may use: the daemon's D-Bus proxies, and the planner, the rule checker and
+/// recordings, which need no daemon.
+const CONTROL_PROGRAM: [&[&str]; 4] = [
+    &["trimtabd", "dbus", "proxy"],
+    &["trimtab_policy", "cluster", "plan"],
+    &["trimtabd", "check", "rules"],
+    &["trimtabd", "recording"],
+];
 
 /// Lists the forbidden dependencies of one file. `below_libvirt` names the submodules of `libvirt`.
 fn check(file: &str, text: &str, below_libvirt: &[String]) -> Vec<String> {
@@ -65,7 +70,7 @@ fn check_control_program(file: &str, text: &str) -> Vec<String> {
             .path
             .first()
             .is_some_and(|name| matches!(name.as_str(), "trimtabd" | "trimtab_policy" | "trimtab_store"));
-        let allowed = CONTROL_PROGRAM.iter().any(|path| named.path.iter().take(3).eq(path));
+        let allowed = CONTROL_PROGRAM.iter().any(|path| named.path.iter().take(path.len()).eq(*path));
         if internal && !allowed {
             findings.push(format!(
                 "{file}:{}: trimtabctl must not see {}",

@@ -3,6 +3,8 @@
 use crate::cluster::ClusterCommand;
 use crate::plan::PlanArgs;
 use crate::power::PowerCommand;
+use crate::record::RecordArgs;
+use crate::replay::ReplayArgs;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use std::path::PathBuf;
 pub(crate) use trimtab_cli::output::ColorWhen;
@@ -30,7 +32,7 @@ A value that cannot be measured is shown as '-', in JSON as null; it is never sh
 shares of 1: a speed of 1 is that of the guest running alone. Rates are in MB/s (10^6 bytes). Times are local; in JSON \
 they are RFC 3339 in UTC.
 
-Reading needs no privilege. revert, restore, mode, pause, resume, reload, cluster, cordon, uncordon, evacuate, power and adopt ask polkit; where no polkit runs, \
+Reading needs no privilege. revert, restore, mode, pause, resume, reload, record, cluster, cordon, uncordon, evacuate, power and adopt ask polkit; where no polkit runs, \
 root and the members of group trimtab may use them.";
 
 /// See what trimtabd sees, why it turned a knob, and undo it
@@ -81,6 +83,10 @@ pub(crate) enum Command {
     },
     /// Sum up on one page what Trimtab did and what it gained
     Report(ReportArgs),
+    /// Save what trimtabd senses and finds to a file, for `replay` or a bug report
+    Record(RecordArgs),
+    /// Show the bottlenecks in a recording and what would be tried, also under another configuration; needs no daemon
+    Replay(ReplayArgs),
     /// Undo one decision that is pending or in force
     Revert {
         /// Number of the decision
@@ -170,6 +176,7 @@ impl Command {
                 true
             }
             Self::Cordon { .. } | Self::Uncordon | Self::Evacuate { .. } | Self::Adopt { .. } => true,
+            Self::Record(_) => true,
             Self::Power { command } => command.is_some(),
             Self::Mode { mode } => mode.is_some(),
             Self::Cluster(command) => !matches!(command, ClusterCommand::Peers | ClusterCommand::Check),

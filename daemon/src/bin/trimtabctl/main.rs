@@ -1,6 +1,6 @@
 //! `trimtabctl`: inspects and controls trimtabd.
 //!
-//! It only uses the daemon's D-Bus API, except for `plan --from` and `policy check`, which work without a daemon.
+//! It only uses the daemon's D-Bus API, except for `plan --from`, `policy check` and `replay`, which work without a daemon.
 
 mod actions;
 mod advice;
@@ -20,6 +20,8 @@ mod notes;
 mod plan;
 mod policy;
 mod power;
+mod record;
+mod replay;
 mod report;
 mod status;
 mod text;
@@ -67,6 +69,8 @@ async fn run(cli: &Cli, output: &Output) -> Result<(), Failure> {
         Command::Advice { guest } => advice::show(&connect().await?, output, guest).await,
         Command::Metrics { http } => metrics::show(&cli.bus, output, *http).await,
         Command::Report(args) => report::show(&connect().await?, output, args).await,
+        Command::Record(args) => record::run(&connect().await?, output, args).await,
+        Command::Replay(args) => replay::show(output, args),
         Command::Cluster(command) => cluster::run(&connect().await?, output, command).await,
         Command::Moves(args) => moves::list(&connect().await?, output, args).await,
         Command::Cordon { because } => {

@@ -31,12 +31,20 @@ const ENVIRONMENT: [(&str, &str); 3] = [
     ("DBUS_SESSION_BUS_ADDRESS", "Address of the session bus."),
 ];
 
-const EXAMPLES: [(&str, &str); 8] = [
+const EXAMPLES: [(&str, &str); 10] = [
     ("trimtabctl guests", "What each guest gets, and what holds it back."),
     ("trimtabctl decisions --since 1h --guest db1", "What was decided for guest db1 in the last hour."),
     ("trimtabctl explain 42", "Why decision 42 was made, what came of it, and how to undo it."),
     ("trimtabctl revert 42", "Undo it."),
     ("trimtabctl report --since 7d --html report.html", "What the last week brought, also as a page."),
+    (
+        "trimtabctl record --for 10m --anonymize host.rec",
+        "Record ten minutes without names, for a bug report.",
+    ),
+    (
+        "trimtabctl replay host.rec --config other.toml",
+        "What would have been found and tried with other settings.",
+    ),
     (
         "trimtabctl restore --all && trimtabctl mode observe",
         "Put everything back and only watch from now on.",

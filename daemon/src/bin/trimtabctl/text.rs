@@ -59,12 +59,17 @@ pub(crate) fn now() -> Timestamp {
 pub(crate) fn ago(ms: i64, now: Timestamp) -> String {
     let Ok(at) = Timestamp::from_millisecond(ms) else { return String::new() };
     let seconds = now.duration_since(at).as_secs();
+    if seconds < 0 { String::new() } else { format!("{} ago", duration(seconds as f64)) }
+}
+
+/// `3m 5s`.
+pub(crate) fn duration(seconds: f64) -> String {
+    let seconds = seconds.round() as u64;
     match seconds {
-        ..0 => String::new(),
-        0..60 => format!("{seconds}s ago"),
-        60..3600 => format!("{}m {}s ago", seconds / 60, seconds % 60),
-        3600..86400 => format!("{}h {}m ago", seconds / 3600, seconds % 3600 / 60),
-        _ => format!("{}d {}h ago", seconds / 86400, seconds % 86400 / 3600),
+        0..60 => format!("{seconds}s"),
+        60..3600 => format!("{}m {}s", seconds / 60, seconds % 60),
+        3600..86400 => format!("{}h {}m", seconds / 3600, seconds % 3600 / 60),
+        _ => format!("{}d {}h", seconds / 86400, seconds % 86400 / 3600),
     }
 }
 

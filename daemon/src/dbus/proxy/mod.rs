@@ -111,6 +111,10 @@ pub trait Manager {
     #[zbus(allow_interactive_auth)]
     fn reload(&self) -> Result<(), Error>;
 
+    /// A socket from which a recording is read, until it is closed.
+    #[zbus(allow_interactive_auth)]
+    fn record(&self) -> Result<zbus::OwnedFd, Error>;
+
     /// The last interval's metrics for one guest (name or UUID) or for the host (empty string).
     fn counters(&self, guest: &str) -> Result<BTreeMap<String, f64>, Error>;
 

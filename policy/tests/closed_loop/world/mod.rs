@@ -4,6 +4,7 @@ pub(crate) mod host;
 pub(crate) mod lint;
 pub(crate) mod ram;
 mod replay;
+mod tape;
 
 use host::{Host, Large, Load};
 use lint::Lint;
@@ -23,6 +24,7 @@ use trimtab_policy::units::{GuestId, MonoNs, UnixMs};
 pub(crate) use host::Priorities;
 pub(crate) use lint::family;
 pub(crate) use replay::Replay;
+pub(crate) use tape::Tape;
 pub(crate) use trimtab_policy::family::gang::QUOTA;
 pub(crate) use trimtab_policy::family::placement::{EMULATOR, iothread, vcpu};
 pub(crate) use trimtab_policy::family::priority::SHARES;
@@ -65,6 +67,8 @@ pub(crate) struct World {
     pub(crate) replay: Option<Replay>,
     /// Computes steady states instead of simulating the scheduler.
     pub(crate) large: Option<Large>,
+    /// Records the engine, and fails if the replay differs.
+    pub(crate) tape: Option<Tape>,
 }
 
 impl World {
@@ -96,6 +100,7 @@ impl World {
             joules: 0.0,
             replay: None,
             large: None,
+            tape: None,
         }
     }
 
@@ -212,7 +217,10 @@ impl World {
         for (id, guest) in &mut sample.guests {
             guest.together = guest.together.filter(|_| self.engine.wanted(*id, at).together);
         }
-        self.last = self.engine.observe(sample);
+        self.last = match &mut self.tape {
+            Some(tape) => tape.observe(&mut self.engine, sample),
+            None => self.engine.observe(sample),
+        };
         self.queue.extend(std::mem::take(&mut self.last.effects));
         if self.slow == 0 || self.ticks.is_multiple_of(u64::from(self.slow) + 1) {
             self.perform();
@@ -270,6 +278,7 @@ impl World {
     fn perform(&mut self) {
         while let Some(effect) = self.queue.pop_front() {
             let (mode, per_min) = (self.engine.host().config.mode, self.config.arbiter.decisions_per_min);
+            self.tape.iter_mut().for_each(|tape| tape.note(&effect));
             self.lint.see(&effect, &self.host, mode, per_min);
             match effect {
                 Effect::Turn(_) if self.mute => {}
@@ -364,6 +373,7 @@ impl World {
             decisions: self.lint.decisions.values().cloned().collect(),
             ..Start::default()
         });
+        self.tape = self.tape.take().map(|_| Tape::new(&self.engine));
         self.read_back_due = true;
     }
 

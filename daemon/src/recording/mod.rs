@@ -1,0 +1,16 @@
+//! Recordings of what the daemon sensed: their file format, and their replay.
+//!
+//! `trimtab_policy::engine::recording` says what they hold, and docs/guide/RECORDING.md how they are used.
+
+mod file;
+mod hide;
+mod other;
+mod replay;
+#[cfg(test)]
+mod tests;
+
+pub use file::{FORMAT, Header, Reader, RecordingError, Writer, frame, preamble};
+pub use other::OtherConfig;
+pub use replay::{GuestReport, GuestTick, Report, Stretch, replay};
+pub use trimtab_policy::decision::Decision;
+pub use trimtab_policy::engine::recording::Found;

@@ -14,8 +14,12 @@ pub const BULK_TIMEOUT_PER_GUEST: Duration = Duration::from_millis(10);
 /// after it was reported as failed.
 pub const WRITE_TIMEOUT: Duration = Duration::from_secs(35);
 /// One less than libvirt-dbus's default of four threads, leaving one for other clients, nudges (cheap wake-up
-/// calls, see `calls`) and the reserve slot (opened when all others are stuck, see `limits`). With a nudge and the
-/// reserve this makes five, libvirtd's `max_client_requests`.
+/// calls, see `calls`) and the reserve slot (opened when all others are stuck, see `limits`).
+///
+/// All clients of libvirt-dbus share its one connection to libvirtd. While five requests are under way there (`max_client_requests`),
+/// libvirtd reads nothing from it, not even keep-alive replies, and after 30 s of that it closes the connection
+/// (`virNetServerClientDispatchRead` in src/rpc/virnetserverclient.c). So fewer than five calls may last that long: these three, and
+/// the one node that trimtab-vcd saves or restores at a time. The fifth request is for calls that end sooner.
 pub const MAX_IN_FLIGHT: usize = 3;
 /// Idle time after which the connection is probed, because libvirt-dbus only reconnects to a restarted libvirtd when it is called.
 pub const PROBE_EVERY: Duration = Duration::from_secs(5);

@@ -1,6 +1,10 @@
 //! The libvirt-dbus calls that trimtab-vcd makes; systemd/org.trimtab1.vcluster.conf permits exactly these.
 //!
 //! libvirt's error messages are localized, so they are never parsed.
+//!
+//! Calls take turns, because libvirt-dbus has one connection to libvirtd for all its clients, and trimtabd is one of them
+//! (`trimtabd::libvirt::config::MAX_IN_FLIGHT` has the budget). Starts, copies and all other calls queue separately, so that a node
+//! can be started or destroyed while another is being saved.
 
 use crate::error::{Error, Result};
 use std::path::Path;
@@ -19,9 +23,9 @@ const THEN_PAUSED: u32 = 4;
 const METADATA_ELEMENT: i32 = 2;
 /// `VIR_DOMAIN_AFFECT_LIVE`.
 const LIVE: u32 = 1;
-/// Each save or restore blocks one of libvirt-dbus's threads, of which there are four by default.
-const MAX_COPIES: usize = 2;
-/// A call that takes longer is considered lost, to a hung qemu or a libvirt restart.
+/// Concurrent calls other than starts and copies. They take milliseconds; the second gets past one that waits for a hung qemu.
+const MAX_SHORT_CALLS: usize = 2;
+/// A call that takes longer, once it has its turn, is considered lost, to a hung qemu or a libvirt restart.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[zbus::proxy(
@@ -55,12 +59,21 @@ trait Domain {
 #[derive(Debug)]
 pub(super) struct Libvirt {
     bus: Connection,
+    starts: Semaphore,
     copies: Semaphore,
+    short_calls: Semaphore,
 }
 
 impl Libvirt {
     pub(super) fn new(bus: Connection) -> Self {
-        Self { bus, copies: Semaphore::new(MAX_COPIES) }
+        let [starts, copies, short_calls] = [1, 1, MAX_SHORT_CALLS].map(Semaphore::new);
+        Self { bus, starts, copies, short_calls }
+    }
+
+    /// Makes a short call when it is its turn.
+    async fn short<T>(&self, call: impl Future<Output = zbus::Result<T>>) -> Result<T> {
+        let _turn = self.short_calls.acquire().await;
+        with_timeout(call).await
     }
 
     async fn connect(&self) -> zbus::Result<ConnectProxy<'static>> {
@@ -75,41 +88,43 @@ impl Libvirt {
             .await
     }
 
-    /// Starts a transient domain.
+    /// Starts a transient domain. `prepare` gives its XML when its turn has come, or an error if it is no longer wanted.
     ///
     /// # Errors
     /// libvirt's message. The domain may exist despite the error.
-    pub(super) async fn create(&self, xml: &str) -> Result<()> {
-        with_timeout(async { self.connect().await?.domain_create_xml(xml, 0).await.map(drop) }).await
+    pub(super) async fn create(&self, prepare: impl FnOnce() -> Result<String>) -> Result<()> {
+        let _turn = self.starts.acquire().await;
+        let xml = prepare()?;
+        with_timeout(async { self.connect().await?.domain_create_xml(&xml, 0).await.map(drop) }).await
     }
 
     /// Destroys a domain. Returns true only if it is known to be gone.
     pub(super) async fn destroy(&self, uuid: &str) -> bool {
         let path = path(uuid);
-        let destroyed = with_timeout(async { self.domain(&path).await?.destroy(0).await }).await;
+        let destroyed = self.short(async { self.domain(&path).await?.destroy(0).await }).await;
         // The error may just mean that the domain no longer exists.
         destroyed.is_ok() || self.running().await.is_ok_and(|all| !all.contains(&path))
     }
 
     /// Whether a domain's vCPUs are running.
     pub(super) async fn is_running(&self, uuid: &str) -> Result<bool> {
-        let (state, _) = with_timeout(async { self.domain(&path(uuid)).await?.get_state(0).await }).await?;
+        let (state, _) = self.short(async { self.domain(&path(uuid)).await?.get_state(0).await }).await?;
         Ok(state == RUNNING)
     }
 
     /// Resets a domain without shutting it down. Its qemu keeps running, so its console stays connected.
     pub(super) async fn reset(&self, uuid: &str) -> Result<()> {
-        with_timeout(async { self.domain(&path(uuid)).await?.reset(0).await }).await
+        self.short(async { self.domain(&path(uuid)).await?.reset(0).await }).await
     }
 
     /// Stops a domain's vCPUs, unless they are stopped already.
     pub(super) async fn suspend(&self, uuid: &str) -> Result<()> {
-        with_timeout(async { self.domain(&path(uuid)).await?.suspend().await }).await
+        self.short(async { self.domain(&path(uuid)).await?.suspend().await }).await
     }
 
     /// Starts a domain's vCPUs, unless they are running already.
     pub(super) async fn resume(&self, uuid: &str) -> Result<()> {
-        match with_timeout(async { self.domain(&path(uuid)).await?.resume().await }).await {
+        match self.short(async { self.domain(&path(uuid)).await?.resume().await }).await {
             Err(_) if self.is_running(uuid).await? => Ok(()),
             resumed => resumed,
         }
@@ -134,7 +149,7 @@ impl Libvirt {
     /// Replaces the settings that trimtabd reads from a domain's metadata.
     pub(super) async fn set_settings(&self, uuid: &str, xml: &str) -> Result<()> {
         let uri = trimtabd::libvirt::metadata::NAMESPACE;
-        with_timeout(async {
+        self.short(async {
             self.domain(&path(uuid)).await?.set_metadata(METADATA_ELEMENT, xml, "trimtab", uri, LIVE).await
         })
         .await
@@ -142,12 +157,12 @@ impl Libvirt {
 
     /// libvirt's major version.
     pub(super) async fn version(&self) -> Result<u64> {
-        Ok(with_timeout(async { self.connect().await?.lib_version().await }).await? / 1_000_000)
+        Ok(self.short(async { self.connect().await?.lib_version().await }).await? / 1_000_000)
     }
 
     /// Object paths of all running domains.
     pub(super) async fn running(&self) -> Result<Vec<String>> {
-        let all = with_timeout(async { self.connect().await?.list_domains(ACTIVE).await }).await?;
+        let all = self.short(async { self.connect().await?.list_domains(ACTIVE).await }).await?;
         Ok(all.into_iter().map(|path| path.to_string()).collect())
     }
 
@@ -159,7 +174,7 @@ impl Libvirt {
             if known.contains(&uuid) {
                 continue;
             }
-            let xml = with_timeout(async { self.domain(&path).await?.get_xml_desc(0).await }).await;
+            let xml = self.short(async { self.domain(&path).await?.get_xml_desc(0).await }).await;
             if xml.is_ok_and(|xml| xml.contains(mark)) {
                 found.push(uuid);
             }
@@ -184,4 +199,72 @@ fn describe(error: zbus::Error) -> Error {
         zbus::Error::MethodError(_, Some(text), _) => text,
         error => format!("libvirt cannot be reached: {error}"),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::future::join_all;
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+
+    /// Takes a moment for each call, and counts those under way.
+    #[derive(Clone, Default)]
+    struct Counting {
+        now: Arc<AtomicUsize>,
+        most: Arc<AtomicUsize>,
+    }
+
+    impl Counting {
+        async fn work(&self) {
+            self.most.fetch_max(self.now.fetch_add(1, SeqCst) + 1, SeqCst);
+            tokio::time::sleep(Duration::from_millis(50)).await;
+            self.now.fetch_sub(1, SeqCst);
+        }
+    }
+
+    #[zbus::interface(name = "org.libvirt.Connect")]
+    impl Counting {
+        #[zbus(name = "DomainCreateXML")]
+        async fn domain_create_xml(&self, xml: &str, flags: u32) -> OwnedObjectPath {
+            let _ = (xml, flags);
+            self.work().await;
+            path("0").try_into().unwrap()
+        }
+
+        async fn domain_restore(&self, from: &str, xml: &str, flags: u32) {
+            let _ = (from, xml, flags);
+            self.work().await;
+        }
+
+        async fn list_domains(&self, flags: u32) -> Vec<OwnedObjectPath> {
+            let _ = flags;
+            self.work().await;
+            Vec::new()
+        }
+    }
+
+    #[tokio::test]
+    async fn many_nodes_do_not_crowd_libvirtd() {
+        let (ours, theirs) = std::os::unix::net::UnixStream::pair().unwrap();
+        let calls = Counting::default();
+        let server = zbus::connection::Builder::unix_stream(theirs).server(zbus::Guid::generate());
+        let server = server.p2p().serve_at("/org/libvirt/QEMU", calls.clone());
+        let client = zbus::connection::Builder::unix_stream(ours).p2p();
+        let (bus, _server) = tokio::try_join!(client.build(), server.build()).unwrap();
+        let libvirt = Libvirt::new(bus);
+        let most = |done: bool| {
+            assert!(done);
+            calls.most.swap(0, SeqCst)
+        };
+
+        let started = join_all((0..6).map(|_| libvirt.create(|| Ok(String::new())))).await;
+        assert_eq!(most(started.iter().all(Result::is_ok)), 1);
+        let restored = join_all((0..6).map(|_| libvirt.restore(Path::new("/saved")))).await;
+        assert_eq!(most(restored.iter().all(Result::is_ok)), 1);
+        let listed = join_all((0..6).map(|_| libvirt.running())).await;
+        assert!(most(listed.iter().all(Result::is_ok)) <= MAX_SHORT_CALLS);
+        let unwanted = libvirt.create(|| Err(Error::NoCluster("gone".to_owned()))).await;
+        assert_eq!(most(unwanted.is_err()), 0);
+    }
 }

@@ -215,11 +215,8 @@ impl Host {
             shared: self.shared(entry),
             dir: &self.dirs.run.join(cluster),
         };
-        let create = async {
-            self.listen(entry, index)?;
-            self.libvirt.create(&xml::domain(&node, image, &self.store)).await
-        };
-        if let Err(why) = create.await {
+        let prepare = || self.listen(entry, index).map(|()| xml::domain(&node, image, &self.store));
+        if let Err(why) = self.libvirt.create(prepare).await {
             let down = (NodeState::Down, why.to_string());
             locked(&self.allocations).update(cluster, |entry| entry.status.nodes[index] = down);
         }

@@ -68,7 +68,7 @@ pub(super) fn domain(node: &Node<'_>, image: &Image, store: &Store) -> String {
     let backing = if node.shared.is_empty() { "" } else { shared_memory };
     let Node { cluster, name, uuid, shape, config, address: (address, prefix), .. } = node;
     // `stay` forbids migration until another host has the node's files. The image is shared and read-only, so libvirt must not
-    // relabel it.
+    // relabel it. Without `backingStore`, virt-aa-helper reads the image to look for one, which AppArmor denies.
     format!(
         "<domain type='{kind}'><name>{name}</name><uuid>{uuid}</uuid><metadata>\
          <trimtab:guest xmlns:trimtab='urn:trimtab:guest:1'><trimtab:job>{cluster}</trimtab:job><trimtab:stay/></trimtab:guest>\
@@ -81,7 +81,8 @@ pub(super) fn domain(node: &Node<'_>, image: &Image, store: &Store) -> String {
          <features><acpi/><apic/></features>{cpu}<topology sockets='1' dies='1' cores='{vcpus}' threads='1'/></cpu><clock offset='utc'/>\
          <on_poweroff>destroy</on_poweroff><on_reboot>restart</on_reboot><on_crash>destroy</on_crash>\
          <devices><disk type='file' device='disk'><driver name='qemu' type='raw'/>\
-         <source file='{root}'><seclabel model='dac' relabel='no'/></source><target dev='vda' bus='virtio'/><readonly/></disk>\
+         <source file='{root}'><seclabel model='dac' relabel='no'/></source><backingStore/>\
+         <target dev='vda' bus='virtio'/><readonly/></disk>\
          {interface}{mpi_interface}\
          <serial type='unix'><source mode='connect' path='{dir}/{name}.console'/></serial>\
          {shared}<memballoon model='virtio'><stats period='2'/></memballoon></devices></domain>",

@@ -18,7 +18,7 @@ Summary: Keeps virtualised HPC hosts in trim
 License: MIT OR Apache-2.0
 # rpmbuild adds the versioned dependency on glibc.
 Requires: dbus, libvirt-dbus, polkit, systemd >= 252
-Recommends: libvirt-daemon-kvm
+Recommends: libvirt-daemon-kvm, udisks2
 
 %description
 On a KVM/libvirt host trimtabd senses where guests lose time, turns one small knob, measures whether that helped, and keeps the change or

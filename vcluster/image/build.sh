@@ -36,6 +36,9 @@ some() { (cd "$P" && ls $1/*.so | grep -vE "$2"); }     # plugins, without those
 
 # Debian's small kernel, or Ubuntu's, whose modules are a package of their own.
 kernel=$(for p in linux-image-{cloud-amd64,virtual}; do apt-cache depends $p 2>/dev/null | awk '/Depends: linux-image/ { print $2; exit }'; done | head -n 1)
+needs() { command -v "$1" >/dev/null || { say "$1 is missing, which $3 needs: apt-get install $2"; exit 1; }; }
+needs mksquashfs squashfs-tools 'every image'
+[[ $kernel != *-generic ]] || needs zstd zstd "Ubuntu's kernel"
 [ -n "$kernel" ] || { say "apt knows neither linux-image-cloud-amd64 nor linux-image-virtual: apt-get update"; exit 1; }
 modules=${kernel/image/modules}; apt-cache show "$modules" >/dev/null 2>&1 || modules=
 case $kind in
@@ -58,7 +61,7 @@ case $kind in
       ! sed -E 's,^\./(bin|sbin|lib|lib64)/,./usr/\1/,' "$out/work/files/$name" | grep -qFxf "$out/work/have" || echo "$name $version"
     done < "$out/work/list" > "$out/work/in"; mv "$out/work/in" "$out/work/list";;
   debian)
-    command -v mmdebstrap >/dev/null || { say "mmdebstrap is missing, which --packages needs: apt-get install mmdebstrap"; exit 1; }
+    needs mmdebstrap mmdebstrap --packages
     cat /etc/apt/sources.list /etc/apt/sources.list.d/*.list 2>/dev/null > "$out/work/sources.list" || :
     include="slurmd,openmpi-bin,dropbear-bin,busybox-static,munge,iproute2,libpmix-dev,$(IFS=,; echo "$*")"
     exclude=(); for d in doc man locale info; do exclude+=("--dpkgopt=path-exclude=/usr/share/$d/*"); done
@@ -119,6 +122,6 @@ version=$(ls "$P/usr/lib/modules"); install -m 644 "$P/boot/vmlinuz-$version" "$
 mkdir -p "$I"/{bin,modules,proc,sys,dev,lower,upper,root}; cp "$P/usr/bin/busybox" "$I/bin"; install "$here/init" "$I/init"
 n=10; for m in virtio_ring virtio virtio_pci_modern_dev virtio_pci_legacy_dev virtio_pci virtio_blk failover net_failover virtio_net squashfs overlay qemu_fw_cfg button virtio_balloon fuse virtiofs; do
   f=$(find "$P/usr/lib/modules/$version" -name "$m.ko*"); [ -n "$f" ] || continue      # built in
-  n=$((n+1)); case $f in *.xz) xz -dc "$f";; *.zst) zstd -dcq "$f";; *) cat "$f";; esac > "$I/modules/$n-$m.ko"
+  n=$((n+1)); case $f in *.xz) "$P/usr/bin/busybox" xzcat "$f";; *.zst) zstd -dcq "$f";; *) cat "$f";; esac > "$I/modules/$n-$m.ko"
 done
 (cd "$I" && find . | LC_ALL=C sort | "$P/usr/bin/busybox" cpio -o -H newc 2>/dev/null | gzip -9n) > "$out/initrd"

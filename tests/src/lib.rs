@@ -4,6 +4,7 @@
 //! `TRIMTAB_REQUIRE_LIVE=1`. Must not: touch the machine's own libvirt, bus or guests.
 
 pub mod browser;
+pub mod kvm;
 pub mod scenario;
 pub mod testbed;
 pub mod trimtab;

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 
 /// Arguments of `cargo xtask dist`.
-#[derive(clap::Args)]
+#[derive(Default, clap::Args)]
 pub(crate) struct Args {
     /// Where the packages go, instead of target/dist
     #[arg(long, value_name = "DIR")]

@@ -40,7 +40,7 @@ enum Command {
     Figures(figures::Args),
     /// Start two private libvirt hosts with guests and run a command, such as an experiment
     Hosts(hosts::Args),
-    /// Run a command in another environment: pure cgroup v2 or Debian 13
+    /// Run a command in another environment (pure cgroup v2, Debian 13), or tests on a booted KVM host
     Ground(ground::Args),
     /// Build the packages in target/dist: a .deb per component, and the daemon's .rpm for RHEL 9
     Dist(dist::Args),

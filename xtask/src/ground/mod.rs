@@ -1,13 +1,15 @@
-//! `cargo xtask ground`: runs a command in another environment, either pure cgroup v2 or Debian 13.
+//! `cargo xtask ground`: runs a command in another environment, either pure cgroup v2 or Debian 13, or tests on a booted KVM host.
 //!
-//! Both use this machine's kernel. Changes to the machine are undone however the command exits.
+//! The first two use this machine's kernel. Changes to the machine are undone however the command exits.
 
 mod cgroup2;
 mod debian13;
+mod kvm;
 
 use crate::cmd;
 use anyhow::{Result, bail};
 use clap::ValueEnum;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 /// Arguments of `cargo xtask ground`.
@@ -16,8 +18,11 @@ pub(crate) struct Args {
     /// The environment to run the command in
     #[arg(value_enum)]
     ground: Ground,
-    /// What to run, as root: `cargo xtask test`, `cargo xtask demo`, `bash`
-    #[arg(last = true, required = true, value_name = "COMMAND")]
+    /// For kvm: install the packages in DIR instead of building them
+    #[arg(long, value_name = "DIR")]
+    packages: Option<PathBuf>,
+    /// What to run, as root: `cargo xtask test`, `cargo xtask demo`, `bash`. For kvm: the tests, by default all; `-- --help` lists them
+    #[arg(last = true, value_name = "COMMAND", required_if_eq_any = [("ground", "cgroup2"), ("ground", "debian13")])]
     command: Vec<String>,
 }
 
@@ -29,12 +34,21 @@ enum Ground {
     /// Debian 13 with only cgroup v2, installed under target/ on first use (650 MB). Shares this checkout and its build
     /// directory
     Debian13,
+    /// Debian 13 booted under emulation, with KVM guests and Trimtab's packages, made under target/ on first use (2 GB). Runs tests of
+    /// its own
+    Kvm,
 }
 
 /// Runs the command and returns its exit status.
 pub(crate) fn run(args: &Args) -> Result<ExitCode> {
     if !cmd::is_root() {
         bail!("another ground needs root for its mounts: run this as root");
+    }
+    if args.ground == Ground::Kvm {
+        return kvm::run(args.packages.as_deref(), &args.command);
+    }
+    if args.packages.is_some() {
+        bail!("--packages is only for the ground kvm");
     }
     let root = if args.ground == Ground::Debian13 { Some(debian13::root()?) } else { None };
     // A signal stops the command, but this process must survive to restore the mounts.

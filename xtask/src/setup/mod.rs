@@ -45,7 +45,7 @@ pub(crate) enum Purpose {
     Lab,
     /// Cockpit, a browser and Prometheus: testing the page and the metrics
     Page,
-    /// Tools to bootstrap another Debian release: ground
+    /// Tools to bootstrap and boot another Debian release: ground
     Ground,
     /// Packaging tools: dist
     Dist,

@@ -71,6 +71,9 @@ const COMMON: &[Entry] = &[
     ("prometheus", Purpose::Page),
     // Bootstraps another Debian release.
     ("mmdebstrap", Purpose::Ground),
+    // The disk of the booted host, and access to it.
+    ("e2fsprogs", Purpose::Ground),
+    ("openssh-client", Purpose::Ground),
     // Slurm, with physical nodes; libpmix-dev has the library that srun opens for MPI jobs.
     ("slurmctld", Purpose::Vcluster),
     ("slurmd", Purpose::Vcluster),

@@ -30,7 +30,7 @@ pub(crate) enum Bound {
 }
 
 impl Row {
-    fn new(name: &str, value: Option<f64>, bound: Bound, unit: &'static str) -> Self {
+    pub(crate) fn new(name: &str, value: Option<f64>, bound: Bound, unit: &'static str) -> Self {
         let value = value.filter(|v| v.is_finite());
         let (text, pass) = match bound {
             Bound::AtLeast(least) => (Some(format!(">= {least}")), value.is_some_and(|v| v >= least)),

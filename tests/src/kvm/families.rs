@@ -1,0 +1,58 @@
+//! The families `memory` and `vcpus` on a KVM guest, seen from inside it.
+
+use super::guest::{BURN, WRITER};
+use super::host::Host;
+use crate::scenario::bench::Bound;
+use anyhow::{Context, Result};
+
+/// The host counts as short of memory whatever it has.
+const RECLAIM: &str = "[policy.memory]\nreclaim = true\ntake_below_pct = 100.0";
+const RECLAIM_FILE: &str = "/etc/trimtab/config.d/50-memory.toml";
+/// A smaller difference may be the guest's own doing.
+const NOISE_MIB: f64 = 10.0;
+
+/// An idle guest lends memory, and has it back when tuning ends.
+pub(super) fn memory(host: &Host) -> Result<()> {
+    // With autodeflate, what the balloon holds counts as used.
+    let free_mib = || {
+        let said = WRITER.run(&host.machine, "{ read _; read _ free _; } < /proc/meminfo; echo $free")?;
+        said.parse().map(|kib: f64| kib / 1024.0).with_context(|| format!("MemFree is {said:?}"))
+    };
+    let (before, last) = (free_mib()?, host.last_decision()?);
+    host.run(&format!("echo '{RECLAIM}' > {RECLAIM_FILE}; trimtabctl reload; rm {RECLAIM_FILE}"))?;
+    host.run("trimtabctl mode enforce")?;
+    host.wait_for("a loan of memory is accepted", 120, || {
+        Ok(host.decisions_after(last)?.into_iter().find(|it| it.knob == "memory" && it.verdict == "accepted"))
+    })?;
+    let lent = before - free_mib()?;
+    host.figure(
+        "memory that an idle guest of 256 MiB has lent",
+        Some(lent),
+        Bound::AtLeast(NOISE_MIB),
+        "MiB",
+    );
+    host.run("trimtabctl mode observe; trimtabctl reload")?;
+    host.wait_for(
+        "the guest has its memory back",
+        60,
+        || Ok((free_mib()? > before - NOISE_MIB).then_some(())),
+    )
+}
+
+/// A guest with work for two vCPUs gets its second, uses it, and loses it when tuning ends.
+pub(super) fn vcpus(host: &Host) -> Result<()> {
+    let last = host.last_decision()?;
+    host.mark(WRITER, "<vcpus max=\"2\"/>")?;
+    // Stands in for the udev rule by which distributions bring new CPUs online.
+    let online = "until echo 1 > /sys/devices/system/cpu/cpu1/online; do sleep 1; done";
+    WRITER.work(&host.machine, &[BURN, BURN, online])?;
+    host.run("trimtabctl mode enforce")?;
+    let has = |count: &str| Ok((WRITER.run(&host.machine, "nproc")? == count).then_some(()));
+    host.wait_for("a second vCPU is kept", 180, || {
+        Ok(host.decisions_after(last)?.into_iter().find(|it| it.knob == "vcpus" && it.verdict == "kept"))
+    })?;
+    host.wait_for("the guest has two vCPUs", 30, || has("2"))?;
+    host.run("trimtabctl mode observe")?;
+    host.wait_for("the guest has one vCPU again", 90, || has("1"))?;
+    host.mark(WRITER, "")
+}

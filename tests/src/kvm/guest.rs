@@ -1,0 +1,108 @@
+//! KVM guests of the booted host: made by virt-install, with loads and their own counters.
+//!
+//! A guest runs tests/guest/kvm-init.sh. Starting a process takes it long, so counters are read with the shell's builtins.
+
+use super::machine::{Machine, quoted};
+use anyhow::{Context, Result};
+
+/// With a periodic timer, the host can lower the rate of interrupts (`kvm.min_timer_period_us`).
+const KERNEL_OPTIONS: &str =
+    "console=ttyS0 quiet mitigations=off nohz=off highres=off lapic=notscdeadline no_timer_check";
+/// Longest time for making or booting a guest.
+const BOOT_S: u64 = 300;
+
+/// A guest. Its address is 192.168.122.`number`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Guest {
+    pub name: &'static str,
+    number: u8,
+    /// What virt-install is told besides.
+    options: &'static str,
+}
+
+/// Runs the job, and is the second burner.
+pub(super) const JOB: Guest = Guest { name: "job", number: 10, options: "--vcpus 2" };
+pub(super) const BURNER: Guest = Guest { name: "burner", number: 11, options: "--vcpus 2" };
+/// Writes to its disk. It has what `trimtabctl advice` recommends for the families `memory` and `vcpus`.
+pub(super) const WRITER: Guest = Guest {
+    name: "writer",
+    number: 12,
+    options: "--vcpus 1,maxvcpus=2 --memballoon virtio,autodeflate=on,stats.period=2",
+};
+pub(super) const ALL: [Guest; 3] = [JOB, BURNER, WRITER];
+
+/// Keeps a vCPU busy.
+pub(super) const BURN: &str = "while :; do :; done";
+/// Two ranks that spin at a barrier.
+pub(super) const RANKS: &str = "ranks 2";
+/// Writes 64 KiB at a time, past the page cache.
+pub(super) const WRITE: &str =
+    "while :; do dd if=/dev/zero of=/dev/vda bs=64k count=2048 oflag=direct conv=notrunc; done";
+/// Works for half a second and sleeps for as long.
+pub(super) const HALF: &str = "mkfifo /tmp/never; exec 3<> /tmp/never; \
+    now() { read t _ < /proc/uptime; t=${t%.*}${t#*.}; }; \
+    while now; do end=$((t + 50)); while now; [ $t -lt $end ]; do :; done; read -t 0.5 _ <&3; done";
+
+/// Something that a guest counts itself.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Counter {
+    /// Rounds of [`RANKS`].
+    Rounds,
+    /// Megabytes written to its disk.
+    Written,
+}
+
+impl Guest {
+    /// Defines the guest as virt-install makes it for a Debian 12, without starting it.
+    pub(super) fn define(self, machine: &Machine) -> Result<()> {
+        let Self { name, number, options } = self;
+        let boot = "kernel=/var/lib/libvirt/boot/vmlinuz,initrd=/var/lib/libvirt/boot/initrd";
+        let script = format!(
+            "virt-install --quiet --name {name} --osinfo debian12 --memory 256 --disk size=0.25 --import \
+             --noautoconsole --noreboot {options} --serial file,path=/var/log/libvirt/qemu/{name}.console \
+             --boot '{boot},kernel_args={KERNEL_OPTIONS} number={number}'"
+        );
+        machine.run(BOOT_S, &script).map(drop)
+    }
+
+    /// Waits until the guest has booted.
+    pub(super) fn await_boot(self, machine: &Machine) -> Result<()> {
+        let script = format!("until ({}) 2> /dev/null; do sleep 1; done", self.script("true"));
+        machine.run(BOOT_S, &script).map(drop).with_context(|| format!("{} does not boot", self.name))
+    }
+
+    /// The host's script that runs a command in the guest.
+    fn script(self, command: &str) -> String {
+        let command = quoted(&format!("{command}; exit"));
+        format!("{{ echo {command} >&3; cat <&3; }} 3<> /dev/tcp/192.168.122.{}/7", self.number)
+    }
+
+    /// Runs a command in the guest, and returns its output.
+    pub(super) fn run(self, machine: &Machine, command: &str) -> Result<String> {
+        machine.run(60, &self.script(command)).with_context(|| format!("{} does not answer", self.name))
+    }
+
+    /// Replaces what the guest works on.
+    pub(super) fn work(self, machine: &Machine, loads: &[&str]) -> Result<()> {
+        let mut command =
+            ": >> /tmp/loads; while read group; do kill -9 -$group; done < /tmp/loads; : > /tmp/loads"
+                .to_owned();
+        for load in loads {
+            command +=
+                &format!("; setsid sh -c {} <&- > /dev/null 2>&1 & echo $! >> /tmp/loads", quoted(load));
+        }
+        self.run(machine, &command).map(drop)
+    }
+
+    /// The guest's clock in seconds, and the counter.
+    pub(super) fn count(self, machine: &Machine, counter: Counter) -> Result<(f64, f64)> {
+        let (read, scale) = match counter {
+            Counter::Rounds => ("read n < /tmp/ranks", 1.0),
+            Counter::Written => ("read _ _ _ _ _ _ n _ < /sys/block/vda/stat", 512e-6),
+        };
+        let said = self.run(machine, &format!("{read}; read t _ < /proc/uptime; echo $t $n"))?;
+        let numbers = said.split_once(' ').and_then(|(t, n)| Some((t.parse().ok()?, n.parse::<f64>().ok()?)));
+        let (time, count) = numbers.with_context(|| format!("{}: {counter:?} are {said:?}", self.name))?;
+        Ok((time, count * scale))
+    }
+}

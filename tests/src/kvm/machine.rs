@@ -1,0 +1,255 @@
+//! The emulated machine, and commands in it. Knows nothing of Trimtab.
+//!
+//! Its CPUs are emulated and have AMD-V, so its guests are KVM guests. Must not: use this machine's /dev/kvm, or reach a network.
+
+use anyhow::{Context, Result, bail, ensure};
+use std::fs::{self, File};
+use std::io::{Read, Write};
+use std::net::{Ipv4Addr, TcpListener};
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+/// After this the emulator ends, even one that was kept.
+const LIFETIME: &str = "3h";
+/// Longest time from a reset until ssh answers.
+const BOOT: Duration = Duration::from_secs(300);
+/// How much longer than a command's limit ssh may take.
+const SSH_GRACE_S: u64 = 30;
+/// The exit status of `timeout` when the time is up.
+const TIMED_OUT: i32 = 124;
+/// What a kernel prints when it is no longer sound.
+const KERNEL_FAULTS: [&str; 5] =
+    ["Kernel panic", "Oops:", "BUG:", "general protection fault", "detected stall"];
+
+/// A running emulator. Dropping it ends it, or pauses it if it is to be kept.
+pub(super) struct Machine {
+    dir: PathBuf,
+    keep: bool,
+    _lock: File,
+}
+
+impl Machine {
+    /// Boots a fresh copy of the disk in `image`, in the place of a kept machine.
+    pub(super) fn boot(image: &Path, keep: bool) -> Result<Self> {
+        let machine = Self::take(image, keep)?;
+        // It fails if none was kept.
+        let _ = machine.monitor("quit");
+        fs::remove_dir_all(&machine.dir).and_then(|()| fs::create_dir(&machine.dir))?;
+        let changes = machine.dir.join("changes.qcow2");
+        let mut create = Command::new("env");
+        create.args(of_image(image, "qemu-img")).args(["create", "-q", "-f", "qcow2", "-F", "raw", "-b"]);
+        ensure!(create.arg(image.join("host.img")).arg(&changes).status()?.success(), "qemu-img failed");
+        let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port();
+        fs::write(machine.dir.join("ssh_config"), ssh_config(image, &machine.dir, port))?;
+        let log = File::create(machine.dir.join("qemu.log"))?;
+        let mut qemu = emulator(image, port, keep);
+        qemu.current_dir(&machine.dir).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+        let mut qemu = qemu.spawn().context("cannot start the emulator")?;
+        machine.await_boot("", || Ok(qemu.try_wait()?.is_none()))?;
+        Ok(machine)
+    }
+
+    /// Goes on with the machine that was kept.
+    pub(super) fn resume(image: &Path, keep: bool) -> Result<Self> {
+        let machine = Self::take(image, keep)?;
+        machine.monitor("cont").context("no host was kept")?;
+        Ok(machine)
+    }
+
+    fn take(image: &Path, keep: bool) -> Result<Self> {
+        let lock = File::create(image.join("run.lock")).with_context(|| image.display().to_string())?;
+        lock.try_lock().context("the booted host is in use")?;
+        let dir = image.join("run");
+        fs::create_dir_all(&dir)?;
+        Ok(Self { dir, keep, _lock: lock })
+    }
+
+    /// Where its console, its logs and what the tests save are.
+    pub(super) fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    /// Reboots as an admin would.
+    pub(super) fn reboot(&self) -> Result<()> {
+        let before = self.boot_id()?;
+        self.run(
+            60,
+            "systemd-run --quiet --on-active=1 --timer-property=AccuracySec=100ms systemctl reboot",
+        )?;
+        self.await_boot(&before, || Ok(true))
+    }
+
+    fn boot_id(&self) -> Result<String> {
+        self.run(30, "cat /proc/sys/kernel/random/boot_id")
+    }
+
+    fn await_boot(&self, before: &str, mut is_running: impl FnMut() -> Result<bool>) -> Result<()> {
+        let start = Instant::now();
+        while !self.boot_id().is_ok_and(|id| id != before) {
+            ensure!(is_running()?, "the emulator has ended: see {}/qemu.log", self.dir.display());
+            ensure!(
+                start.elapsed() < BOOT,
+                "no boot within {BOOT:?}: see {}/console.log",
+                self.dir.display()
+            );
+            std::thread::sleep(Duration::from_secs(2));
+        }
+        fs::write(self.dir.join("boot_id"), self.boot_id()?)?;
+        // A unit that has failed is for the tests to find.
+        self.run(BOOT.as_secs(), "systemctl is-system-running --wait || true").map(drop)
+    }
+
+    /// ssh to the machine, without a command or time limit.
+    pub(super) fn ssh(&self, options: &[&str]) -> Command {
+        let mut ssh = Command::new("ssh");
+        ssh.arg("-F").arg(self.dir.join("ssh_config")).args(options).arg("kvmhost");
+        ssh
+    }
+
+    /// Runs a bash script as root for at most `limit_s`, and returns its trimmed output. The first command that fails ends it.
+    pub(super) fn run(&self, limit_s: u64, script: &str) -> Result<String> {
+        let output = self.exchange(limit_s, script, Stdio::null())?;
+        Ok(String::from_utf8_lossy(&output).trim().to_owned())
+    }
+
+    /// Copies a file to root's home directory.
+    pub(super) fn send(&self, file: &Path) -> Result<()> {
+        let name = quoted(&file.file_name().unwrap_or_default().to_string_lossy());
+        let content = File::open(file).with_context(|| file.display().to_string())?;
+        self.exchange(120, &format!("cat > {name}; chmod 755 {name}"), content.into()).map(drop)
+    }
+
+    /// Writes a script's output to a file in [`Self::dir`].
+    pub(super) fn save(&self, name: &str, script: &str) -> Result<()> {
+        Ok(fs::write(self.dir.join(name), self.exchange(120, script, Stdio::null())?)?)
+    }
+
+    fn exchange(&self, limit_s: u64, script: &str, input: Stdio) -> Result<Vec<u8>> {
+        let ssh = self.ssh(&[]);
+        let mut command = Command::new("timeout");
+        command.args(["--foreground", &(limit_s + SSH_GRACE_S).to_string(), "ssh"]).args(ssh.get_args());
+        command
+            .arg(format!("exec timeout --kill-after=5 {limit_s} bash -euo pipefail -c {}", quoted(script)));
+        let output = command.stdin(input).output().context("cannot run ssh")?;
+        let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+        match output.status.code() {
+            Some(0) => Ok(output.stdout),
+            Some(TIMED_OUT) => bail!("`{script}` did not end within {limit_s} s: {}", said.trim()),
+            _ => bail!("`{script}`: {}: {}", output.status, said.trim()),
+        }
+    }
+
+    /// What is wrong with the machine itself, if anything.
+    pub(super) fn fault(&self) -> Option<String> {
+        let console = fs::read(self.dir.join("console.log")).unwrap_or_default();
+        if let Some(line) = kernel_fault(&String::from_utf8_lossy(&console)) {
+            return Some(format!("its kernel says: {line}"));
+        }
+        match self.boot_id() {
+            Err(error) => Some(format!("it does not answer: {error}")),
+            Ok(id) => (fs::read_to_string(self.dir.join("boot_id")).ok() != Some(id))
+                .then(|| "it has reset itself".to_owned()),
+        }
+    }
+
+    /// The seconds for which the emulator's threads have waited for a CPU of this machine.
+    pub(super) fn waited_s(&self) -> Result<f64> {
+        let pid = fs::read_to_string(self.dir.join("qemu.pid"))?;
+        let threads = fs::read_dir(format!("/proc/{}/task", pid.trim()))?.flatten();
+        let waited = |thread: fs::DirEntry| {
+            fs::read_to_string(thread.path().join("schedstat")).ok()?.split(' ').nth(1)?.parse::<f64>().ok()
+        };
+        Ok(threads.filter_map(waited).sum::<f64>() / 1e9)
+    }
+
+    /// Gives qemu a command, and waits until it is done.
+    fn monitor(&self, command: &str) -> Result<()> {
+        let mut socket = UnixStream::connect(self.dir.join("monitor"))?;
+        socket.set_read_timeout(Some(Duration::from_secs(20)))?;
+        writeln!(socket, "{command}")?;
+        // The second prompt, or the end of qemu.
+        let (mut said, mut piece) = (String::new(), [0; 4096]);
+        while said.matches("(qemu) ").count() < 2
+            && let Ok(length @ 1..) = socket.read(&mut piece)
+        {
+            said += &String::from_utf8_lossy(&piece[..length]);
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Machine {
+    fn drop(&mut self) {
+        // Either may be gone already.
+        let _ = self.ssh(&["-O", "exit"]).output();
+        let _ = self.monitor(if self.keep { "stop" } else { "quit" });
+    }
+}
+
+/// The arguments of `env` that run a program of the image's own qemu, whatever version this machine has.
+fn of_image(image: &Path, program: &str) -> [String; 5] {
+    let usr = image.join("root/usr").display().to_string();
+    let lib = format!("{usr}/lib/x86_64-linux-gnu");
+    let (modules, loader) = (format!("QEMU_MODULE_DIR={lib}/qemu"), format!("{lib}/ld-linux-x86-64.so.2"));
+    [modules, loader, "--library-path".to_owned(), lib, format!("{usr}/bin/{program}")]
+}
+
+/// The emulator's command line. Its own files are in the current directory.
+fn emulator(image: &Path, port: u16, keep: bool) -> Command {
+    let mut qemu = Command::new("setpriv");
+    qemu.args(["--pdeathsig", if keep { "clear" } else { "TERM" }, "timeout", LIFETIME, "env"]);
+    qemu.args(of_image(image, "qemu-system-x86_64"));
+    let files = [
+        ("-L", "usr/share/qemu"),
+        ("-L", "usr/share/seabios"),
+        ("-kernel", "vmlinuz"),
+        ("-initrd", "initrd.img"),
+    ];
+    for (option, file) in files {
+        qemu.arg(option).arg(image.join("root").join(file));
+    }
+    let options = format!(
+        "-machine q35 -accel tcg,thread=multi -cpu EPYC,+svm,+npt -smp 2 -m 4096 -nodefaults -display none \
+         -drive file=changes.qcow2,if=virtio,cache=unsafe -device virtio-rng-pci \
+         -netdev user,id=net,restrict=on,hostfwd=tcp:127.0.0.1:{port}-:22 -device virtio-net-pci,netdev=net,romfile= \
+         -serial file:console.log -monitor unix:monitor,server,nowait -pidfile qemu.pid -d cpu_reset"
+    );
+    qemu.args(options.split(' ')).args(["-append", "root=/dev/vda rw console=ttyS0 mitigations=off"]);
+    qemu
+}
+
+/// One connection serves all commands, because a login takes the emulated machine seconds.
+fn ssh_config(image: &Path, dir: &Path, port: u16) -> String {
+    format!(
+        "HostName 127.0.0.1\nPort {port}\nUser root\nIdentityFile \"{}/key\"\nIdentitiesOnly yes\nBatchMode yes\n\
+         StrictHostKeyChecking no\nUserKnownHostsFile /dev/null\nLogLevel error\nConnectTimeout 10\n\
+         ControlMaster auto\nControlPath \"{}/ssh\"\nControlPersist 300\n",
+        image.display(),
+        dir.display()
+    )
+}
+
+/// The first line of a console that shows a kernel in trouble.
+fn kernel_fault(console: &str) -> Option<&str> {
+    console.lines().find(|line| KERNEL_FAULTS.iter().any(|fault| line.contains(fault))).map(str::trim)
+}
+
+/// The text as one word of a shell.
+pub(super) fn quoted(text: &str) -> String {
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_panic_is_told_from_a_reboot() {
+        let sound = "[    0.0] Linux version 6.12\r\n[   91.2] reboot: Restarting system\r\n";
+        assert_eq!(kernel_fault(sound), None);
+        let panic = "[  812.3] Kernel panic - not syncing: corrupted stack end detected inside scheduler";
+        assert_eq!(kernel_fault(&format!("{sound}{panic}\r\n{sound}")), Some(panic));
+    }
+}

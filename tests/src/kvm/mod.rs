@@ -1,0 +1,182 @@
+//! The booted KVM host of `cargo xtask ground kvm`, and the tests that run on it.
+//!
+//! Debian 13 with its own kernel, systemd, AppArmor and polkit boots under emulation. Trimtab's packages are installed with apt, the host
+//! is rebooted, and only then do its guests start. Must not: use anything of Trimtab but its packages and their commands.
+
+mod families;
+mod guest;
+mod host;
+mod machine;
+mod packages;
+mod recording;
+mod tuning;
+mod watching;
+
+use crate::scenario::bench::Row;
+use anyhow::{Context, Result};
+use clap::ValueEnum;
+use host::Host;
+use machine::Machine;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Instant;
+
+/// A test that fails while the emulator waits for this share of a CPU says nothing about Trimtab.
+const STARVED: f64 = 0.3;
+
+/// The tests, in the order in which they run. Those before `status` meet the daemon as it was started at boot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+pub enum Test {
+    /// Idle and paused guests are not called busy
+    Idle,
+    /// A marked job of two ranks beside a burner becomes faster
+    Job,
+    /// A disk writer beside burners becomes faster
+    Writer,
+    /// Halt polling is not taken for work
+    Polling,
+    /// `status` is the same after a boot and after a restart of the daemon
+    Status,
+    /// `top` shows the guests in a terminal
+    Top,
+    /// A guest lends memory and gets it back
+    Memory,
+    /// A saturated guest gets another vCPU
+    Vcpus,
+    /// An image is built, and an MPI job runs on two virtual nodes
+    Cluster,
+    /// Purging the packages restores the guests and leaves nothing behind
+    Purge,
+}
+
+impl Test {
+    fn run(self, host: &Host) -> Result<()> {
+        match self {
+            Self::Idle => watching::idle(host),
+            Self::Job => tuning::job(host),
+            Self::Writer => tuning::writer(host),
+            Self::Polling => watching::polling(host),
+            Self::Status => watching::status(host),
+            Self::Top => watching::top(host),
+            Self::Memory => families::memory(host),
+            Self::Vcpus => families::vcpus(host),
+            Self::Cluster => packages::cluster(host),
+            Self::Purge => packages::purge(host),
+        }
+    }
+}
+
+/// What to run, and where.
+#[derive(Debug, clap::Args)]
+pub struct Options {
+    /// The tests to run [default: all, or none with --shell]
+    #[arg(value_enum, value_name = "TEST")]
+    tests: Vec<Test>,
+    /// Write the figures to FILE as [{"name","value","bound","unit","pass"}]
+    #[arg(long, value_name = "FILE")]
+    json: Option<PathBuf>,
+    /// After the tests, open a shell on the host
+    #[arg(long)]
+    shell: bool,
+    /// At the end, pause the host instead of ending it. It ends three hours after its start
+    #[arg(long)]
+    keep: bool,
+    /// Go on with the host that was kept, and with the packages that it has
+    #[arg(long)]
+    resume: bool,
+    /// The directory of the host's image
+    #[arg(long, hide = true)]
+    image: PathBuf,
+    /// The directory of the packages
+    #[arg(long, hide = true)]
+    packages: PathBuf,
+}
+
+/// Whose fault a failure is. The value is the exit status.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fault {
+    Trimtab = 1,
+    Ground = 3,
+}
+
+/// Runs the tests and prints their results.
+///
+/// # Errors
+/// The figures cannot be written.
+pub fn run(options: &Options) -> Result<ExitCode> {
+    let start = if options.resume { Machine::resume } else { Machine::boot };
+    println!("{} the host", if options.resume { "Resuming" } else { "Booting" });
+    let host = match start(&options.image, options.keep) {
+        Ok(machine) => Host::new(machine),
+        Err(error) => {
+            println!("FAULT OF THE GROUND: {error:#}");
+            return Ok(ExitCode::from(Fault::Ground as u8));
+        }
+    };
+    let prepared = if options.resume { Ok(()) } else { prepare(&host, options) };
+    let fault = prepared.err().or_else(|| test(&host, options));
+    if let Some(file) = &options.json {
+        let rows: &[Row] = &host.figures();
+        std::fs::write(file, serde_json::to_string_pretty(rows)?)
+            .with_context(|| file.display().to_string())?;
+    }
+    // A host that is at fault may not answer.
+    let _ = host.machine.save("journal.log", "journalctl --no-pager --output short-precise");
+    println!("Its console, its journal and the recordings are in {}", host.machine.dir().display());
+    if options.shell {
+        host.machine.ssh(&[]).status()?;
+    }
+    Ok(fault.map_or(ExitCode::SUCCESS, |fault| ExitCode::from(fault as u8)))
+}
+
+fn prepare(host: &Host, options: &Options) -> Result<(), Fault> {
+    step(host, "making guests", Fault::Ground, || host.define_guests())?;
+    step(host, "installing the packages", Fault::Trimtab, || packages::install(host, &options.packages))?;
+    step(host, "rebooting", Fault::Ground, || host.machine.reboot())?;
+    step(host, "starting guests", Fault::Ground, || host.start_guests())
+}
+
+/// Runs the chosen tests until the ground fails. A failure of Trimtab counts more than a later one of the ground.
+fn test(host: &Host, options: &Options) -> Option<Fault> {
+    let is_chosen =
+        |test: &&Test| options.tests.contains(test) || (options.tests.is_empty() && !options.shell);
+    let (mut passed, mut failed, mut first) = (0, 0, None);
+    for test in Test::value_variants().iter().filter(is_chosen) {
+        let run = || {
+            host.reset()?;
+            let missed = host.missed();
+            test.run(host)?;
+            anyhow::ensure!(host.missed() == missed, "a bound is missed");
+            packages::no_complaints(host)
+        };
+        let fault = step(host, &format!("{test:?}").to_lowercase(), Fault::Trimtab, run).err();
+        first = first.or(fault);
+        match fault {
+            None => passed += 1,
+            Some(Fault::Trimtab) => failed += 1,
+            Some(Fault::Ground) => break,
+        }
+    }
+    println!("{passed} passed, {failed} failed");
+    first
+}
+
+/// Runs one step and reports it. A failure is `suspect`'s, unless something is wrong with the ground.
+fn step(host: &Host, name: &str, suspect: Fault, work: impl FnOnce() -> Result<()>) -> Result<(), Fault> {
+    println!("{name} ...");
+    let (start, waited_s) = (Instant::now(), host.machine.waited_s());
+    let result = work();
+    let took_s = start.elapsed().as_secs_f64();
+    let Err(error) = result else {
+        println!("ok {name} ({took_s:.0} s)");
+        return Ok(());
+    };
+    let waited = waited_s.and_then(|before| Ok((host.machine.waited_s()? - before) / took_s)).ok();
+    let starved = |share| format!("its threads waited for {share:.1} CPUs: it needs two to itself");
+    let ground = host.machine.fault().or(waited.filter(|share| *share > STARVED).map(starved));
+    let fault = if ground.is_some() { Fault::Ground } else { suspect };
+    let verdict = if fault == Fault::Ground { "FAULT OF THE GROUND in" } else { "FAILED" };
+    let why = ground.map_or_else(String::new, |why| format!("{why}; then "));
+    println!("{verdict} {name} ({took_s:.0} s): {why}{error:#}");
+    Err(fault)
+}

@@ -1,0 +1,119 @@
+//! What Trimtab gains for a guest on the booted host, by the guest's own counter.
+//!
+//! Every round measures the guest untouched, under the best known static setting, and under Trimtab, so that drift cancels out.
+
+use super::guest::{BURN, BURNER, Counter, Guest, JOB, RANKS, WRITE, WRITER};
+use super::host::{Host, sleep_s};
+use super::recording::Recording;
+use crate::scenario::bench::Bound;
+use anyhow::{Context, Result};
+use std::time::Instant;
+use trimtab_stats::sample::{mean, paired_ratio};
+
+const ROUNDS: usize = 3;
+/// Length of one measurement.
+const WINDOW_S: u64 = 10;
+/// Longest wait for a kept decision. It allows for a failed trial and the back-off after it.
+const PATIENCE_S: u64 = 240;
+
+/// A guest that is held back by others.
+struct Case {
+    guest: Guest,
+    counter: Counter,
+    unit: &'static str,
+    /// The gain that Trimtab must reach.
+    least: f64,
+    /// The script that makes the static setting, and the one that undoes it.
+    by_virsh: [&'static str; 2],
+}
+
+/// A job of two ranks, marked as a gang, beside two busy vCPUs.
+pub(super) fn job(host: &Host) -> Result<()> {
+    host.mark(JOB, "<job gang=\"yes\">ranks</job>")?;
+    JOB.work(&host.machine, &[RANKS])?;
+    BURNER.work(&host.machine, &[BURN, BURN])?;
+    let by_virsh = [
+        "virsh schedinfo job --live cpu_shares=800 global_quota=95000",
+        "virsh schedinfo job --live cpu_shares=100 global_quota=-1",
+    ];
+    compare(host, &Case { guest: JOB, counter: Counter::Rounds, unit: "1/s", least: 1.3, by_virsh })
+}
+
+/// A writer with twice the weight, as in the README, beside four busy vCPUs. At equal weights it has its fair share untouched.
+pub(super) fn writer(host: &Host) -> Result<()> {
+    host.mark(JOB, "")?;
+    host.mark(WRITER, "<weight>2048</weight>")?;
+    JOB.work(&host.machine, &[BURN, BURN])?;
+    BURNER.work(&host.machine, &[BURN, BURN])?;
+    WRITER.work(&host.machine, &[WRITE])?;
+    let by_virsh =
+        ["virsh schedinfo writer --live cpu_shares=800", "virsh schedinfo writer --live cpu_shares=100"];
+    compare(host, &Case { guest: WRITER, counter: Counter::Written, unit: "MB/s", least: 1.1, by_virsh })
+}
+
+fn compare(host: &Host, case: &Case) -> Result<()> {
+    let name = case.guest.name;
+    let recording = Recording::start(host, name, 60)?;
+    let (mut untouched, mut by_virsh, mut tuned) = (Vec::new(), Vec::new(), Vec::new());
+    for round in 1..=ROUNDS {
+        // As the manual says for benchmarks: the daemon does not take these changes for an admin's.
+        host.run("trimtabctl pause --restore")?;
+        host.run(case.by_virsh[0])?;
+        by_virsh.push(measure(host, case)?);
+        host.run(case.by_virsh[1])?;
+        untouched.push(measure(host, case)?);
+        let (last, start) = (host.last_decision()?, Instant::now());
+        host.run("trimtabctl resume; trimtabctl mode enforce")?;
+        let kept = host.wait_for(&format!("a decision for {name} is kept"), PATIENCE_S, || {
+            Ok(host.decisions_after(last)?.into_iter().find(|it| it.guest == name && it.verdict == "kept"))
+        })?;
+        println!("  after {:.0?}, {} is kept: {}", start.elapsed(), kept.knob, kept.outcome);
+        tuned.push(measure(host, case)?);
+        let [a, b, c] = [&untouched, &by_virsh, &tuned].map(|arm| arm[round - 1].work);
+        println!("  round {round}: untouched {a:.1}, static {b:.1}, Trimtab {c:.1} {}", case.unit);
+    }
+    recording.finish()?;
+    let gain = |arm: &[Rates], of: fn(&Rates) -> f64| {
+        let pairs: Vec<(f64, f64)> = arm.iter().zip(&untouched).map(|(a, b)| (of(a), of(b))).collect();
+        paired_ratio(&pairs).map(|ratio| ratio.value)
+    };
+    let before: Vec<f64> = untouched.iter().map(|rates| rates.work).collect();
+    let figure = |what: &str, value, bound, unit| host.figure(&format!("{name}: {what}"), value, bound, unit);
+    figure("its own counter, untouched", mean(&before), Bound::Reported, case.unit);
+    figure("a static setting against untouched", gain(&by_virsh, |it| it.work), Bound::Reported, "1");
+    figure("Trimtab against untouched", gain(&tuned, |it| it.work), Bound::AtLeast(case.least), "1");
+    figure(
+        "the burner's CPU time, Trimtab against untouched",
+        gain(&tuned, |it| it.burner),
+        Bound::Reported,
+        "1",
+    );
+    Ok(())
+}
+
+/// One measurement.
+struct Rates {
+    /// The guest's counter, per second.
+    work: f64,
+    /// The CPUs that the burner gets.
+    burner: f64,
+}
+
+fn measure(host: &Host, case: &Case) -> Result<Rates> {
+    let burner = || {
+        let said = host.run(
+            "read _ used < /sys/fs/cgroup/machine.slice/*burner.scope/cpu.stat; read now _ < /proc/uptime; \
+             echo $now $used",
+        )?;
+        let numbers = said.split_once(' ').and_then(|(t, n)| Some((t.parse().ok()?, n.parse::<f64>().ok()?)));
+        numbers.map(|(now, used_us)| (now, used_us / 1e6)).with_context(|| format!("CPU time: {said:?}"))
+    };
+    let rate = |from: (f64, f64), to: (f64, f64)| (to.1 - from.1) / (to.0 - from.0);
+    sleep_s(1);
+    let from = (burner()?, case.guest.count(&host.machine, case.counter)?);
+    sleep_s(WINDOW_S);
+    Ok(Rates {
+        work: rate(from.1, case.guest.count(&host.machine, case.counter)?),
+        burner: rate(from.0, burner()?),
+    })
+}

@@ -105,6 +105,9 @@ pub struct MoveView {
     pub mark: String,
     /// Memory that was copied at least once. Calibrates the prediction for later moves.
     pub memory_mib: u64,
+    /// Data on disks that were copied. Calibrates the prediction for later moves.
+    #[serde(default)]
+    pub disks_mib: u64,
     /// CPU usage of the guest. Calibrates the prediction for later moves.
     pub cores: f64,
 }
@@ -213,6 +216,8 @@ pub enum Request {
     Place(Guest, Reply<MovePlan>),
     /// Resume the local copy of a guest whose move is stuck because the other host is permanently down.
     Adopt(String, Reply<String>),
+    /// Stop the move of one guest, or all moves. Replies with their ids.
+    Cancel(Option<String>, Reply<Vec<String>>),
     /// A request from another Trimtab service.
     Order(OrderRequest),
 }

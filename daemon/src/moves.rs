@@ -8,34 +8,34 @@
 //! with whom, which lets a restarted daemon carry on.
 
 mod handover;
+mod transfer;
 
 use crate::handle::Reply;
 use crate::libvirt::Hypervisor;
 use crate::libvirt::moving::{Act, Activity, Migration};
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 use trimtab_policy::cluster::peer::{HostId, Peer};
 use trimtab_policy::cluster::promise::{Answer, MoveId, Needs, Question};
 use trimtab_policy::cluster::settle::{Instance, Mark};
+use trimtab_policy::cluster::transfer::Limits;
 use trimtab_policy::cluster::wire::Message;
 use trimtab_policy::units::GuestId;
 
 /// The migration must start within this time of asking for room: half of a promise's lifetime.
 const START_DEADLINE: Duration = Duration::from_secs(5);
-/// How often the transfer's progress is polled.
-const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
-/// A transfer without progress for this long is aborted.
-const STALL_TIMEOUT: Duration = Duration::from_secs(40);
 /// Timeout of a request to the other host.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Why a paused guest is not moved.
 pub const PAUSED: &str = "it is paused";
 /// Why a guest that libvirt is working on is not moved.
 pub const JOB_ACTIVE: &str = "a libvirt job (backup, migration, ...) is active";
+/// Why a move that was part of an evacuation has been stopped.
+pub const CALLED_OFF: &str = "the evacuation was called off";
 
 /// The parameters of an outgoing move.
 #[derive(Clone, Debug)]
@@ -74,6 +74,8 @@ pub enum Outcome {
     Refused(String),
     /// The move failed for this reason; the guest still runs on the source.
     Stayed(String),
+    /// The move was cancelled, or cost too much; the guest still runs on the source. Neither a retry nor another target would help.
+    GivenUp(String),
     /// The guest was shut down meanwhile or, seen from the target, never arrived.
     Gone,
 }
@@ -111,15 +113,59 @@ pub enum MoveEvent {
     Ended(GuestId, Outcome),
 }
 
+/// Why the control loop stops a transfer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stop {
+    /// This daemon ends.
+    Shutdown,
+    /// The target asks for it: its daemon ends, or its admin has cancelled the move.
+    Target,
+    /// The admin has cancelled the move.
+    Cancel,
+    /// The admin has ended the evacuation.
+    Uncordon,
+}
+
+impl Stop {
+    fn outcome(self) -> Outcome {
+        match self {
+            Self::Shutdown => Outcome::Stayed("given up: trimtabd ends".to_owned()),
+            Self::Target => Outcome::Stayed("given up: its target has called it off".to_owned()),
+            Self::Cancel => Outcome::GivenUp("cancelled".to_owned()),
+            Self::Uncordon => Outcome::GivenUp(CALLED_OFF.to_owned()),
+        }
+    }
+}
+
 /// Flags by which the control loop steers a task.
 #[derive(Debug, Default)]
 pub struct Signals {
     /// The guest's state may have changed: poll now.
     pub wake: Notify,
-    /// Abort the transfer.
-    pub abort: AtomicBool,
+    /// Abort the transfer, for the first reason given.
+    stop: OnceLock<Stop>,
     /// The admin has declared the other host dead: keep the local instance.
     pub adopt: AtomicBool,
+    /// What a transfer may cost that a previous daemon started.
+    limits: Limits,
+}
+
+impl Signals {
+    /// No flag is set.
+    pub fn new(limits: Limits) -> Self {
+        Self { limits, ..Self::default() }
+    }
+
+    /// Has the task abort its transfer. A handover is finished all the same.
+    pub fn stop(&self, why: Stop) {
+        self.stop.get_or_init(|| why);
+        self.wake.notify_one();
+    }
+
+    /// Why the transfer is to be aborted, if it is.
+    pub fn stopped(&self) -> Option<Stop> {
+        self.stop.get().copied()
+    }
 }
 
 /// Runs migration tasks.
@@ -128,6 +174,7 @@ pub struct Mover<H> {
     started: Instant,
     /// Guests with a migration call to libvirt in flight.
     in_flight: Arc<Mutex<BTreeSet<GuestId>>>,
+    certificates: Arc<transfer::MissingCertificates>,
     events: mpsc::UnboundedSender<MoveEvent>,
     /// This host's id.
     host: HostId,
@@ -138,7 +185,7 @@ impl<H> Clone for Mover<H> {
     fn clone(&self) -> Self {
         let (hypervisor, in_flight, events) =
             (self.hypervisor.clone(), self.in_flight.clone(), self.events.clone());
-        Self { hypervisor, in_flight, events, ..*self }
+        Self { hypervisor, in_flight, certificates: self.certificates.clone(), events, ..*self }
     }
 }
 
@@ -146,7 +193,15 @@ impl<H: Hypervisor> Mover<H> {
     /// Call at daemon start, since timeouts count from here.
     pub fn new(hypervisor: Arc<H>, events: mpsc::UnboundedSender<MoveEvent>) -> Self {
         let (started, in_flight) = (Instant::now(), Arc::default());
-        Self { hypervisor, started, in_flight, events, host: HostId(0), boot: 0 }
+        Self {
+            hypervisor,
+            started,
+            in_flight,
+            certificates: Arc::default(),
+            events,
+            host: HostId(0),
+            boot: 0,
+        }
     }
 
     /// Runs a task to completion; `own` is this daemon's identity.
@@ -194,9 +249,9 @@ impl<H: Hypervisor> Mover<H> {
                 outcome
             }
             Ok(migration) => {
-                let why = self.transfer(guest, &migration, signals).await.err();
+                let why = self.transfer(spec, &migration, signals).await.err();
                 match (self.hand_over(guest, spec.mark, signals).await, why) {
-                    (Outcome::Stayed(reason), why) => Outcome::Stayed(why.unwrap_or(reason)),
+                    (Outcome::Stayed(_) | Outcome::GivenUp(_), Some(why)) => why,
                     (Outcome::Gone, None) => {
                         let uri = &migration.uri;
                         tracing::error!(%guest, uri, "it was copied there, and its target does not have it: is that another host?");
@@ -228,8 +283,8 @@ impl<H: Hypervisor> Mover<H> {
         if asked.elapsed() > START_DEADLINE {
             return refused("it took too long to answer");
         }
-        if signals.abort.load(Ordering::Relaxed) {
-            return Err(Outcome::Stayed("given up: trimtabd ends".to_owned()));
+        if let Some(stop) = signals.stopped() {
+            return Err(stop.outcome());
         }
         Ok(Migration { persistent, ..spec.migration.clone() })
     }
@@ -253,45 +308,6 @@ impl<H: Hypervisor> Mover<H> {
         let act = Act::Mark(Some(Mark { autostart: found.autostart, ..spec.mark }));
         self.hypervisor.act(spec.guest, act).await.map_err(|error| error.to_string())?;
         Ok(found.persistent)
-    }
-
-    /// Runs the migration, aborting it on a stall, on shutdown, or if the admin pauses the guest.
-    async fn transfer(&self, guest: GuestId, migration: &Migration, signals: &Signals) -> Result<(), String> {
-        self.in_flight().insert(guest);
-        self.emit(MoveEvent::Stage(guest, Stage::Copying(None)));
-        let call = self.hypervisor.migrate(guest, migration);
-        tokio::pin!(call);
-        let (mut copied, mut since, mut given_up) = (0, Instant::now(), None);
-        let result = loop {
-            if let Ok(result) = timeout(PROGRESS_INTERVAL, &mut call).await {
-                break result.map_err(|error| error.to_string());
-            }
-            let mut paused = false;
-            if let Ok(Some(found)) = self.hypervisor.domain_status(guest).await {
-                // The target would resume a guest that the admin has paused.
-                paused = found.activity == Activity::PausedByUser;
-                if let Some(now) = found.copied.filter(|now| *now > copied) {
-                    (copied, since) = (now, Instant::now());
-                }
-                // libvirt reports 0 remaining until the first pass has started.
-                let left = found.remaining.filter(|bytes| *bytes > 0).map(|bytes| bytes >> 20);
-                self.emit(MoveEvent::Stage(guest, Stage::Copying(left)));
-            }
-            let why = if signals.abort.load(Ordering::Relaxed) {
-                "given up: trimtabd ends"
-            } else if paused {
-                "given up: it was paused"
-            } else if since.elapsed() > STALL_TIMEOUT {
-                "given up: the copy got no further for 40 s"
-            } else {
-                continue;
-            };
-            given_up = Some(why);
-            // If the transfer has already finished, the abort fails and the migration succeeds.
-            drop(self.hypervisor.act(guest, Act::Abort).await);
-        };
-        self.in_flight().remove(&guest);
-        result.map_err(|error| given_up.map_or(error, str::to_owned))
     }
 
     fn in_flight(&self) -> std::sync::MutexGuard<'_, BTreeSet<GuestId>> {

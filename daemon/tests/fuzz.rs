@@ -77,6 +77,7 @@ fn frames() -> Vec<Vec<u8>> {
         cores: 1.5,
         memory_mib: 4096,
         used_mib: None,
+        disks_mib: 0,
         rules: Constraints { apart: Some("db".to_owned()), ..Constraints::default() },
         hold: None,
     };

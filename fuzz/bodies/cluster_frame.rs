@@ -19,6 +19,7 @@ pub(crate) fn run(bytes: &[u8]) {
         cores: 3.0,
         memory_mib: 1 << 10,
         used_mib: None,
+        disks_mib: 0,
         rules: Constraints::default(),
         hold: None,
     };

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::str::FromStr as _;
 use trimtab_policy::cluster::migration::Disks;
+use trimtab_policy::cluster::transfer::Limits;
 use trimtab_policy::config::{PolicyConfig, Violation};
 use trimtab_policy::config_section;
 use trimtab_policy::decision::Mode;
@@ -141,6 +142,27 @@ config_section! {
         /// Also move guests that belong to OpenStack Nova, oVirt, OpenNebula, CloudStack or Pacemaker. Such a manager
         /// expects a guest where it left it, and starts a second copy if it is missing.
         move_managed: bool = false;
+        /// A move is given up after this time for each GiB of memory and copied disks; a smaller guest counts as 2 GiB.
+        deadline_s_per_gib: u32 = Limits::default().deadline_s_per_gib, range 1..=86_400;
+        /// qemu throttles a guest that changes its memory faster than the link carries it, in steps of 10 %. A move is
+        /// given up once that takes more than this share of the guest's time. With 0, guests are not throttled.
+        max_throttle_percent: u32 = Limits::default().throttle_percent, range 0..=99;
+        /// A move is given up once throttling has taken this much running time from its guest.
+        max_throttle_s: u32 = Limits::default().throttle_s, range 1..=86_400;
+        /// The rate at which a move sends memory, and each copied disk, at most. With 0, it takes what the link gives.
+        bandwidth_mib_per_s: u32 = 0, range 0..=1_000_000;
+    }
+}
+
+impl ClusterSection {
+    /// What a move may cost.
+    pub fn limits(&self) -> Limits {
+        Limits {
+            deadline_s_per_gib: self.deadline_s_per_gib,
+            throttle_percent: self.max_throttle_percent,
+            throttle_s: self.max_throttle_s,
+            bandwidth_mib_per_s: Some(self.bandwidth_mib_per_s).filter(|rate| *rate > 0),
+        }
     }
 }
 

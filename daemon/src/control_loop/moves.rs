@@ -2,35 +2,33 @@
 //!
 //! The libvirt calls run in separate tasks (`crate::moves`).
 
+mod cancel;
+
 use super::cluster::Cluster;
 use super::guests::GuestQuery;
 use super::{ControlLoop, Work};
 use crate::config::ClusterMode;
 use crate::handle::{MoveView, RequestError};
 use crate::libvirt::moving::{Migration, is_cpu_mismatch};
-use crate::moves::{JOB_ACTIVE, MoveEvent, MoveSpec, Outcome, PAUSED, Signals, Stage, Task};
+use crate::moves::{CALLED_OFF, JOB_ACTIVE, MoveEvent, MoveSpec, Outcome, PAUSED, Signals, Stage, Task};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use tokio::sync::oneshot;
 use trimtab_policy::cluster::link::LinkCommand;
-use trimtab_policy::cluster::migration::{CompletedMove, History, expand_uri};
+use trimtab_policy::cluster::migration::{CompletedMove, History, MOVED, expand_uri};
 use trimtab_policy::cluster::node::Node;
 use trimtab_policy::cluster::peer::HostId;
 use trimtab_policy::cluster::plan::Move;
-use trimtab_policy::cluster::promise::{MoveId, Question};
 use trimtab_policy::cluster::settle::{IN_DOUBT, Mark, Side};
-use trimtab_policy::cluster::wire::Message;
 use trimtab_policy::decision::Effect;
 use trimtab_policy::engine::Command;
 use trimtab_policy::units::{GuestId, MonoNs, UnixMs};
 
-/// The state shown for a successful move.
-const MOVED: &str = "moved";
 /// How long a guest is left alone if someone else moves it back.
 const MOVED_BACK_S: f64 = 86_400.0;
 /// Initial delay before a failed move is retried. It doubles with each failure.
 const RETRY_S: u64 = 60;
+/// The longest delay, which also follows a move that was cancelled or cost its guest too much.
 const MAX_RETRY_S: u64 = 3_840;
 
 /// A migration in progress, to or from this host.
@@ -157,23 +155,14 @@ impl Moves {
     pub(super) fn is_any_open(&self) -> bool {
         !self.open.is_empty()
     }
-
-    /// Aborts a migration because the target's daemon is stopping.
-    pub(super) fn abort(&self, id: MoveId) {
-        for it in self.open.values().filter(|it| it.mark.id == id) {
-            it.signals.abort.store(true, Ordering::Relaxed);
-        }
-    }
 }
 
 /// The target and measurements of a successful outgoing move; `None` for any other, or if a restart delayed it.
 fn completed(it: &MoveView) -> Option<(HostId, CompletedMove)> {
     let seconds = it.seconds.filter(|_| it.state == MOVED && it.memory_mib > 0)?;
     let mark: Mark = it.mark.parse().ok()?;
-    Some((
-        mark.to,
-        CompletedMove { memory_mib: it.memory_mib, cores: it.cores, seconds, downtime_s: it.downtime_s },
-    ))
+    let MoveView { memory_mib, disks_mib, cores, downtime_s, .. } = *it;
+    Some((mark.to, CompletedMove { memory_mib, disks_mib, cores, seconds, downtime_s }))
 }
 
 /// Writes a line about a guest to the log and the journal.
@@ -225,12 +214,18 @@ impl ControlLoop {
         let settings = &self.cluster.around.settings;
         let uri = expand_uri(&settings.libvirt_uri, &it.to);
         let migrate_uri = expand_uri(&settings.migrate_uri, &it.to);
-        let disks = settings.disks;
+        let (disks, limits) = (settings.disks, settings.limits());
         let node = self.cluster.node.as_mut()?;
         let (to, needs) = node.needs(now, it)?;
         let mark = Mark { id: node.next_move_id(), to, autostart: false };
-        let migration =
-            Migration { uri, migrate_uri, disks, persistent: false, cpu_groups: node.cpu_groups(to) };
+        let migration = Migration {
+            uri,
+            migrate_uri,
+            disks,
+            limits,
+            cpu_groups: node.cpu_groups(to),
+            ..Migration::default()
+        };
         Some(MoveSpec { guest, mark, needs, migration })
     }
 
@@ -245,6 +240,7 @@ impl ControlLoop {
             expected_s: it.predicted_s,
             expected_downtime_s: it.predicted_downtime_ms.map(|ms| ms / 1000.0),
             memory_mib: spec.needs.guest.copied_mib(),
+            disks_mib: spec.needs.guest.disks_mib,
             cores: spec.needs.guest.cores,
             ..MoveView::default()
         };
@@ -299,7 +295,7 @@ impl ControlLoop {
         view: MoveView,
         work: &mut Vec<Work>,
     ) -> Arc<Signals> {
-        let signals = Arc::new(Signals::default());
+        let signals = Arc::new(Signals::new(self.cluster.around.settings.limits()));
         let stage = Stage::Preparing;
         let state = stage.text();
         let view = MoveView { id: mark.id.to_string(), uuid: guest, mark: mark.to_string(), state, ..view };
@@ -411,6 +407,11 @@ impl ControlLoop {
                 node.end_incoming(now, mark.id, (*outcome == Outcome::Moved).then_some(guest));
             } else if let Outcome::Stayed(why) = outcome {
                 moves.back_off(now, node, guest, mark.to, why);
+            } else if let Outcome::GivenUp(why) = outcome
+                && why != CALLED_OFF
+            {
+                let (until, why) = (now.after_ms(MAX_RETRY_S * 1000), why.clone());
+                moves.failed.insert(guest, Failed { until, seconds: 0, why });
             }
         }
         moves.just_ended = true;
@@ -427,7 +428,7 @@ impl ControlLoop {
         view.state = match outcome {
             Outcome::Moved => MOVED.to_owned(),
             Outcome::Refused(why) => format!("stayed: no room there: {why}"),
-            Outcome::Stayed(why) => format!("stayed: {why}"),
+            Outcome::Stayed(why) | Outcome::GivenUp(why) => format!("stayed: {why}"),
             Outcome::Gone if side == Side::Target => "did not come".to_owned(),
             Outcome::Gone => "was shut down on its way".to_owned(),
         };
@@ -455,24 +456,6 @@ impl ControlLoop {
                 self.query_queue.enqueue(guest, tracked, GuestQuery::ALL);
             }
         }
-    }
-
-    /// At shutdown, aborts running transfers and lets handovers finish.
-    pub(super) fn abort_moves(&mut self, work: &mut Vec<Work>) {
-        self.cluster.moves.is_stopping = true;
-        let mut coming = Vec::new();
-        for it in self.cluster.moves.open.values() {
-            it.signals.abort.store(true, Ordering::Relaxed);
-            it.signals.wake.notify_one();
-            coming.extend((it.side == Side::Target).then_some(it.mark.id));
-        }
-        // Only the source can abort a migration safely.
-        for id in coming {
-            let release = Message::Ask(Question::Release(id));
-            // The answer is not needed.
-            self.cluster.ask(id.host, release, oneshot::channel().0, work);
-        }
-        self.cluster.node.iter_mut().for_each(|node| node.accept_migrations(false));
     }
 
     /// Resolves a move in doubt in favour of the local instance. The admin vouches that the other host is down.

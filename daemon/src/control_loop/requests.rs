@@ -107,6 +107,7 @@ impl ControlLoop {
                 work.extend(self.cluster.on_command(now, wall, command, reply));
                 self.update_machine(now, wall, &mut work);
             }
+            Request::Cancel(guest, reply) => drop(reply.send(self.cancel(guest.as_deref(), &mut work))),
             Request::Adopt(guest, reply) => drop(reply.send(self.adopt(&guest))),
             Request::Order(request) => self.on_order(now, request, &mut work),
             Request::Place(guest, reply) => drop(reply.send(self.cluster.place(now, &guest))),

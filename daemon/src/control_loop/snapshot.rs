@@ -3,6 +3,7 @@
 use super::ControlLoop;
 use super::guests::TrackedGuest;
 use crate::config::ClusterMode;
+use trimtab_policy::cluster::migration::Disks;
 use trimtab_policy::cluster::own::{GuestSnapshot, HostSnapshot};
 use trimtab_policy::cluster::plan::Constraints;
 use trimtab_policy::cluster::room::Memory;
@@ -58,6 +59,7 @@ impl ControlLoop {
 
     pub(super) fn host_snapshot(&self, now: MonoNs) -> HostSnapshot {
         let (latest, times, moves) = (&self.rates, &self.cluster.times, &self.cluster.moves);
+        let copies_disks = self.cluster.around.settings.disks == Disks::Copied;
         let snapshot = |(id, guest): (&GuestId, &TrackedGuest)| {
             let (run_s, wait_s) = times.get(id).copied().unwrap_or_default();
             let meta = &guest.next.meta;
@@ -75,6 +77,7 @@ impl ControlLoop {
                 name: guest.next.name.clone(),
                 memory_mib: guest.next.balloon_kib? >> 10,
                 used_mib: guest.resident_kib.map(|kib| kib >> 10),
+                disks_mib: guest.disks_bytes.filter(|_| copies_disks).unwrap_or(0) >> 20,
                 rules,
                 run_s,
                 wait_s,

@@ -67,7 +67,7 @@ impl Cluster {
 
 impl ExportedInterface for Cluster {
     const DOC: &'static str = "The hosts that know of each other. Each other one that is alive is an object below this one. Init, Join, \
-        Leave and RotateKey need org.trimtab1.cluster, Admit and AdmitBecause org.trimtab1.evacuate and Adopt org.trimtab1.adopt; all of them answer with \
+        Leave and RotateKey need org.trimtab1.cluster, Admit, AdmitBecause and Cancel org.trimtab1.evacuate and Adopt org.trimtab1.adopt; all but Cancel answer with \
         what was done and what is to be done next, for people.";
 }
 
@@ -215,6 +215,21 @@ impl Cluster {
             evacuation.ok_or_else(|| Error::Conflict(format!("this host is {admission}")))?;
         let moving = moves.first().map(|it| format!("{} to {}: {}", it.guest, it.to, it.state));
         Ok(EvacuationRecord { ended, remaining, error, moving })
+    }
+
+    /// Stop a move to or from this host, so that its guest stays on the source. guest: its name or UUID; empty for all moves. Answers at
+    /// once, with the ids of the moves; Moves tells how they end, since one that is being handed over cannot be stopped any more.
+    /// Errors: NotFound, NotAuthorized.
+    #[zbus(out_args("ids"))]
+    async fn cancel(
+        &self,
+        guest: String,
+        #[zbus(connection)] connection: &Connection,
+        #[zbus(header)] header: Header<'_>,
+    ) -> Result<Vec<String>, Error> {
+        self.shared.auth.allow(connection, &header, Action::Evacuate).await?;
+        let guest = Some(guest).filter(|guest| !guest.is_empty());
+        ask(&self.shared.handle, QUICK, |reply| Request::Cancel(guest, reply)).await
     }
 
     /// Have a guest go on here whose move waits for a host that is off for good. guest: its name.

@@ -8,6 +8,7 @@ use super::{GuestRef, GuestStats, Hypervisor, LibvirtError, LibvirtEvent, Metada
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use trimtab_policy::cluster::transfer::Progress;
 use trimtab_policy::family::placement::{EMULATOR, iothread, vcpu};
 use trimtab_policy::family::priority::SHARES;
 use trimtab_policy::knob::{Knob, KnobValue};
@@ -36,6 +37,8 @@ pub struct FakeGuest {
     pub autostart: bool,
     /// How long migrating it takes.
     pub copying: Duration,
+    /// The statistics of its migration.
+    pub progress: Progress,
     /// qemu does not answer: calls time out, bulk statistics come without disks.
     pub hung: bool,
     /// Writes time out.
@@ -293,9 +296,8 @@ impl Hypervisor for FakeHypervisor {
             domain: 1,
             activity: guest.activity,
             busy: guest.job,
-            is_migrating_out: false,
-            copied: None,
-            remaining: None,
+            is_migrating_out: guest.job && !guest.copying.is_zero(),
+            progress: guest.progress,
             persistent: guest.persistent,
             autostart: guest.autostart,
             mark: guest.metadata.mark,
@@ -329,7 +331,7 @@ impl Hypervisor for FakeHypervisor {
             Act::Resume => guest.activity = Activity::Running,
             Act::Pause => guest.activity = Activity::PausedByUser,
             Act::Autostart => guest.autostart = true,
-            Act::Abort => guest.copying = Duration::ZERO,
+            Act::Abort => (guest.copying, guest.job) = (Duration::ZERO, false),
             Act::Destroy => {}
         };
         self.edit(id, change);

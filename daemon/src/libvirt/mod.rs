@@ -73,6 +73,8 @@ pub struct GuestStats {
     pub balloon_kib: Option<u64>,
     /// Resident memory of the qemu process, KiB.
     pub resident_kib: Option<u64>,
+    /// The space that the top images of its disks take on their storage.
+    pub disks_bytes: Option<u64>,
     /// Statistics from the guest's balloon driver, if it reports any.
     pub memory: Option<MemoryStats>,
 }

@@ -10,12 +10,14 @@ use super::proxies::AFFECT_LIVE;
 use super::{LibvirtError, errors, metadata, online_cpus, stats};
 use std::path::Path;
 use std::sync::Arc;
-use trimtab_policy::cluster::migration::{Disks, NO_CERTIFICATE};
+use trimtab_policy::cluster::migration::Disks;
 use trimtab_policy::cluster::settle::Mark;
+use trimtab_policy::cluster::transfer::{Limits, Progress};
 use trimtab_policy::family::priority;
 use trimtab_policy::sample::CpuGroups;
 use trimtab_policy::topology::CpuSet;
 use trimtab_policy::units::GuestId;
+use zbus::Variant;
 
 /// Namespace of the element that holds a guest's [`Mark`].
 pub const NAMESPACE: &str = "urn:trimtab:move:1";
@@ -50,6 +52,9 @@ const UNSAFE: u32 = 512;
 const ABORT_ON_IO_ERROR: u32 = 4096;
 const AUTO_CONVERGE: u32 = 8192;
 const ENCRYPTED: u32 = 1 << 16;
+/// A write to a copied disk ends only when the target has it, too. Otherwise a guest that writes faster than the link carries keeps
+/// its disk from ever being in step, and throttling is for memory only. Since libvirt 8.0.
+const SYNCHRONOUS_WRITES: u32 = 1 << 18;
 
 /// `VIR_DOMAIN_XML_SECURE | VIR_DOMAIN_XML_MIGRATABLE`. The target gets only the XML passed to it (`qemuMigrationSrcBeginXML` in
 /// src/qemu/qemu_migration.c), so without `SECURE` the console would lose its password.
@@ -86,10 +91,8 @@ pub struct DomainStatus {
     pub busy: bool,
     /// The active job is an outgoing migration.
     pub is_migrating_out: bool,
-    /// Bytes that the job has transferred.
-    pub copied: Option<u64>,
-    /// Bytes that the job has yet to transfer.
-    pub remaining: Option<u64>,
+    /// The job's statistics.
+    pub progress: Progress,
     /// The domain has a persistent definition.
     pub persistent: bool,
     /// The domain starts when the host boots.
@@ -111,17 +114,28 @@ pub struct Migration {
     pub persistent: bool,
     /// The cgroup versions of source and target.
     pub cpu_groups: [CpuGroups; 2],
+    /// What it may cost.
+    pub limits: Limits,
+    /// Send memory and disks through TLS.
+    pub encrypted: bool,
 }
 
 impl Migration {
-    /// Those of `VIR_MIGRATE_PARAM_DEST_XML`, `_PERSIST_XML` and `_URI` that are set.
+    /// The `VIR_MIGRATE_PARAM_*` that are set. libvirt checks each one's type.
     fn parameters<'a>(
         &'a self,
         live: Option<&'a str>,
         defined: Option<&'a str>,
-    ) -> Vec<(&'static str, &'a str)> {
+    ) -> Vec<(&'static str, Variant<'a>)> {
         let network = Some(self.migrate_uri.as_str()).filter(|uri| !uri.is_empty());
-        let all = [("destination_xml", live), ("persistent_xml", defined), ("migrate_uri", network)];
+        let throttle = self.limits.first_throttle_percent().map(u32::cast_signed);
+        let all = [
+            ("destination_xml", live.map(Variant::from)),
+            ("persistent_xml", defined.map(Variant::from)),
+            ("migrate_uri", network.map(Variant::from)),
+            ("bandwidth", self.limits.bandwidth_mib_per_s.map(|rate| u64::from(rate).into())),
+            ("auto_converge.initial", throttle.map(Variant::from)),
+        ];
         all.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
     }
 
@@ -129,10 +143,12 @@ impl Migration {
         let disks = match self.disks {
             Disks::Shared => 0,
             Disks::AssumeShared => UNSAFE,
-            Disks::Copied => COPY_DISKS,
+            Disks::Copied => COPY_DISKS | SYNCHRONOUS_WRITES,
         };
         let definition = if self.persistent { PERSIST_DEST | UNDEFINE_SOURCE } else { 0 };
-        LIVE | PEER_TO_PEER | START_PAUSED | ABORT_ON_IO_ERROR | AUTO_CONVERGE | disks | definition
+        let throttle = self.limits.first_throttle_percent().map_or(0, |_| AUTO_CONVERGE);
+        let encrypted = if self.encrypted { ENCRYPTED } else { 0 };
+        LIVE | PEER_TO_PEER | START_PAUSED | ABORT_ON_IO_ERROR | throttle | disks | definition | encrypted
     }
 }
 
@@ -181,17 +197,21 @@ pub(super) async fn domain_status(
             let value = job.as_ref().and_then(|(_, stats)| stats.get(name));
             value.and_then(|value| stats::number(value))
         };
-        let (is_migrating_out, copied) =
-            (job_stat("operation") == Some(MIGRATION_OUT), job_stat("data_processed"));
-        let remaining = job_stat("data_remaining");
+        let is_migrating_out = job_stat("operation") == Some(MIGRATION_OUT);
+        let progress = Progress {
+            elapsed_ms: job_stat("time_elapsed"),
+            total: job_stat("data_total"),
+            copied: job_stat("data_processed"),
+            remaining: job_stat("data_remaining"),
+            throttle_percent: job_stat("auto_converge_throttle"),
+        };
         let xml = domain.get_xml_desc(0).await?;
         Ok(Some(DomainStatus {
             domain: domain.id().await?,
             activity,
             busy: job.as_ref().is_none_or(|(kind, _)| *kind != 0),
             is_migrating_out,
-            copied,
-            remaining,
+            progress,
             persistent: domain.persistent().await?,
             autostart: domain.autostart().await?,
             mark: metadata::of_domain(&xml).ok().and_then(|metadata| metadata.mark),
@@ -223,23 +243,8 @@ pub(super) async fn migrate(
         // The pins in a definition are the admin's.
         defined = xml_for_target(&xml, &CpuSet::default(), migration.cpu_groups);
     }
-    let parameters = migration.parameters(live.as_deref(), defined.as_deref());
-    let copy = |flags| {
-        let parameters = parameters.iter().map(|&(name, value)| (name, value.into())).collect();
-        domain.migrate_to_uri3(&migration.uri, parameters, flags)
-    };
-    match copy(migration.flags() | ENCRYPTED).await {
-        Err(error) if errors::text(&error).contains(NO_CERTIFICATE) => {
-            tracing::warn!(
-                "the memory of {} goes to {} unencrypted, see 'trimtabctl cluster check': {}",
-                link.names.label(id),
-                migration.uri,
-                errors::text(&error)
-            );
-            copy(migration.flags()).await.map_err(refused)
-        }
-        result => result.map_err(refused),
-    }
+    let parameters = migration.parameters(live.as_deref(), defined.as_deref()).into_iter().collect();
+    domain.migrate_to_uri3(&migration.uri, parameters, migration.flags()).await.map_err(refused)
 }
 
 /// Adapts a domain's XML to a host with other CPUs or another cgroup version; `None` if nothing has to change.
@@ -351,10 +356,27 @@ mod tests {
     fn migrate_uri_is_passed_to_libvirt_only_if_set() {
         let migration = |template: &str| Migration {
             migrate_uri: trimtab_policy::cluster::migration::expand_uri(template, "b.x.org"),
+            limits: Limits { throttle_percent: 0, ..Limits::default() },
             ..Migration::default()
         };
-        assert_eq!(migration("tcp://{short}-ib").parameters(None, None), [("migrate_uri", "tcp://b-ib")]);
-        assert_eq!(migration("").parameters(Some("<domain/>"), None), [("destination_xml", "<domain/>")]);
+        assert_eq!(
+            migration("tcp://{short}-ib").parameters(None, None),
+            [("migrate_uri", "tcp://b-ib".into())]
+        );
+        assert_eq!(
+            migration("").parameters(Some("<domain/>"), None),
+            [("destination_xml", "<domain/>".into())]
+        );
+    }
+
+    #[test]
+    fn limits_reach_libvirt_in_the_types_that_it_wants() {
+        let limits = Limits { throttle_percent: 10, bandwidth_mib_per_s: Some(5), ..Limits::default() };
+        let migration = Migration { limits, ..Migration::default() };
+        let expected = [("bandwidth", 5u64.into()), ("auto_converge.initial", 10i32.into())];
+        assert_eq!(migration.parameters(None, None), expected);
+        let unthrottled = Migration { limits: Limits { throttle_percent: 0, ..limits }, ..migration.clone() };
+        assert_eq!(migration.flags() ^ unthrottled.flags(), AUTO_CONVERGE);
     }
 
     #[test]

@@ -119,7 +119,10 @@ fn put(stats: &mut GuestStats, key: &str, value: &Variant<'_>) {
                 return;
             };
             let Ok(index) = index.parse::<usize>() else { return };
-            if kind == "block" {
+            if (kind, field) == ("block", "physical") {
+                let sum = number(value).map(|bytes| bytes.saturating_add(stats.disks_bytes.unwrap_or(0)));
+                stats.disks_bytes = sum.or(stats.disks_bytes);
+            } else if kind == "block" {
                 if let Some(block) = slot(stats.blocks.get_or_insert_default(), index) {
                     put_block(block, field, value);
                 }

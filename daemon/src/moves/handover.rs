@@ -30,6 +30,7 @@ impl<H: Hypervisor> Mover<H> {
         self.emit(MoveEvent::Stage(guest, Stage::Settling));
         let (mut pause, began, mut stage) = (POLL_INTERVAL.0, Instant::now(), Stage::Settling);
         let (mut before, mut kept_running) = (SettleStep::Wait, false);
+        let (mut watch, mut aborted) = (None, None);
         loop {
             pause = (pause * 2).min(POLL_INTERVAL.1);
             if let Ok(own) = self.local_instance(guest, mark).await {
@@ -40,8 +41,8 @@ impl<H: Hypervisor> Mover<H> {
                 {
                     self.emit(MoveEvent::KeptRunning(guest, mark.id));
                 }
-                if own.busy && signals.abort.load(Ordering::Relaxed) {
-                    self.abort_orphaned(guest).await;
+                if own.busy && side == Side::Source {
+                    aborted = aborted.or(self.watch_orphaned(guest, &mut watch, signals).await);
                 }
                 let answer = self.next_step(guest, mark, side, own).await;
                 let now = if answer.is_ok() { Stage::Settling } else { Stage::InDoubt };
@@ -71,7 +72,7 @@ impl<H: Hypervisor> Mover<H> {
                 before = step;
                 let step = if is_unconfirmed || is_repeated { SettleStep::Wait } else { step };
                 if let Some(outcome) = self.act(guest, mark, side, own, step).await {
-                    return outcome;
+                    return aborted.filter(|_| matches!(outcome, Outcome::Stayed(_))).unwrap_or(outcome);
                 }
                 if own.state == State::Absent && side == Side::Target {
                     return Outcome::Gone;
@@ -80,13 +81,6 @@ impl<H: Hypervisor> Mover<H> {
             if timeout(pause, signals.wake.notified()).await.is_ok() {
                 pause = POLL_INTERVAL.0;
             }
-        }
-    }
-
-    /// Aborts a migration started by a previous daemon.
-    async fn abort_orphaned(&self, guest: GuestId) {
-        if matches!(self.hypervisor.domain_status(guest).await, Ok(Some(found)) if found.is_migrating_out) {
-            drop(self.hypervisor.act(guest, Act::Abort).await);
         }
     }
 

@@ -3,9 +3,11 @@
 
 use super::*;
 use crate::libvirt::fake::{FakeGuest, FakeHypervisor};
+use std::sync::atomic::Ordering;
 use tokio::time::sleep;
 use trimtab_policy::cluster::plan::Guest;
 use trimtab_policy::cluster::promise::MoveId;
+use trimtab_policy::cluster::transfer::Progress;
 
 const A: HostId = HostId(1);
 const B: HostId = HostId(2);
@@ -67,6 +69,8 @@ struct World {
     in_doubt: usize,
     /// The source's guest went on after it was copied.
     ran_on: bool,
+    /// How often room was asked for.
+    reserved: u32,
 }
 
 impl World {
@@ -84,6 +88,7 @@ impl World {
             ended: Vec::new(),
             in_doubt: 0,
             ran_on: false,
+            reserved: 0,
         }
     }
 
@@ -97,11 +102,12 @@ impl World {
                 let other = if to == A { &self.a } else { &self.b };
                 other.start(to, Task::Answer(host, number, guest, copy, self.ran_on && to == A));
             }
-            MoveEvent::Ask(_, _, reply) => {
+            MoveEvent::Ask(_, question, reply) => {
+                self.reserved += u32::from(matches!(question, Message::Ask(Question::Reserve(..))));
                 let id = mark().id;
                 let answer =
                     if self.refuses { Answer::Refused(id, "full".to_owned()) } else { Answer::Promised(id) };
-                reply.send(Ok(Message::Answer(answer))).unwrap();
+                drop(reply.send(Ok(Message::Answer(answer))));
             }
             MoveEvent::Reply(_, number, answer) => {
                 let waits = std::mem::replace(&mut self.waiting[number as usize], oneshot::channel().0);
@@ -168,6 +174,69 @@ async fn a_guest_that_is_paused_while_it_is_copied_stays() {
     world.run(1).await;
     assert_eq!(world.ended, [(A, Outcome::Stayed("given up: it was paused".to_owned()))]);
     assert_eq!((world.a.activity(), world.b.activity()), (Some(Activity::PausedByUser), None));
+}
+
+/// Starts a move whose copy would take this long.
+fn copying(seconds: u64, progress: Progress, limits: Limits) -> (World, Arc<Signals>) {
+    let (world, signals, mut spec) = (World::new(), Arc::new(Signals::default()), spec());
+    world
+        .a
+        .libvirt
+        .edit(G, |guest| (guest.copying, guest.progress) = (Duration::from_secs(seconds), progress));
+    spec.migration.limits = limits;
+    world.a.start(A, Task::Migrate(Box::new(spec), signals.clone()));
+    (world, signals)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_move_that_costs_too_much_is_given_up_and_its_guest_runs_on() {
+    let limits = Limits { deadline_s_per_gib: 10, ..Limits::default() };
+    for (throttle, key) in [(0, "deadline of 20 s"), (90, "max_throttle_percent")] {
+        let progress = Progress { copied: Some(1), throttle_percent: Some(throttle), ..Progress::default() };
+        let (mut world, _) = copying(3_600, progress, limits);
+        world.run(1).await;
+        assert!(
+            matches!(&world.ended[..], [(A, Outcome::GivenUp(why))] if why.contains(key)),
+            "{:?}",
+            world.ended
+        );
+        assert_eq!((world.a.activity(), world.b.activity()), (Some(Activity::Running), None));
+        assert_eq!(world.a.libvirt.guest(G).unwrap().metadata.mark, None);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cancelled_move_ends_at_once() {
+    let (mut world, signals) = copying(3_600, Progress::default(), Limits::default());
+    world.run(1).await;
+    let cancelled = Instant::now();
+    signals.stop(Stop::Cancel);
+    world.run(1).await;
+    assert_eq!(world.ended, [(A, Outcome::GivenUp("cancelled".to_owned()))]);
+    assert!(cancelled.elapsed() < Duration::from_millis(300), "{:?}", cancelled.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_target_that_is_slow_to_start_qemu_keeps_its_promise_and_gets_the_guest() {
+    let (mut world, _) = copying(55, Progress { copied: Some(0), ..Progress::default() }, Limits::default());
+    world.run(2).await;
+    assert_eq!(world.b.activity(), Some(Activity::Running));
+    assert!(world.reserved > 55 / 5, "{}", world.reserved);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_move_keeps_its_deadline_when_its_daemon_is_killed() {
+    let mut world = World::new();
+    world.a.libvirt.edit(G, |guest| {
+        (guest.job, guest.copying, guest.metadata.mark) = (true, Duration::from_secs(3_600), Some(mark()));
+        guest.progress = Progress { elapsed_ms: Some(41_000), total: Some(4 << 30), ..Progress::default() };
+    });
+    let signals = Signals::new(Limits { deadline_s_per_gib: 10, ..Limits::default() });
+    world.a.start(A, Task::Settle(G, mark(), Arc::new(signals)));
+    world.run(1).await;
+    let is_late =
+        matches!(&world.ended[..], [(A, Outcome::GivenUp(why))] if why.contains("deadline of 40 s"));
+    assert!(is_late, "{:?}", world.ended);
 }
 
 #[tokio::test(start_paused = true)]

@@ -26,6 +26,7 @@ const MUTATING: [(&[&str], &str); 11] = [
     (&["record", "never-written.rec"], "org.trimtab1.record"),
     (&["cluster", "leave"], "org.trimtab1.cluster"),
     (&["cordon"], "org.trimtab1.evacuate"),
+    (&["moves", "--cancel"], "org.trimtab1.evacuate"),
     (&["adopt", "writer"], "org.trimtab1.adopt"),
 ];
 

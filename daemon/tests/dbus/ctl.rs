@@ -147,6 +147,7 @@ async fn what_is_changed_is_said_and_the_loop_was_asked() {
         (&["cluster", "leave"], "done\n", serde_json::json!({"text": "done"})),
         (&["cordon"], "done\n", serde_json::json!({"admission": "cordoned", "text": "done"})),
         (&["uncordon"], "done\n", serde_json::json!({"admission": "open", "text": "done"})),
+        (&["moves", "--cancel"], "No guest is on its way.\n", serde_json::json!([])),
         (&["adopt", "writer"], "done\n", serde_json::json!({"guest": "writer", "text": "done"})),
         (&["cluster", "init", "--address", "10.0.0.1"], "done\n", serde_json::json!({"text": "done"})),
         (

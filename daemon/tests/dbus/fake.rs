@@ -113,6 +113,10 @@ async fn answer(
                 note(format!("{command:?}"));
                 let _ = reply.send(Ok("done".to_owned()));
             }
+            Request::Cancel(guest, reply) => {
+                note(format!("cancel {guest:?}"));
+                let _ = reply.send(Ok(Vec::new()));
+            }
             Request::Adopt(guest, reply) => {
                 note(format!("adopt {guest}"));
                 let _ = reply.send(Ok("done".to_owned()));
@@ -272,6 +276,7 @@ fn cluster() -> ClusterView {
         cores: 1.5,
         memory_mib: 512,
         used_mib: None,
+        disks_mib: 0,
         rules: Constraints { stay: name == "writer", ..Constraints::default() },
         hold: None,
     };

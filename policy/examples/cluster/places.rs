@@ -134,6 +134,7 @@ impl Cluster {
             cores: 0.1,
             memory_mib: row.size << 10,
             used_mib: None,
+            disks_mib: 0,
             rules: Constraints {
                 only: row.only.iter().map(|host| name(*host)).collect(),
                 apart: row.apart.map(|label| label.to_string()),

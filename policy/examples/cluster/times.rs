@@ -44,7 +44,15 @@ fn median(mut run: impl FnMut()) -> f64 {
 }
 
 fn guest(name: String, cores: f64) -> Guest {
-    Guest { name, cores, memory_mib: 4 << 10, used_mib: None, rules: Constraints::default(), hold: None }
+    Guest {
+        name,
+        cores,
+        memory_mib: 4 << 10,
+        used_mib: None,
+        disks_mib: 0,
+        rules: Constraints::default(),
+        hold: None,
+    }
 }
 
 /// The plan of a host that is short of CPU, as its daemon makes it: copies of what the others said included.

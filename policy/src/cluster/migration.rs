@@ -1,13 +1,17 @@
 //! Predicts the duration, downtime and CPU cost of a live migration.
 //!
 //! The model is pre-copy: dirtied pages are sent again until the rest fits into one short pause, and qemu increasingly throttles
-//! a guest that dirties memory faster than the link can carry it. Past migrations calibrate link speed and fixed overhead.
+//! a guest that dirties memory faster than the link can carry it. Copied disks are sent once, before the memory.
+//! Past migrations calibrate link speed and fixed overhead.
 
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
 /// qemu's error text for a missing TLS certificate (crypto/tlscreds.c). It is never localised.
 pub const NO_CERTIFICATE: &str = "Unable to access credentials";
+
+/// The state shown for a successful move.
+pub const MOVED: &str = "moved";
 
 /// Expands `{host}` and `{short}` in `cluster.libvirt_uri` or `cluster.migrate_uri`.
 pub fn expand_uri(template: &str, host: &str) -> String {
@@ -23,7 +27,9 @@ const DIRTY_MIB_PER_CORE_S: f64 = 100.0;
 const DOWNTIME_LIMIT_S: f64 = 0.3;
 /// Pre-copy rounds before qemu starts to throttle the guest.
 const UNTHROTTLED_ROUNDS: u32 = 2;
-/// Always enough to converge: by then throttling has cut the dirty rate to a millionth.
+/// The share of its speed that qemu leaves a guest at the least (`max-cpu-throttle` is 99).
+const MIN_SPEED: f64 = 0.01;
+/// The rounds charged to a guest that never converges.
 const MAX_ROUNDS: u32 = 64;
 /// Cores that a migration keeps busy, summed over both hosts.
 const BUSY_CORES: f64 = 2.0;
@@ -57,10 +63,11 @@ pub struct Estimate {
 }
 
 impl Estimate {
-    /// The uncalibrated estimate for a guest with this much memory and this many busy cores.
-    pub fn predict(memory_mib: u64, cores: f64) -> Self {
-        let memory = memory_mib as f64;
-        let (mut left, mut seconds, mut dirty_rate) = (memory, 0.0, cores * DIRTY_MIB_PER_CORE_S);
+    /// The uncalibrated estimate for a guest with this much memory, this much data on disks to copy, and this many busy cores.
+    pub fn predict(memory_mib: u64, disks_mib: u64, cores: f64) -> Self {
+        let (memory, unthrottled) = (memory_mib as f64, cores * DIRTY_MIB_PER_CORE_S);
+        let (mut left, mut seconds, mut dirty_rate) =
+            (memory, disks_mib as f64 / LINK_MIB_PER_S, unthrottled);
         for number in 0..MAX_ROUNDS {
             if left <= DOWNTIME_LIMIT_S * LINK_MIB_PER_S {
                 break;
@@ -69,10 +76,11 @@ impl Estimate {
             seconds += round;
             left = (round * dirty_rate).min(memory);
             if number >= UNTHROTTLED_ROUNDS {
-                dirty_rate *= 0.8;
+                dirty_rate = (dirty_rate * 0.8).max(unthrottled * MIN_SPEED);
             }
         }
-        let downtime_s = left / LINK_MIB_PER_S;
+        // qemu never pauses a guest for more.
+        let downtime_s = (left / LINK_MIB_PER_S).min(DOWNTIME_LIMIT_S);
         Self { seconds: seconds + downtime_s, downtime_s }
     }
 
@@ -100,9 +108,9 @@ impl Default for Calibration {
 }
 
 impl Calibration {
-    /// The calibrated estimate for a guest with this much memory and this many busy cores.
-    pub fn predict(&self, memory_mib: u64, cores: f64) -> Estimate {
-        let copy = Estimate::predict(memory_mib, cores);
+    /// The calibrated [`Estimate::predict`].
+    pub fn predict(&self, memory_mib: u64, disks_mib: u64, cores: f64) -> Estimate {
+        let copy = Estimate::predict(memory_mib, disks_mib, cores);
         Estimate {
             seconds: self.fixed_s + self.factor * copy.seconds,
             downtime_s: self.downtime_s.unwrap_or(copy.downtime_s),
@@ -115,6 +123,8 @@ impl Calibration {
 pub struct CompletedMove {
     /// Memory that was copied at least once.
     pub memory_mib: u64,
+    /// Data on disks that were copied.
+    pub disks_mib: u64,
     /// Cores that the guest used.
     pub cores: f64,
     /// Time from the start until the guest ran on the target.
@@ -145,8 +155,8 @@ impl History {
         let (mut u, mut v) = (PRIOR_WEIGHT / assumed.fixed_s, PRIOR_WEIGHT);
         for completed in &self.0 {
             let seconds = completed.seconds.max(0.01);
-            let (one, copy) =
-                (1.0 / seconds, Estimate::predict(completed.memory_mib, completed.cores).seconds / seconds);
+            let copy = Estimate::predict(completed.memory_mib, completed.disks_mib, completed.cores);
+            let (one, copy) = (1.0 / seconds, copy.seconds / seconds);
             (a, b, c) = (a + one * one, b + one * copy, c + copy * copy);
             (u, v) = (u + one, v + copy);
         }
@@ -174,19 +184,26 @@ mod tests {
         let mut past = History::default();
         assert_eq!(past.calibration(), Calibration::default());
         for (memory_mib, noise) in [(500, 1.1), (16_000, 0.9), (2_000, 1.0), (64_000, 1.1), (1_000, 0.9)] {
-            let Estimate { seconds, downtime_s } = real.predict(memory_mib, 1.0);
+            let Estimate { seconds, downtime_s } = real.predict(memory_mib, 0, 1.0);
             past.add(CompletedMove {
                 memory_mib,
+                disks_mib: 0,
                 cores: 1.0,
                 seconds: seconds * noise,
                 downtime_s: Some(downtime_s),
             });
         }
         // An outlier that stalled for minutes.
-        past.add(CompletedMove { memory_mib: 1_000, cores: 1.0, seconds: 300.0, downtime_s: None });
+        past.add(CompletedMove {
+            memory_mib: 1_000,
+            disks_mib: 0,
+            cores: 1.0,
+            seconds: 300.0,
+            downtime_s: None,
+        });
         for memory_mib in [1_000, 8_000, 32_000] {
             let [is, was] =
-                [past.calibration(), real].map(|calibration| calibration.predict(memory_mib, 1.0));
+                [past.calibration(), real].map(|calibration| calibration.predict(memory_mib, 0, 1.0));
             assert!((is.seconds / was.seconds - 1.0).abs() < 0.25, "{memory_mib} MiB: {is:?}, {was:?}");
             assert_eq!(is.downtime_s, 0.4);
         }
@@ -194,16 +211,29 @@ mod tests {
 
     #[test]
     fn memory_and_work_make_it_longer() {
-        let idle = Estimate::predict(11_000, 0.0);
+        let idle = Estimate::predict(11_000, 0, 0.0);
         assert_eq!((idle.seconds, idle.downtime_s), (10.0, 0.0));
-        let busy = Estimate::predict(11_000, 4.0);
+        let busy = Estimate::predict(11_000, 0, 4.0);
         assert!(busy.seconds > 13.0 && busy.seconds < 20.0, "{busy:?}");
         assert!(busy.downtime_s > 0.0 && busy.downtime_s <= DOWNTIME_LIMIT_S, "{busy:?}");
     }
 
     #[test]
+    fn a_copied_disk_is_sent_once() {
+        let [without, with] = [0, 110_000].map(|disks_mib| Estimate::predict(11_000, disks_mib, 4.0));
+        assert!((with.seconds - without.seconds - 100.0).abs() < 1e-6, "{with:?}, {without:?}");
+        assert_eq!(with.downtime_s, without.downtime_s);
+    }
+
+    #[test]
+    fn throttling_ends_at_99_percent() {
+        let copy = Estimate::predict(11_000, 0, 1_200.0);
+        assert!(copy.seconds > 10.0 * f64::from(MAX_ROUNDS), "{copy:?}");
+    }
+
+    #[test]
     fn a_guest_that_writes_faster_than_the_link_carries_still_gets_there() {
-        let copy = Estimate::predict(64 << 10, 64.0);
+        let copy = Estimate::predict(64 << 10, 0, 64.0);
         assert!(copy.seconds.is_finite() && copy.seconds > 500.0, "{copy:?}");
         assert!(copy.downtime_s <= DOWNTIME_LIMIT_S);
     }

@@ -16,5 +16,6 @@ pub mod room;
 pub mod room_search;
 pub mod settle;
 pub mod summary;
+pub mod transfer;
 pub mod version;
 pub mod wire;

@@ -62,6 +62,8 @@ pub struct GuestSnapshot {
     pub memory_mib: u64,
     /// Memory it has touched, if known.
     pub used_mib: Option<u64>,
+    /// Data on those of its disks that a migration copies.
+    pub disks_mib: u64,
     /// Where it may run.
     pub rules: Constraints,
     /// Cumulative CPU time of its threads.
@@ -216,6 +218,7 @@ impl LocalHost {
             cores: mean.wanted,
             memory_mib: guest.memory_mib,
             used_mib: guest.used_mib,
+            disks_mib: guest.disks_mib,
             rules: guest.rules.clone(),
             hold,
         }

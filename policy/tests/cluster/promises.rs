@@ -25,6 +25,7 @@ fn reserve(count: u32, memory_mib: u64, copy: bool) -> Question {
         cores: 1.0,
         memory_mib,
         used_mib: None,
+        disks_mib: 0,
         rules: Constraints { apart: (count == 7).then(|| "x".to_owned()), ..Constraints::default() },
         hold: None,
     };

@@ -89,6 +89,7 @@ fn a_host_tells_who_runs_there_as_far_as_a_frame_goes() {
         name: "n".repeat(240),
         memory_mib: 1,
         used_mib: None,
+        disks_mib: 0,
         rules: Constraints::default(),
         run_s: 0.0,
         wait_s: 0.0,

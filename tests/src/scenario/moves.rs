@@ -245,6 +245,11 @@ impl Cluster {
             self.wait_for_copy(from, before)?;
         }
         self.inject(guest, from, to, fault, &mut broken)?;
+        // `uncordon` would stop the move, and the faults at its end would never strike.
+        wait_for("the end of the move", SETTLED, || {
+            let moves = self.moves(from).map_err(|error| error.to_string())?;
+            moves.iter().find(|it| it.seconds.is_none()).map_or(Ok(()), |open| Err(format!("{open:?}")))
+        })?;
         self.daemons[from].ctl(&["uncordon"])?;
         let at = self.settled(guest)?;
         self.mend(to, fault, broken)?;

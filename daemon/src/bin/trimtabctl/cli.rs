@@ -32,7 +32,7 @@ A value that cannot be measured is shown as '-', in JSON as null; it is never sh
 shares of 1: a speed of 1 is that of the guest running alone. Rates are in MB/s (10^6 bytes). Times are local; in JSON \
 they are RFC 3339 in UTC.
 
-Reading needs no privilege. revert, restore, mode, pause, resume, reload, record, cluster, cordon, uncordon, evacuate, power and adopt ask polkit; where no polkit runs, \
+Reading needs no privilege. revert, restore, mode, pause, resume, reload, record, cluster, cordon, uncordon, evacuate, moves --cancel, power and adopt ask polkit; where no polkit runs, \
 root and the members of group trimtab may use them.";
 
 /// See what trimtabd sees, why it turned a knob, and undo it
@@ -126,15 +126,21 @@ pub(crate) enum Command {
     Cluster(ClusterCommand),
     /// Say which guests should run on another host, and why the others stay
     Plan(PlanArgs),
-    /// List current and past migrations with their actual and predicted durations
-    Moves(HistoryArgs),
+    /// List current and past migrations with their actual and predicted durations, or stop one
+    Moves {
+        #[command(flatten)]
+        history: HistoryArgs,
+        /// Stop the move of GUEST, or all moves to and from this host, and wait until they are over
+        #[arg(long, value_name = "GUEST", num_args = 0..=1, default_missing_value = "", conflicts_with_all = ["limit", "since"])]
+        cancel: Option<String>,
+    },
     /// Stop accepting guests from other hosts; local guests stay
     Cordon {
         /// Give a reason, which this host and the others show
         #[arg(long, value_name = "TEXT")]
         because: Option<String>,
     },
-    /// Accept guests again, stop an evacuation, and silence the current signs of failure until they grow
+    /// Accept guests again, stop an evacuation and its current move, and silence the current signs of failure until they grow
     Uncordon,
     /// Cordon this host and migrate all its guests away, in any mode
     Evacuate {
@@ -177,6 +183,7 @@ impl Command {
             }
             Self::Cordon { .. } | Self::Uncordon | Self::Evacuate { .. } | Self::Adopt { .. } => true,
             Self::Record(_) => true,
+            Self::Moves { cancel, .. } => cancel.is_some(),
             Self::Power { command } => command.is_some(),
             Self::Mode { mode } => mode.is_some(),
             Self::Cluster(command) => !matches!(command, ClusterCommand::Peers | ClusterCommand::Check),

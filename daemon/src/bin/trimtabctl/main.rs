@@ -72,7 +72,11 @@ async fn run(cli: &Cli, output: &Output) -> Result<(), Failure> {
         Command::Record(args) => record::run(&connect().await?, output, args).await,
         Command::Replay(args) => replay::show(output, args),
         Command::Cluster(command) => cluster::run(&connect().await?, output, command).await,
-        Command::Moves(args) => moves::list(&connect().await?, output, args).await,
+        Command::Moves { history, cancel: None } => moves::list(&connect().await?, output, history).await,
+        Command::Moves { history, cancel: Some(guest) } => {
+            let guest = history.guest.as_ref().filter(|_| guest.is_empty()).unwrap_or(guest);
+            moves::cancel(&connect().await?, output, guest).await
+        }
         Command::Cordon { because } => {
             moves::admit(&connect().await?, output, "cordoned", because.as_deref()).await
         }

@@ -21,7 +21,7 @@ const EXIT_STATUS: [(&str, &str); 7] = [
     ("5", "No such guest or decision."),
     (
         "6",
-        "restore, revert, pause --restore: not every knob is back yet. evacuate --wait: not every guest has left. The message names the others, and trimtabd goes on trying.",
+        "restore, revert, pause --restore: not every knob is back yet. evacuate --wait: not every guest has left. The message names the others, and trimtabd goes on trying. moves --cancel: a guest has moved, or is still on its way.",
     ),
 ];
 

@@ -8,10 +8,16 @@ use crate::text::{local_time, number};
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
 use std::time::Duration;
-use trimtabd::dbus::proxy::{Client, Error, EvacuationRecord, HistoryQuery, MigrationRecord};
+use tokio::time::Instant;
+use trimtabd::dbus::proxy::{Client, Error, EvacuationRecord, HistoryQuery, MOVED, MigrationRecord};
 
 /// How often `evacuate --wait` asks for the progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How often `moves --cancel` asks whether the moves are over, and for how long. libvirt ends a move only once its target has
+/// started qemu, or has not answered for 30 s.
+const CANCEL_POLL: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(60));
+/// The ended moves in which `moves --cancel` looks for its own.
+const RECENT_MOVES: u32 = 100;
 
 /// Lists current and past migrations.
 pub(crate) async fn list(client: &Client, output: &Output, args: &HistoryArgs) -> Result<(), Failure> {
@@ -23,6 +29,34 @@ pub(crate) async fn list(client: &Client, output: &Output, args: &HistoryArgs) -
         }
         table(&moves).render(output)
     })
+}
+
+/// Stops the move of `guest`, or all moves if it is empty, and reports how they have ended.
+pub(crate) async fn cancel(client: &Client, output: &Output, guest: &str) -> Result<(), Failure> {
+    let ids = client.write(client.cluster().await?.cancel(guest)).await?;
+    let end = Instant::now() + CANCEL_POLL.1;
+    let moves = loop {
+        let recent = client.moves(HistoryQuery { guest: None, since: None, limit: RECENT_MOVES }).await?;
+        let moves: Vec<_> =
+            ids.iter().filter_map(|id| recent.iter().find(|it| it.id == *id).cloned()).collect();
+        if moves.len() == ids.len() && moves.iter().all(|it| it.seconds.is_some()) || Instant::now() > end {
+            break moves;
+        }
+        tokio::time::sleep(CANCEL_POLL.0).await;
+    };
+    let line = |it: &MigrationRecord| match (it.seconds, it.state.as_str()) {
+        (None, state) => format!("{} is still on its way to {}: {state}", it.guest, it.to),
+        (_, MOVED) => format!("{} has moved to {}: it was too late to stop it", it.guest, it.to),
+        (_, state) => format!("{} from {} to {}: {state}", it.guest, it.from, it.to),
+    };
+    let message = moves.iter().map(line).collect::<Vec<_>>().join("\n");
+    if moves.iter().any(|it| it.seconds.is_none() || it.state == MOVED) {
+        return Err(Failure { kind: Kind::Unfinished, message });
+    }
+    output.print(
+        &moves,
+        |_| if ids.is_empty() { "No guest is on its way.".to_owned() } else { message.clone() },
+    )
 }
 
 fn table(moves: &[MigrationRecord]) -> Table {

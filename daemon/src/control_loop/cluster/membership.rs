@@ -112,10 +112,14 @@ impl Cluster {
         if wanted != Admission::Cordoned && !is_repeated {
             self.restart_evacuation();
         }
+        let was_evacuating = self.is_evacuating();
         self.is_unsaved |= self.because != because;
         self.because = because;
         if let Some(member) = &mut self.member {
             member.admission = admission;
+        }
+        if was_evacuating && (admission == Admission::Open || !self.is_evacuating()) {
+            self.moves.end_evacuation();
         }
         let silenced = if admission == Admission::Open { self.health.signs.silence() } else { 0 };
         match admission {

@@ -11,7 +11,7 @@ pub use crate::records::*;
 pub use client::{Client, ClientError, HistoryQuery, Objects};
 pub use records::{ClusterRecord, EvacuationRecord, MigrationRecord, MoveRecord, PeerRecord, PlanRecord};
 pub use trimtab_policy::cluster::link::PORT as CLUSTER_PORT;
-pub use trimtab_policy::cluster::migration::{NO_CERTIFICATE, expand_uri};
+pub use trimtab_policy::cluster::migration::{MOVED, NO_CERTIFICATE, expand_uri};
 pub use trimtab_policy::decision::BEFORE_THAT;
 
 use std::collections::{BTreeMap, HashMap};
@@ -183,6 +183,10 @@ pub trait Cluster {
     /// Cordon or evacuate this host, with a reason for others to see.
     #[zbus(allow_interactive_auth)]
     fn admit_because(&self, admission: &str, reason: &str) -> Result<String, Error>;
+
+    /// Stop this guest's move, or all moves if the name is empty. Returns their ids.
+    #[zbus(allow_interactive_auth)]
+    fn cancel(&self, guest: &str) -> Result<Vec<String>, Error>;
 
     /// The other host of this guest's move is off for good.
     #[zbus(allow_interactive_auth)]

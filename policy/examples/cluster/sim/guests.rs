@@ -100,6 +100,7 @@ impl Guests {
                 name: format!("g{number}"),
                 memory_mib: guest.memory_mib,
                 used_mib: None,
+                disks_mib: 0,
                 rules: guest.rules.clone(),
                 run_s: guest.run_s,
                 wait_s: guest.wait_s,

@@ -44,6 +44,9 @@ pub struct Guest {
     /// Memory it has touched, which is all that a migration copies. `None` if unknown. Not sent to peers.
     #[serde(skip)]
     pub used_mib: Option<u64>,
+    /// Data on those of its disks that a migration copies. Not sent to peers.
+    #[serde(skip)]
+    pub disks_mib: u64,
     /// Where it may run.
     pub rules: Constraints,
     /// Why it should not move for now. Evacuations ignore this.
@@ -58,6 +61,7 @@ impl Guest {
             cores,
             memory_mib,
             used_mib: None,
+            disks_mib: 0,
             rules: Constraints::default(),
             hold: None,
         }
@@ -151,7 +155,7 @@ pub struct Move {
 
 impl Move {
     fn new(guest: &Guest, from: &str, to: &Summary, why: String, gain_cores: Option<f64>) -> Self {
-        let copy = to.calibration.predict(guest.copied_mib(), guest.cores);
+        let copy = to.calibration.predict(guest.copied_mib(), guest.disks_mib, guest.cores);
         Self {
             guest: guest.name.clone(),
             from: Some(from.to_owned()),

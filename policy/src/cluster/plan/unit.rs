@@ -39,7 +39,9 @@ impl<'a> Unit<'a> {
             together: guests.iter().find_map(|guest| guest.rules.together.as_deref()).map(Label::together),
             cost: guests
                 .iter()
-                .map(|guest| Estimate::predict(guest.copied_mib(), guest.cores).cost(guest.cores))
+                .map(|guest| {
+                    Estimate::predict(guest.copied_mib(), guest.disks_mib, guest.cores).cost(guest.cores)
+                })
                 .sum(),
             guests,
         }

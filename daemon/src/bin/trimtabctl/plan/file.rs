@@ -143,6 +143,7 @@ fn guest(row: &GuestRow) -> Result<Guest, Wrong> {
         cores,
         memory_mib: mib(&row.mem)?,
         used_mib: None,
+        disks_mib: 0,
         rules: Constraints {
             only: row.only.clone(),
             // Generated files have an empty label for "none".

@@ -72,6 +72,8 @@ pub struct EvacuationView {
     pub remaining: Vec<(String, String)>,
     /// Why `remaining` may be incomplete.
     pub error: Option<String>,
+    /// What stays besides running guests, one line each: guests that are shut off or saved, and old copies of disks.
+    pub left_behind: Vec<String>,
 }
 
 /// A migration to or from this host. The journal stores it in this form.

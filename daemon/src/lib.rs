@@ -12,6 +12,7 @@ pub mod config;
 pub mod control_loop;
 pub mod dbus;
 pub mod handle;
+pub mod inspection;
 pub mod journal;
 pub mod libvirt;
 mod local_time;

@@ -1,16 +1,20 @@
 //! Carries out live migrations, with one task per migrating guest on both source and target.
 //!
 //! ```text
-//! source: knobs back ─> mark ─> room promised ─> copying ─┐
-//! target:            copy with a mark is found ───────────┴─> settle: look, ask the other host, act on the own copy, until one runs
+//! source: knobs back ─> mark ─> checked, files made ─> room promised ─> copying ─┐
+//! target:                                   copy with a mark is found ───────────┴─> settle: look, ask the other host, act on the own copy, until one runs
 //! ```
 //! libvirt is the authority on where a guest runs. The mark in the guest's metadata only says that a move has to be settled, and
 //! with whom, which lets a restarted daemon carry on.
 
+mod checks;
 mod handover;
 mod transfer;
 
+pub use checks::{Candidate, Verdicts};
+
 use crate::handle::Reply;
+use crate::inspection::{Conditions, Inspector};
 use crate::libvirt::Hypervisor;
 use crate::libvirt::moving::{Act, Activity, Migration};
 use std::collections::BTreeSet;
@@ -21,6 +25,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 use trimtab_policy::cluster::peer::{HostId, Peer};
 use trimtab_policy::cluster::promise::{Answer, MoveId, Needs, Question};
+use trimtab_policy::cluster::safety::Request;
 use trimtab_policy::cluster::settle::{Instance, Mark};
 use trimtab_policy::cluster::transfer::Limits;
 use trimtab_policy::cluster::wire::Message;
@@ -46,8 +51,12 @@ pub struct MoveSpec {
     pub mark: Mark,
     /// What to reserve on the target.
     pub needs: Needs,
-    /// The parameters for libvirt, except `persistent`, which is looked up when the move starts.
+    /// The parameters for libvirt, except `persistent` and `passage`, which are found out when the move starts.
     pub migration: Migration,
+    /// The settings under which the guest is checked.
+    pub conditions: Conditions,
+    /// The target's daemon takes part in that check.
+    pub target_inspects: bool,
 }
 
 /// The progress of a move, as shown to the admin.
@@ -72,6 +81,8 @@ pub enum Outcome {
     Moved,
     /// The target refused the reservation for this reason.
     Refused(String),
+    /// The last check has found this reason against the move, and it has not begun.
+    Unsafe(String),
     /// The move failed for this reason; the guest still runs on the source.
     Stayed(String),
     /// The move was cancelled, or cost too much; the guest still runs on the source. Neither a retry nor another target would help.
@@ -90,6 +101,12 @@ pub enum Task {
     /// Answer a handover request: peer, request number, guest, the peer's instance, and whether the guest kept running here after
     /// the transfer.
     Answer(HostId, u32, GuestId, Instance, bool),
+    /// Find out whether one of these hosts could take a guest.
+    Inspect(GuestId, Conditions, Vec<Candidate>),
+    /// Answer a request about a guest that may come: peer, request number, the peer's own number for it.
+    Respond(HostId, u32, u64, Request),
+    /// Remind the targets of failed moves of their files. With `true`, first list what stays on this host.
+    Sweep(bool),
 }
 
 /// A message from a task to the control loop.
@@ -109,6 +126,12 @@ pub enum MoveEvent {
     KeptRunning(GuestId, MoveId),
     /// The guest runs on both hosts.
     SplitBrain(GuestId),
+    /// The result of [`Task::Inspect`].
+    Inspected(GuestId, Verdicts),
+    /// What stays on this host besides running guests, one line each.
+    Leftovers(Vec<String>),
+    /// A line for the journal, about a file that a move has left or deleted.
+    Note(String),
     /// The move has ended.
     Ended(GuestId, Outcome),
 }
@@ -171,6 +194,8 @@ impl Signals {
 /// Runs migration tasks.
 pub struct Mover<H> {
     hypervisor: Arc<H>,
+    inspector: Arc<Inspector<H>>,
+    requests: Arc<checks::Requests>,
     started: Instant,
     /// Guests with a migration call to libvirt in flight.
     in_flight: Arc<Mutex<BTreeSet<GuestId>>>,
@@ -185,16 +210,31 @@ impl<H> Clone for Mover<H> {
     fn clone(&self) -> Self {
         let (hypervisor, in_flight, events) =
             (self.hypervisor.clone(), self.in_flight.clone(), self.events.clone());
-        Self { hypervisor, in_flight, certificates: self.certificates.clone(), events, ..*self }
+        let (inspector, requests) = (self.inspector.clone(), self.requests.clone());
+        Self {
+            hypervisor,
+            inspector,
+            requests,
+            in_flight,
+            certificates: self.certificates.clone(),
+            events,
+            ..*self
+        }
     }
 }
 
 impl<H: Hypervisor> Mover<H> {
     /// Call at daemon start, since timeouts count from here.
-    pub fn new(hypervisor: Arc<H>, events: mpsc::UnboundedSender<MoveEvent>) -> Self {
+    pub fn new(
+        hypervisor: Arc<H>,
+        inspector: Inspector<H>,
+        events: mpsc::UnboundedSender<MoveEvent>,
+    ) -> Self {
         let (started, in_flight) = (Instant::now(), Arc::default());
         Self {
             hypervisor,
+            inspector: Arc::new(inspector),
+            requests: Arc::default(),
             started,
             in_flight,
             certificates: Arc::default(),
@@ -211,11 +251,19 @@ impl<H: Hypervisor> Mover<H> {
             Task::Migrate(spec, signals) => mover.migrate(&spec, &signals).await,
             Task::Settle(guest, mark, signals) => {
                 let outcome = mover.hand_over(guest, mark, &signals).await;
-                mover.emit(MoveEvent::Ended(guest, outcome));
+                mover.end(guest, mark, outcome).await;
             }
             Task::Answer(host, number, guest, theirs, kept_running) => {
                 mover.answer(host, number, guest, theirs, kept_running).await;
             }
+            Task::Inspect(guest, conditions, hosts) => {
+                mover.emit(MoveEvent::Inspected(guest, mover.inspect(guest, conditions, &hosts).await));
+            }
+            Task::Respond(host, question, number, request) => {
+                let response = Message::Inspected(mover.respond(host, number, request).await);
+                mover.emit(MoveEvent::Reply(host, question, Some(response)));
+            }
+            Task::Sweep(lists) => mover.sweep(lists).await,
         }
     }
 
@@ -265,12 +313,13 @@ impl<H: Hypervisor> Mover<H> {
             // Otherwise the room stays reserved until the promise expires.
             drop(self.ask(spec.mark.to, Message::Ask(Question::Release(spec.mark.id))).await);
         }
-        self.emit(MoveEvent::Ended(guest, outcome));
+        self.end(guest, spec.mark, outcome).await;
     }
 
-    /// Marks the guest and reserves room on the target.
+    /// Marks the guest, has it checked, and reserves room on the target.
     async fn prepare(&self, spec: &MoveSpec, signals: &Signals) -> Result<Migration, Outcome> {
         let persistent = self.mark(spec).await.map_err(Outcome::Stayed)?;
+        let (passage, inventory, domain) = self.clear(spec, signals).await?;
         let asked = Instant::now();
         let question = Message::Ask(Question::Reserve(spec.mark.id, spec.needs.clone()));
         let answer = self.ask(spec.mark.to, question).await.map_err(Outcome::Stayed)?;
@@ -283,10 +332,11 @@ impl<H: Hypervisor> Mover<H> {
         if asked.elapsed() > START_DEADLINE {
             return refused("it took too long to answer");
         }
+        self.inspector.is_unchanged(&inventory, &domain).await.map_err(Outcome::Stayed)?;
         if let Some(stop) = signals.stopped() {
             return Err(stop.outcome());
         }
-        Ok(Migration { persistent, ..spec.migration.clone() })
+        Ok(Migration { persistent, passage, ..spec.migration.clone() })
     }
 
     /// Restores the guest's knobs and writes the mark. Returns whether the domain is persistent.

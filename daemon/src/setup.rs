@@ -11,6 +11,7 @@ use crate::control_loop::legacy::Legacy;
 use crate::control_loop::{ControlLoop, LoopOptions};
 use crate::dbus::{self, AuthConfig};
 use crate::handle::{Handle, View};
+use crate::inspection::Inspector;
 use crate::journal;
 use crate::libvirt::knobs::{KNOB_IO, KnobIo, nice};
 use crate::libvirt::{Hypervisor as _, LibvirtConfig, LibvirtDbus};
@@ -100,8 +101,9 @@ pub async fn run_daemon(cli: Cli, config: Config, registry: Registry) -> anyhow:
     let (requests, asked) = mpsc::channel(REQUESTS);
     let actuator = Actuator::new(hypervisor.clone(), "/sys".into()).with_groups(cpu_groups());
 
-    let options = loop_options(&config, pid_dir);
     let directories = directories(&config, &bus)?;
+    let inspector = Inspector::new(hypervisor.clone(), &directories.state, pid_dir.clone());
+    let options = loop_options(&config, pid_dir);
     let cluster = load_cluster(&config, &directories.state, &sensors, &loaded);
     let control = ControlLoop::new(engine, sensors, options, newest, config.to_toml(), legacy, view);
     let control = control.with_cluster(cluster).with_machine(&config, Clock::wall());
@@ -115,7 +117,7 @@ pub async fn run_daemon(cli: Cli, config: Config, registry: Registry) -> anyhow:
     tokio::spawn(save_members(directories.state.clone(), states));
     let (moved, moves) = mpsc::unbounded_channel();
     let parts = Parts {
-        moves: MoveParts { mover: Mover::new(hypervisor.clone(), moved), events: moves },
+        moves: MoveParts { mover: Mover::new(hypervisor.clone(), inspector, moved), events: moves },
         hypervisor,
         actuator,
         store,

@@ -51,6 +51,11 @@ pub(crate) fn run(bytes: &[u8]) {
                 copy.settle(end, &copy, &copy);
             }
         }
-        Message::Answer(_) | Message::Order(_) | Message::Notices(_) | Message::Guests(..) => {}
+        Message::Answer(_)
+        | Message::Order(_)
+        | Message::Notices(_)
+        | Message::Guests(..)
+        | Message::Inspect(..)
+        | Message::Inspected(_) => {}
     }
 }

@@ -40,6 +40,8 @@ pub enum Error {
 
     #[error("{0}")]
     BadRequest(&'static str),
+    #[error("{node} cannot go on here: {why}")]
+    OtherCpu { node: String, why: String },
     #[error("you would have {total} {resource}, but your quota is {limit}; see trimtab-vc ls")]
     OverQuota { resource: &'static str, total: u64, limit: u64 },
     #[error("a {0} named {1} already exists")]

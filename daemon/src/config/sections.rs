@@ -135,9 +135,9 @@ config_section! {
         migrate_uri: String = String::new(), check check_migrate_uri;
         /// The factor by which memory may be overcommitted, for sites whose guests never use all of theirs.
         memory_factor: f64 = 1.0, range 1.0..=10.0;
-        /// Where guest disks are: "shared" (checked by libvirt), "assume-shared" (on a file system that libvirt does not
-        /// recognise as shared, such as BeeGFS) or "copied" (local, and copied with the guest into a storage pool of the
-        /// same path).
+        /// What a move may do about disks. Whether one is shared is always found out. "shared": leave it on shared storage
+        /// that libvirt recognises. "assume-shared": on any shared storage, such as BeeGFS. "copied": also copy the others,
+        /// into a storage pool of the same path.
         disks: Disks = Disks::Shared;
         /// Also move guests that belong to OpenStack Nova, oVirt, OpenNebula, CloudStack or Pacemaker. Such a manager
         /// expects a guest where it left it, and starts a second copy if it is missing.

@@ -8,6 +8,7 @@ use super::health::Health;
 use super::moves::Moves;
 use super::orders::Orders;
 use super::power::Power;
+use super::verdicts::Book;
 use crate::cluster::link::LinkEvent;
 use crate::cluster::member::{Member, random};
 use crate::config::{ClusterMode, ClusterSection};
@@ -55,6 +56,7 @@ pub struct Cluster {
     /// Handover requests that still need a libvirt lookup: peer, request number, guest, the peer's instance.
     pub(super) handover_requests: Vec<(HostId, u32, GuestId, Instance)>,
     pub(super) moves: Moves,
+    pub(super) book: Book,
     pub(super) orders: Orders,
     /// Cumulative run and wait time of each guest, in seconds.
     pub(super) times: BTreeMap<GuestId, (f64, f64)>,
@@ -154,6 +156,10 @@ impl Cluster {
                     }
                     Ok(Dispatch::Instance(host, guest, copy)) => {
                         self.handover_requests.push((host, number, guest, copy));
+                        return work;
+                    }
+                    Ok(Dispatch::Inspect(host, theirs, request)) => {
+                        self.book.requests.push((host, number, theirs, request));
                         return work;
                     }
                     Ok(Dispatch::Order(host, order)) => {

@@ -53,8 +53,6 @@ pub struct TrackedGuest {
     pub migrating: bool,
     /// Resident memory of its qemu process, once libvirt has reported it.
     pub resident_kib: Option<u64>,
-    /// The space that its disks take, once libvirt has reported it.
-    pub disks_bytes: Option<u64>,
     /// Its disks according to its XML, which does not say where the volumes of a storage pool are.
     pub places: Vec<DiskPlace>,
     /// The paths of its disks by target name, according to its statistics. Either these or `places` may arrive first.
@@ -97,7 +95,6 @@ impl TrackedGuest {
     /// Applies bulk statistics received at `at`. A busy domain reports no disks; its other counters are then ignored as well.
     pub fn apply_stats(&mut self, stats: GuestStats, at: MonoNs) {
         self.resident_kib = stats.resident_kib.or(self.resident_kib);
-        self.disks_bytes = stats.disks_bytes.or(self.disks_bytes);
         let next = &mut self.next;
         next.name = stats.name;
         next.state = stats.state;

@@ -23,6 +23,7 @@ mod snapshot;
 #[cfg(test)]
 mod tests;
 mod undo;
+mod verdicts;
 mod view;
 
 use crate::actuators::Turned;
@@ -320,7 +321,10 @@ impl ControlLoop {
                 self.list_guests(&mut work);
             }
             LibvirtEvent::Tunable(id) => self.enqueue(id, GuestQuery::Knobs, &mut work),
-            LibvirtEvent::Metadata(id) => self.enqueue(id, GuestQuery::Metadata, &mut work),
+            LibvirtEvent::Metadata(id) => {
+                self.cluster.book.on_change(id);
+                self.enqueue(id, GuestQuery::Metadata, &mut work);
+            }
         }
         work
     }
@@ -363,6 +367,7 @@ impl ControlLoop {
     pub fn on_link(&mut self, now: MonoNs, wall: UnixMs, event: LinkEvent) -> Vec<Work> {
         let mut work = self.cluster.on_link(now, wall, event);
         self.answer_handover_requests(&mut work);
+        self.answer_requests(&mut work);
         self.publish_cluster_changes(wall);
         work
     }
@@ -413,7 +418,7 @@ impl ControlLoop {
             .collect();
         let tick = self.recordings.observe(&mut self.engine, Sample { at, wall, host, guests });
         self.update_rates(tick.rates);
-        self.update_cluster_node(at);
+        self.update_cluster_node(at, work);
         self.perform(wall, tick.effects, work);
         if self.tick.is_multiple_of(self.options.journal_every_ticks) {
             work.push(Work::Samples(self.sample_rows(wall)));

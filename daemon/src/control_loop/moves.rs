@@ -3,14 +3,14 @@
 //! The libvirt calls run in separate tasks (`crate::moves`).
 
 mod cancel;
+mod closing;
 
 use super::cluster::Cluster;
-use super::guests::GuestQuery;
 use super::{ControlLoop, Work};
 use crate::config::ClusterMode;
 use crate::handle::{MoveView, RequestError};
 use crate::libvirt::moving::{Migration, is_cpu_mismatch};
-use crate::moves::{CALLED_OFF, JOB_ACTIVE, MoveEvent, MoveSpec, Outcome, PAUSED, Signals, Stage, Task};
+use crate::moves::{JOB_ACTIVE, MoveEvent, MoveSpec, PAUSED, Signals, Stage, Task};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -108,6 +108,16 @@ impl Moves {
         self.failed.get(&guest).map(|it| it.why.as_str())
     }
 
+    /// Why a guest is not tried again for now.
+    pub(super) fn why_held_back(&self, now: MonoNs, guest: GuestId) -> Option<&str> {
+        self.failed.get(&guest).filter(|it| it.until > now).map(|it| it.why.as_str())
+    }
+
+    /// Whether this guest is on its way.
+    pub(super) fn has(&self, guest: GuestId) -> bool {
+        self.open.contains_key(&guest)
+    }
+
     /// Decides what to avoid after a failed move: the guest, its target, or that pair of guest and CPU model.
     fn back_off(&mut self, now: MonoNs, node: &mut Node, guest: GuestId, target: HostId, why: &str) {
         let other_model = node
@@ -194,39 +204,51 @@ impl ControlLoop {
     /// Starts the first feasible move of a new plan, if moves are allowed and no other guest is leaving.
     pub(super) fn begin_moves(&mut self, now: MonoNs, wall: UnixMs, work: &mut Vec<Work>) {
         let Some(plan) = self.cluster.take_plan().filter(|_| !self.cluster.moves.is_stopping) else { return };
-        let may = self.cluster.around.settings.mode == ClusterMode::Enforce || self.cluster.is_evacuating();
         let is_idle = self.cluster.moves.outgoing().is_none() && !self.cluster.moves.just_ended;
-        if may
+        // A move may depend on those before it, so none overtakes one that has yet to be checked.
+        let is_checked = |it: &&Move| {
+            self.pair(it).is_none_or(|(guest, to)| self.cluster.book.allows(guest, to).is_some())
+        };
+        let checked = plan.moves.iter().take_while(is_checked).count();
+        if self.may_move()
             && is_idle
-            && let Some((it, spec)) = plan.moves.iter().find_map(|it| Some((it, self.spec(now, it)?)))
+            && let Some((it, spec)) =
+                plan.moves[..checked].iter().find_map(|it| Some((it, self.spec(now, it)?)))
         {
             self.migrate(now, wall, it, spec, work);
         }
+        self.start_checks(now, work);
         self.update_evacuation(now, true);
     }
 
+    /// Whether plans are carried out.
+    pub(super) fn may_move(&self) -> bool {
+        self.cluster.around.settings.mode == ClusterMode::Enforce || self.cluster.is_evacuating()
+    }
+
     fn spec(&mut self, now: MonoNs, it: &Move) -> Option<MoveSpec> {
-        let (&guest, _) = self.guests.iter().find(|(_, guest)| guest.next.name == it.guest)?;
-        let moves = &self.cluster.moves;
-        if moves.open.contains_key(&guest) || moves.failed.get(&guest).is_some_and(|it| it.until > now) {
+        let (guest, _) =
+            self.pair(it).filter(|(guest, to)| self.cluster.book.allows(*guest, *to) == Some(true))?;
+        if self.cluster.moves.has(guest) || self.cluster.moves.why_held_back(now, guest).is_some() {
             return None;
         }
         let settings = &self.cluster.around.settings;
         let uri = expand_uri(&settings.libvirt_uri, &it.to);
         let migrate_uri = expand_uri(&settings.migrate_uri, &it.to);
-        let (disks, limits) = (settings.disks, settings.limits());
+        let (conditions, limits) = (self.conditions(), settings.limits());
         let node = self.cluster.node.as_mut()?;
         let (to, needs) = node.needs(now, it)?;
         let mark = Mark { id: node.next_move_id(), to, autostart: false };
-        let migration = Migration {
-            uri,
-            migrate_uri,
-            disks,
-            limits,
-            cpu_groups: node.cpu_groups(to),
-            ..Migration::default()
-        };
-        Some(MoveSpec { guest, mark, needs, migration })
+        let migration =
+            Migration { uri, migrate_uri, limits, cpu_groups: node.cpu_groups(to), ..Migration::default() };
+        Some(MoveSpec {
+            guest,
+            mark,
+            needs,
+            migration,
+            conditions,
+            target_inspects: node.summary_of(to)?.inspects,
+        })
     }
 
     fn migrate(&mut self, now: MonoNs, wall: UnixMs, it: &Move, spec: MoveSpec, work: &mut Vec<Work>) {
@@ -315,7 +337,7 @@ impl ControlLoop {
         signals
     }
 
-    fn task(&self, task: Task, work: &mut Vec<Work>) {
+    pub(super) fn task(&self, task: Task, work: &mut Vec<Work>) {
         work.extend(self.cluster.node.as_ref().map(|node| Work::SpawnMoveTask(*node.own(), task)));
     }
 
@@ -362,6 +384,9 @@ impl ControlLoop {
                     work.push(note(wall, guest, text));
                 }
             }
+            MoveEvent::Inspected(guest, verdicts) => self.on_verdicts(now, guest, verdicts, &mut work),
+            MoveEvent::Leftovers(lines) => self.on_leftovers(wall, lines, &mut work),
+            MoveEvent::Note(line) => work.extend(Work::notes(wall, vec![line])),
             MoveEvent::Ended(guest, outcome) => self.close(now, wall, guest, &outcome, &mut work),
         }
         self.publish_cluster_changes(wall);
@@ -389,73 +414,6 @@ impl ControlLoop {
         }
         (it.stage, it.view.state) = (stage, stage.text());
         self.cluster.view_changed = true;
-    }
-
-    fn close(&mut self, now: MonoNs, wall: UnixMs, guest: GuestId, outcome: &Outcome, work: &mut Vec<Work>) {
-        let moves = &mut self.cluster.moves;
-        let Some(ActiveMove { mark, side, begun, stopped, mut view, .. }) = moves.open.remove(&guest) else {
-            return;
-        };
-        if side == Side::Source {
-            self.cluster.set_kept_running(guest, None, work);
-        }
-        let moves = &mut self.cluster.moves;
-        let since_began = || (wall.0 - view.began.0).max(0) as f64 / 1000.0;
-        let seconds = begun.map_or_else(since_began, |begun| now.secs_since(begun));
-        if let Some(node) = &mut self.cluster.node {
-            if side == Side::Target {
-                node.end_incoming(now, mark.id, (*outcome == Outcome::Moved).then_some(guest));
-            } else if let Outcome::Stayed(why) = outcome {
-                moves.back_off(now, node, guest, mark.to, why);
-            } else if let Outcome::GivenUp(why) = outcome
-                && why != CALLED_OFF
-            {
-                let (until, why) = (now.after_ms(MAX_RETRY_S * 1000), why.clone());
-                moves.failed.insert(guest, Failed { until, seconds: 0, why });
-            }
-        }
-        moves.just_ended = true;
-        if *outcome == Outcome::Moved {
-            moves.failed.remove(&guest);
-            match side {
-                Side::Source => moves.sent_away.insert(guest, now),
-                Side::Target => moves.sent_away.remove(&guest),
-            };
-        }
-        view.seconds = Some(seconds);
-        // The downtime ends now: the target has just confirmed that the guest runs.
-        view.downtime_s = stopped.filter(|_| *outcome == Outcome::Moved).map(|at| now.secs_since(at));
-        view.state = match outcome {
-            Outcome::Moved => MOVED.to_owned(),
-            Outcome::Refused(why) => format!("stayed: no room there: {why}"),
-            Outcome::Stayed(why) | Outcome::GivenUp(why) => format!("stayed: {why}"),
-            Outcome::Gone if side == Side::Target => "did not come".to_owned(),
-            Outcome::Gone => "was shut down on its way".to_owned(),
-        };
-        let expected = view.expected_s.map(|s| format!(", {s:.1} s expected")).unwrap_or_default();
-        let text = format!(
-            "{} from {} to {}: {}, {seconds:.1} s{expected} (move {})",
-            view.guest, view.from, view.to, view.state, view.id
-        );
-        work.push(note(wall, guest, text));
-        if begun.is_none() {
-            // The duration includes a daemon restart, so keep it out of the calibration.
-            view.memory_mib = 0;
-        }
-        if let (Some((to, completed)), Some(node)) = (completed(&view), &mut self.cluster.node) {
-            moves.past.entry(to).or_default().add(completed);
-            node.set_history(moves.past.clone());
-        }
-        work.push(Work::RecordMove(view));
-        self.cluster.view_changed = true;
-        if let Some(tracked) = self.guests.get_mut(&guest) {
-            tracked.migrating = false;
-            // A refusal comes so fast that a read of the mark may still be in flight, which would reopen the move.
-            if matches!(outcome, Outcome::Refused(_)) {
-                self.query_queue.mark_stale(guest);
-                self.query_queue.enqueue(guest, tracked, GuestQuery::ALL);
-            }
-        }
     }
 
     /// Resolves a move in doubt in favour of the local instance. The admin vouches that the other host is down.

@@ -1,7 +1,7 @@
 //! Builds the snapshot of this host that the cluster node gets after each tick.
 
-use super::ControlLoop;
 use super::guests::TrackedGuest;
+use super::{ControlLoop, Work};
 use crate::config::ClusterMode;
 use trimtab_policy::cluster::migration::Disks;
 use trimtab_policy::cluster::own::{GuestSnapshot, HostSnapshot};
@@ -42,7 +42,7 @@ impl ControlLoop {
     }
 
     /// Passes the last interval's measurements to the cluster node.
-    pub(super) fn update_cluster_node(&mut self, now: MonoNs) {
+    pub(super) fn update_cluster_node(&mut self, now: MonoNs, work: &mut Vec<Work>) {
         if self.cluster.node.is_none() {
             return;
         }
@@ -51,15 +51,17 @@ impl ControlLoop {
         let sample = self.host_snapshot(now);
         let Some(node) = &mut self.cluster.node else { return };
         node.observe(now, sample);
-        if std::mem::take(&mut self.cluster.moves.just_ended) {
+        if std::mem::take(&mut self.cluster.moves.just_ended)
+            | std::mem::take(&mut self.cluster.book.has_news)
+        {
             node.plan_soon(now);
         }
+        self.start_checks(now, work);
         self.update_evacuation(now, false);
     }
 
     pub(super) fn host_snapshot(&self, now: MonoNs) -> HostSnapshot {
         let (latest, times, moves) = (&self.rates, &self.cluster.times, &self.cluster.moves);
-        let copies_disks = self.cluster.around.settings.disks == Disks::Copied;
         let snapshot = |(id, guest): (&GuestId, &TrackedGuest)| {
             let (run_s, wait_s) = times.get(id).copied().unwrap_or_default();
             let meta = &guest.next.meta;
@@ -71,13 +73,23 @@ impl ControlLoop {
             let manager = meta.rules.manager.filter(|_| !self.cluster.around.settings.move_managed);
             let has_named_cpu = guest.next.definition.as_ref().is_some_and(|it| it.has_named_cpu);
             let incompatible_cpus = moves.incompatible_cpus.get(id).cloned().unwrap_or_default();
-            let rules = Constraints { stay, manager, has_named_cpu, incompatible_cpus, ..meta.rules.clone() };
+            let (mut obstacles, disks_mib) = self.cluster.book.for_planner(*id, self.cluster.node.as_ref());
+            obstacles.everywhere =
+                obstacles.everywhere.or_else(|| moves.why_held_back(now, *id).map(str::to_owned));
+            let rules = Constraints {
+                stay,
+                manager,
+                has_named_cpu,
+                incompatible_cpus,
+                obstacles,
+                ..meta.rules.clone()
+            };
             Some(GuestSnapshot {
                 id: *id,
                 name: guest.next.name.clone(),
                 memory_mib: guest.next.balloon_kib? >> 10,
                 used_mib: guest.resident_kib.map(|kib| kib >> 10),
-                disks_mib: guest.disks_bytes.filter(|_| copies_disks).unwrap_or(0) >> 20,
+                disks_mib,
                 rules,
                 run_s,
                 wait_s,
@@ -114,6 +126,7 @@ impl ControlLoop {
                 .map(|(_, available_mib)| available_mib),
             memory_wait_s: self.cluster.memory_wait_s,
             may_move_guests: self.cluster.around.settings.mode == ClusterMode::Enforce,
+            copies_disks: self.cluster.around.settings.disks == Disks::Copied,
             admission: self.cluster.admission(),
             cpu_model: self.cluster.around.cpu_model,
             cpu_groups: self.engine.host().cpu_groups,

@@ -206,15 +206,16 @@ impl Cluster {
 
     /// The progress of this host's evacuation. Keys: ended (b: every guest has left, or the remaining ones cannot be moved for now; the
     /// daemon keeps trying), remaining (a(ss): each guest that has not left, and why), error (s: why that list may be incomplete, else
-    /// missing), moving (s: the migration in progress, if any).
+    /// missing), moving (s: the migration in progress, if any), left_behind (as: once it has ended, the guests that are shut off or
+    /// saved, and the old copies of disks).
     /// Errors: Conflict (this host is not being evacuated).
     #[zbus(out_args("evacuation"))]
     fn evacuation(&self) -> Result<EvacuationRecord, Error> {
         let ClusterView { evacuation, admission, moves, .. } = self.view();
-        let EvacuationView { ended, remaining, error } =
+        let EvacuationView { ended, remaining, error, left_behind } =
             evacuation.ok_or_else(|| Error::Conflict(format!("this host is {admission}")))?;
         let moving = moves.first().map(|it| format!("{} to {}: {}", it.guest, it.to, it.state));
-        Ok(EvacuationRecord { ended, remaining, error, moving })
+        Ok(EvacuationRecord { ended, remaining, error, moving, left_behind: Some(left_behind) })
     }
 
     /// Stop a move to or from this host, so that its guest stays on the source. guest: its name or UUID; empty for all moves. Answers at

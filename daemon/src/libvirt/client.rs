@@ -43,7 +43,7 @@ const ALL_GROUPS: u32 = SAFE_GROUPS | stats::BALLOON | stats::BLOCK;
 
 /// A client of libvirt-dbus. A background task keeps it connected until it is dropped.
 pub struct LibvirtDbus {
-    link: Arc<Link>,
+    pub(super) link: Arc<Link>,
     task: tokio::task::JoinHandle<()>,
     knobs: &'static [&'static dyn KnobIo],
 }
@@ -75,7 +75,7 @@ impl LibvirtDbus {
     }
 
     /// Makes a call on a guest's domain object, first probing the guest if it may be hung.
-    async fn domain<T, F, W>(
+    pub(super) async fn domain<T, F, W>(
         &self,
         call: &'static str,
         id: GuestId,
@@ -130,7 +130,7 @@ impl LibvirtDbus {
         }
     }
 
-    fn path_of(&self, id: GuestId) -> String {
+    pub(super) fn path_of(&self, id: GuestId) -> String {
         format!("{}/domain/_{}", self.link.config.path, id.to_string().replace('-', "_"))
     }
 

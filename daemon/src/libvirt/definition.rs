@@ -84,7 +84,7 @@ pub(super) fn online_vcpus(domain: Node<'_, '_>) -> Option<u32> {
 }
 
 /// An element's first child of this name.
-pub(super) fn child<'a, 'b>(node: Node<'a, 'b>, name: &str) -> Option<Node<'a, 'b>> {
+pub(crate) fn child<'a, 'b>(node: Node<'a, 'b>, name: &str) -> Option<Node<'a, 'b>> {
     node.children().find(|child| child.has_tag_name(name))
 }
 

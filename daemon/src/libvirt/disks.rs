@@ -8,6 +8,7 @@ use roxmltree::Node;
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Component, Path, PathBuf};
+use trimtab_policy::cluster::safety;
 use trimtab_policy::sample::DiskPlace;
 
 /// Recursion limit for stacked volumes and symlinks.
@@ -45,6 +46,23 @@ pub(crate) fn trace_volumes(places: &[DiskPlace], paths: &BTreeMap<String, Strin
         _ => place.clone(),
     };
     places.iter().map(trace).collect()
+}
+
+/// The file system on which a path is, as the process `1` or `self` sees it. Its number is only the device's.
+pub(crate) fn mount_of(process: &str, path: &Path) -> Option<safety::Mount> {
+    let table = std::fs::read_to_string(format!("/proc/{process}/mountinfo")).ok()?;
+    let mounts = table.lines().filter_map(Mount::read).filter(|mount| path.starts_with(&mount.point));
+    let Mount { number, root, point, kind, source } = mounts.max_by_key(|mount| mount.point.len())?;
+    let inner = Path::new(&root).join(path.strip_prefix(point).ok()?).to_str()?.to_owned();
+    Some(safety::Mount { kind, number, origin: source, inner })
+}
+
+/// The number of a block device, and a name that it has on every host, if there is one.
+pub(crate) fn identify(path: &str) -> Option<(String, Option<String>)> {
+    let host = Host { root: "/".into() };
+    let number = host.device_number(path)?;
+    let name = host.worldwide_name(&number, 0);
+    Some((number, name))
 }
 
 /// The disk's file or block device, the address of its server, or its libvirt storage pool.
@@ -137,6 +155,28 @@ impl Host {
             .unwrap_or_else(|| number.to_owned())
     }
 
+    /// The names that their makers gave to the disks under a block device, and its place on them. The UUID of a volume alone would
+    /// not do, since cloned hosts share it.
+    fn worldwide_name(&self, number: &str, depth: usize) -> Option<String> {
+        let dir = std::fs::canonicalize(self.at("sys/dev/block").join(number))
+            .ok()
+            .filter(|_| depth < DEPTH_MAX)?;
+        let read = |file: PathBuf| Some(std::fs::read_to_string(file).ok()?.trim().to_owned());
+        let of = |dir: &Path| self.worldwide_name(&read(dir.join("dev"))?, depth + 1);
+        if let Some(start) = read(dir.join("start")) {
+            return Some(format!("{} from {start}", of(dir.parent()?)?));
+        }
+        if let Some(uuid) = read(dir.join("dm/uuid")).filter(|uuid| !uuid.is_empty()) {
+            let slaves = std::fs::read_dir(dir.join("slaves")).ok()?.flatten();
+            let below: BTreeSet<String> = slaves.map(|slave| of(&slave.path())).collect::<Option<_>>()?;
+            return (!below.is_empty()).then(|| format!("{uuid} on {}", Vec::from_iter(below).join("+")));
+        }
+        let name = read(dir.join("wwid")).or_else(|| read(dir.join("device/wwid")))?;
+        // Some NVMe drives of one make share their identifier.
+        let serial = read(dir.join("device/serial")).unwrap_or_default();
+        ["naa.", "eui.", "uuid."].iter().any(|kind| name.starts_with(kind)).then(|| name + &serial)
+    }
+
     /// The backing device of a file, following symlinks on local file systems.
     fn file_device(&self, file: &str, depth: usize) -> String {
         let mounts = std::fs::read_to_string(self.at("proc/1/mountinfo")).unwrap_or_default();
@@ -180,6 +220,8 @@ impl Host {
 /// A line of `mountinfo` (proc_pid_mountinfo(5)).
 struct Mount {
     number: String,
+    /// The directory of the file system that is mounted.
+    root: String,
     point: String,
     kind: String,
     source: String,
@@ -197,8 +239,8 @@ impl Mount {
         let (mut mount, mut system) = (mount.split(' ').skip(2), system.split(' '));
         let plain = |text: &str| text.replace("\\040", " ").replace("\\011", "\t").replace("\\134", "\\");
         let number = mount.next()?.to_owned();
-        let point = plain(mount.nth(1)?);
-        Some(Self { number, point, kind: system.next()?.to_owned(), source: plain(system.next()?) })
+        let (root, point) = (plain(mount.next()?), plain(mount.next()?));
+        Some(Self { number, root, point, kind: system.next()?.to_owned(), source: plain(system.next()?) })
     }
 }
 

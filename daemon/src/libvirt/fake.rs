@@ -2,6 +2,7 @@
 //! connection, and an admin who changes knobs.
 
 use super::events::EventSet;
+use super::fake_lookups::FakeStock;
 use super::held::Change;
 use super::moving::{Act, Activity, DomainStatus, Migration};
 use super::{GuestRef, GuestStats, Hypervisor, LibvirtError, LibvirtEvent, Metadata};
@@ -85,6 +86,7 @@ struct World {
     guests: BTreeMap<GuestId, FakeGuest>,
     writes: Vec<FakeWrite>,
     away: Option<String>,
+    stock: FakeStock,
     /// Other hosts, by their address.
     hosts: BTreeMap<String, FakeHypervisor>,
 }
@@ -108,6 +110,11 @@ impl FakeHypervisor {
         let fake = Self::default();
         fake.0.events.push(LibvirtEvent::Connected);
         fake
+    }
+
+    /// Reads or changes the host's definitions and pools.
+    pub fn stock<T>(&self, with: impl FnOnce(&mut FakeStock) -> T) -> T {
+        with(&mut self.world().stock)
     }
 
     /// A host with `count` guests `g0`, `g1`, ... of `vcpus` vCPUs each.

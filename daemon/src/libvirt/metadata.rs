@@ -14,6 +14,7 @@
 //!   <apart>db</apart>              never on one host with another guest that says the same, 1..=128 characters
 //!   <together>web</together>       always on one host with the other guests that say the same
 //!   <stay/>                        it runs where it is; because="TEXT" is shown by an evacuation, which waits while pending="yes"
+//!   <allow>checkpoints</allow>     it moves in spite of the obstacle with this name (see `inspection`); may be repeated
 //!   <off/>                         leave this guest alone altogether
 //! </guest>
 //! ```
@@ -188,7 +189,9 @@ impl Reader<'_> {
                     self.exclude_guest(name, &format!("'{text}' is not a knob family: {}", known.join(", ")));
                 }
             },
-            "only" | "apart" | "together" => match text.chars().count() {
+            "only" | "apart" | "together" | "allow" => match text.chars().count() {
+                // It is read when the guest is checked for a move.
+                1..=MAX_JOB_CHARS if name == "allow" => {}
                 1..=MAX_JOB_CHARS => self.add_placement_rule(name, text.to_owned()),
                 n => self.exclude_guest(name, &format!("has {n} characters, not 1 to {MAX_JOB_CHARS}")),
             },
@@ -201,7 +204,7 @@ impl Reader<'_> {
             "off" => self.meta.excluded = true,
             _ => self.exclude_guest(
                 name,
-                "is not known: weight, job, vcpus, memory-min-mib, exclude, only, apart, together, stay, off",
+                "is not known: weight, job, vcpus, memory-min-mib, exclude, only, apart, together, stay, allow, off",
             ),
         }
     }

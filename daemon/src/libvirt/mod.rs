@@ -7,24 +7,28 @@ mod calls;
 mod client;
 pub mod config;
 mod definition;
-mod disks;
+pub(crate) mod disks;
 mod errors;
 mod events;
 pub mod fake;
+pub mod fake_lookups;
 pub mod held;
 pub mod knobs;
 mod limits;
 mod link;
+pub mod lookups;
 mod managers;
 pub mod metadata;
 pub mod moving;
 mod names;
 mod pids;
 mod proxies;
+mod relocate;
 mod stats;
 
 pub use client::LibvirtDbus;
 pub use config::LibvirtConfig;
+pub(crate) use definition::child;
 pub(crate) use disks::trace_volumes;
 pub use managers::by_agent as manager_by_agent;
 pub use pids::qemu_pid;
@@ -45,6 +49,11 @@ use trimtab_policy::units::GuestId;
 /// The host's online CPUs. `sys_root` is `/sys` or a test fixture.
 pub(crate) fn online_cpus(sys_root: &Path) -> Option<CpuSet> {
     std::fs::read_to_string(sys_root.join("devices/system/cpu/online")).ok()?.parse().ok()
+}
+
+/// Makes a text fit for an XML element, or for an attribute in single quotes.
+fn escape(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('\'', "&apos;")
 }
 
 /// One active domain.
@@ -73,8 +82,6 @@ pub struct GuestStats {
     pub balloon_kib: Option<u64>,
     /// Resident memory of the qemu process, KiB.
     pub resident_kib: Option<u64>,
-    /// The space that the top images of its disks take on their storage.
-    pub disks_bytes: Option<u64>,
     /// Statistics from the guest's balloon driver, if it reports any.
     pub memory: Option<MemoryStats>,
 }
@@ -169,7 +176,7 @@ pub enum LibvirtEvent {
 }
 
 /// The libvirt operations that the daemon needs on its host.
-pub trait Hypervisor: Send + Sync + 'static {
+pub trait Hypervisor: lookups::Lookups {
     /// Active domains.
     fn guests(&self) -> impl Future<Output = Result<Vec<GuestRef>, LibvirtError>> + Send;
     /// Statistics of all active domains in one call, never waiting for a busy one.

@@ -6,11 +6,12 @@
 use super::client::{LIST_ACTIVE, METADATA_ELEMENT, domain_proxy};
 use super::limits::Subject;
 use super::link::{Link, connect_proxy, guest_of};
-use super::proxies::AFFECT_LIVE;
+use super::proxies::{AFFECT_LIVE, Parameters};
+use super::relocate::relocated;
 use super::{LibvirtError, errors, metadata, online_cpus, stats};
 use std::path::Path;
 use std::sync::Arc;
-use trimtab_policy::cluster::migration::Disks;
+use trimtab_policy::cluster::safety::Passage;
 use trimtab_policy::cluster::settle::Mark;
 use trimtab_policy::cluster::transfer::{Limits, Progress};
 use trimtab_policy::family::priority;
@@ -108,8 +109,8 @@ pub struct Migration {
     pub uri: String,
     /// The URI for the migration stream; empty for libvirt's default.
     pub migrate_uri: String,
-    /// Whether disks are shared or copied.
-    pub disks: Disks,
+    /// Which disks are copied, and where.
+    pub passage: Passage,
     /// Move the persistent definition as well.
     pub persistent: bool,
     /// The cgroup versions of source and target.
@@ -136,15 +137,20 @@ impl Migration {
             ("bandwidth", self.limits.bandwidth_mib_per_s.map(|rate| u64::from(rate).into())),
             ("auto_converge.initial", throttle.map(Variant::from)),
         ];
-        all.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
+        // Without a list, libvirt copies every writable disk, and so a shared one onto itself.
+        let copies = self.passage.copies.iter();
+        let sparse =
+            copies.clone().filter(|copy| copy.keeps_holes).map(|copy| ("migrate_disks_detect_zeroes", copy));
+        let disks = copies
+            .map(|copy| ("migrate_disks", copy))
+            .chain(sparse)
+            .map(|(name, copy)| (name, copy.disk.as_str().into()));
+        all.into_iter().filter_map(|(name, value)| Some((name, value?))).chain(disks).collect()
     }
 
     fn flags(&self) -> u32 {
-        let disks = match self.disks {
-            Disks::Shared => 0,
-            Disks::AssumeShared => UNSAFE,
-            Disks::Copied => COPY_DISKS | SYNCHRONOUS_WRITES,
-        };
+        let copied = if self.passage.copies.is_empty() { 0 } else { COPY_DISKS | SYNCHRONOUS_WRITES };
+        let disks = copied | if self.passage.vouches { UNSAFE } else { 0 };
         let definition = if self.persistent { PERSIST_DEST | UNDEFINE_SOURCE } else { 0 };
         let throttle = self.limits.first_throttle_percent().map_or(0, |_| AUTO_CONVERGE);
         let encrypted = if self.encrypted { ENCRYPTED } else { 0 };
@@ -236,14 +242,18 @@ pub(super) async fn migrate(
     let domain = domain_proxy(&link.calls()?, path).await.map_err(refused)?;
     let xml = domain.get_xml_desc(XML_FOR_TARGET).await.map_err(refused)?;
     let online = online_cpus(Path::new("/sys")).unwrap_or_default();
-    let live = xml_for_target(&xml, &online, migration.cpu_groups);
+    let adapted = |xml: &str, online: &CpuSet| {
+        let moved = relocated(xml, &migration.passage);
+        xml_for_target(moved.as_deref().unwrap_or(xml), online, migration.cpu_groups).or(moved)
+    };
+    let live = adapted(&xml, &online);
     let mut defined = None;
     if migration.persistent {
         let xml = domain.get_xml_desc(XML_FOR_TARGET | XML_INACTIVE).await.map_err(refused)?;
         // The pins in a definition are the admin's.
-        defined = xml_for_target(&xml, &CpuSet::default(), migration.cpu_groups);
+        defined = adapted(&xml, &CpuSet::default());
     }
-    let parameters = migration.parameters(live.as_deref(), defined.as_deref()).into_iter().collect();
+    let parameters = Parameters(migration.parameters(live.as_deref(), defined.as_deref()));
     domain.migrate_to_uri3(&migration.uri, parameters, migration.flags()).await.map_err(refused)
 }
 
@@ -381,9 +391,11 @@ mod tests {
 
     #[test]
     fn a_copy_never_starts_by_itself() {
-        for disks in [Disks::Shared, Disks::AssumeShared, Disks::Copied] {
+        for vouches in [false, true] {
             for persistent in [false, true] {
-                let flags = Migration { disks, persistent, ..Migration::default() }.flags();
+                let passage = Passage { vouches, ..Passage::default() };
+                let flags = Migration { passage, persistent, ..Migration::default() }.flags();
+                assert_eq!((flags & COPY_DISKS, flags & UNSAFE != 0), (0, vouches));
                 assert_eq!(flags & START_PAUSED, START_PAUSED);
                 assert_eq!(flags & UNDEFINE_SOURCE != 0, persistent && flags & PERSIST_DEST != 0);
             }

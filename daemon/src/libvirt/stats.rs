@@ -119,10 +119,7 @@ fn put(stats: &mut GuestStats, key: &str, value: &Variant<'_>) {
                 return;
             };
             let Ok(index) = index.parse::<usize>() else { return };
-            if (kind, field) == ("block", "physical") {
-                let sum = number(value).map(|bytes| bytes.saturating_add(stats.disks_bytes.unwrap_or(0)));
-                stats.disks_bytes = sum.or(stats.disks_bytes);
-            } else if kind == "block" {
+            if kind == "block" {
                 if let Some(block) = slot(stats.blocks.get_or_insert_default(), index) {
                     put_block(block, field, value);
                 }
@@ -218,7 +215,7 @@ pub(super) fn number(value: &Variant<'_>) -> Option<u64> {
     }
 }
 
-fn text(value: &Variant<'_>) -> String {
+pub(super) fn text(value: &Variant<'_>) -> String {
     match value {
         Variant::Variant(inner) => text(inner),
         Variant::Str(s) => s.to_string(),

@@ -25,6 +25,8 @@ fn spec() -> MoveSpec {
         mark: mark(),
         needs,
         migration: Migration { uri: "b".to_owned(), ..Migration::default() },
+        conditions: Conditions::default(),
+        target_inspects: false,
     }
 }
 
@@ -43,7 +45,9 @@ impl Host {
     fn new() -> Self {
         let libvirt = FakeHypervisor::new();
         let (emit, events) = mpsc::unbounded_channel();
-        Self { mover: Mover::new(Arc::new(libvirt.clone()), emit), libvirt, events }
+        let inspector =
+            Inspector::new(Arc::new(libvirt.clone()), "/nonexistent".as_ref(), "/nonexistent".into());
+        Self { mover: Mover::new(Arc::new(libvirt.clone()), inspector, emit), libvirt, events }
     }
 
     fn start(&self, host: HostId, task: Task) {
@@ -114,7 +118,8 @@ impl World {
                 let _ = waits.send(answer.ok_or_else(|| "no answer".to_owned()));
             }
             MoveEvent::Stage(_, Stage::InDoubt) => self.in_doubt += 1,
-            MoveEvent::Stage(..) | MoveEvent::MayReceive(_) => {}
+            MoveEvent::Stage(..) | MoveEvent::MayReceive(_) | MoveEvent::Note(_) => {}
+            MoveEvent::Inspected(..) | MoveEvent::Leftovers(_) => panic!("nobody has asked"),
             MoveEvent::KeptRunning(..) => self.ran_on = true,
             MoveEvent::SplitBrain(_) => panic!("it runs twice"),
             MoveEvent::Ended(_, outcome) => self.ended.push((host, outcome)),

@@ -69,7 +69,7 @@ impl<H: Hypervisor> Mover<H> {
         tokio::pin!(call);
         let result = tokio::select! {
             result = &mut call => result.map_err(Outcome::Stayed),
-            outcome = self.watch(spec, signals) => {
+            outcome = self.watch(spec, migration, signals) => {
                 // libvirt forgets an abort that comes before its job. One that comes too late fails, and the guest moves.
                 let abort = async {
                     loop {
@@ -94,6 +94,7 @@ impl<H: Hypervisor> Mover<H> {
             self.hypervisor.migrate(spec.guest, &migration).await.map_err(|error| error.to_string())
         };
         let why = match self.certificates.still_missing(&migration.uri) {
+            _ if spec.conditions.is_rdma => "RDMA bypasses TLS".to_owned(),
             Some(path) => format!("{} is missing", path.display()),
             None => match call(true).await {
                 Err(error) if self.certificates.note(&migration.uri, &error) => error,
@@ -108,8 +109,8 @@ impl<H: Hypervisor> Mover<H> {
     }
 
     /// Reports the progress, and returns when the transfer has to be aborted.
-    async fn watch(&self, spec: &MoveSpec, signals: &Signals) -> Outcome {
-        let size_mib = spec.needs.guest.memory_mib.saturating_add(spec.needs.guest.disks_mib);
+    async fn watch(&self, spec: &MoveSpec, migration: &Migration, signals: &Signals) -> Outcome {
+        let size_mib = spec.needs.guest.memory_mib.saturating_add(migration.passage.copied_mib());
         let mut watch = Watch::new(spec.migration.limits, size_mib);
         let began = Instant::now();
         let mut renewed = began;

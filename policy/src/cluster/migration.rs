@@ -40,16 +40,16 @@ const HISTORY_LEN: usize = 32;
 /// Weight of the default calibration in the fit, relative to one measured migration.
 const PRIOR_WEIGHT: f64 = 0.001;
 
-/// Where guests' disk images are stored.
+/// What a move may do about disks. Whether one is shared is never assumed, but found out (`safety`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Disks {
-    /// On a file system that libvirt recognises as shared.
+    /// Leave those that are shared, on a file system that libvirt recognises.
     #[default]
     Shared,
-    /// On a shared file system that libvirt does not recognise, such as BeeGFS.
+    /// Leave those that are shared, on any file system, such as BeeGFS.
     AssumeShared,
-    /// On local storage: they are copied into a storage pool with the same path on the target.
+    /// As `AssumeShared`, and copy the others into a storage pool with the same path on the target.
     Copied,
 }
 

@@ -14,6 +14,7 @@ pub mod plan;
 pub mod promise;
 pub mod room;
 pub mod room_search;
+pub mod safety;
 pub mod settle;
 pub mod summary;
 pub mod transfer;

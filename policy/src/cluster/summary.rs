@@ -82,6 +82,8 @@ pub struct Summary {
     pub overcommit_percent: u16,
     /// The release that its daemon belongs to. 0.1.0 does not send it.
     pub version: Option<Version>,
+    /// The host checks guests before they move (`safety`). Older daemons do not.
+    pub inspects: bool,
     /// Share of the time that guests stall on memory. Known only for the local host.
     #[serde(skip)]
     pub memory_wait: f64,
@@ -247,6 +249,7 @@ mod tests {
             excess_mib: 64 << 20,
             overcommit_percent: 900,
             version: Version::own(),
+            inspects: true,
             normal_pages_mib: None,
             memory_wait: 0.0,
             calibration: Calibration::default(),

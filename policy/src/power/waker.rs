@@ -92,10 +92,7 @@ impl Waker {
         if guests.is_empty() || now < self.next_try || self.tried.len() >= MAX_TRIES {
             return;
         }
-        let stranded: Vec<_> = guests
-            .iter()
-            .filter(|it| !it.rules.stay && it.rules.manager.is_none() && has_no_place(it))
-            .collect();
+        let stranded: Vec<_> = guests.iter().filter(|it| !it.rules.is_fixed() && has_no_place(it)).collect();
         let suits = |host: &Sleeper, guest: &Guest| {
             let only = &guest.rules.only;
             guest.memory_mib as f64 <= host.size.memory_mib * USABLE_MEMORY

@@ -19,4 +19,5 @@ mod moves;
 mod power_rails;
 mod promises;
 mod reasons;
+mod safety;
 mod wire;

@@ -5,8 +5,10 @@ use proptest::prelude::*;
 use trimtab_policy::cluster::node::{Dispatch, Event, Node, Setup};
 use trimtab_policy::cluster::own::{GuestSnapshot, HostSnapshot};
 use trimtab_policy::cluster::peer::{HostId, Peer};
-use trimtab_policy::cluster::plan::Constraints;
+use trimtab_policy::cluster::plan::{Constraints, Guest};
+use trimtab_policy::cluster::promise::{Answer, MoveId, Needs, Question};
 use trimtab_policy::cluster::room::{Cpu, Memory};
+use trimtab_policy::cluster::safety::Request;
 use trimtab_policy::cluster::summary::{Admission, Label, Summary};
 use trimtab_policy::cluster::version::Version;
 use trimtab_policy::cluster::wire::{Dropped, Frame, Keys, MAX_FRAME, Message, VERSION, Wire};
@@ -106,6 +108,30 @@ fn a_host_tells_who_runs_there_as_far_as_a_frame_goes() {
 }
 
 #[test]
+fn a_host_that_takes_copies_takes_none_from_a_daemon_that_does_not_check_them() {
+    for (copies_disks, checks, is_taken) in [(true, false, false), (true, true, true), (false, false, true)] {
+        let (mut source, mut target) = (wire(1, Keys::new(&OLD, None)), host(2));
+        let memory = Some(Memory { total_mib: 4096, free_mib: 4096 });
+        target.observe(
+            at(20),
+            HostSnapshot { cores: Some(4.0), memory, copies_disks, ..HostSnapshot::default() },
+        );
+        let id = MoveId { host: HostId(1), boot: 1, count: 1 };
+        if checks {
+            let request = Message::Inspect(1, Request::Prepare(id, Box::default()));
+            let dispatch = target.on_request(at(20), &source.seal(None, request, [1; 24]));
+            assert!(matches!(dispatch, Ok(Dispatch::Inspect(HostId(1), 1, _))));
+        }
+        let needs = Needs { copy: true, ..Needs::new_guest(Guest::new("g", 1.0, 128)) };
+        let question = source.seal(None, Message::Ask(Question::Reserve(id, needs)), [2; 24]);
+        let Ok(Dispatch::Reply(answer)) = target.on_request(at(20), &question) else {
+            panic!("not answered")
+        };
+        assert_eq!(source.open(&answer).unwrap().message == Message::Answer(Answer::Promised(id)), is_taken);
+    }
+}
+
+#[test]
 fn the_next_key_is_used_as_soon_as_it_is_heard() {
     let changes = |node: &mut Node| {
         std::iter::from_fn(|| node.next_event()).filter(|it| *it == Event::KeyChanged).count()
@@ -184,7 +210,7 @@ fn the_format_is_that_of_its_version() {
         [
             "0102030000ac02020100c0000201c0200162",
             "010203000103010203",
-            "0102030002066e6f646531370100000000000040400000000000803440000000000000d03f01808008808004000701ce9ee4c90300000000000000",
+            "0102030002066e6f646531370100000000000040400000000000803440000000000000d03f01808008808004000701ce9ee4c9030000000000000000",
         ]
     );
 }

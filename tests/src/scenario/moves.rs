@@ -241,7 +241,13 @@ impl Cluster {
         let (before, knobs) = (self.moves(from)?.len(), self.knobs(guest, from)?);
         let mut broken = self.prepare(guest, from, to, fault)?;
         self.daemons[from].ctl(&["evacuate"])?;
-        if !matches!(fault, Fault::ByHand | Fault::OneName) {
+        let is_refused = fault == Fault::TargetFull && self.copies_disks();
+        if is_refused {
+            wait_for("a plan that finds no room", SETTLED, || {
+                let plan = self.daemons[from].ctl(&["--json", "plan"]).map_err(|error| error.to_string())?;
+                if plan.contains("no room for its disks") { Ok(()) } else { Err(plan) }
+            })?;
+        } else if !matches!(fault, Fault::ByHand | Fault::OneName) {
             self.wait_for_copy(from, before)?;
         }
         self.inject(guest, from, to, fault, &mut broken)?;
@@ -268,6 +274,7 @@ impl Cluster {
         // The journal must have the right outcome, even if the daemon learned it later.
         let told = self.moves(from)?.into_iter().next().map(|it| it.state);
         let is_told = match fault {
+            _ if is_refused => at == from,
             Fault::OneName => at == from,
             Fault::ByHand => true,
             _ => told.as_ref().is_some_and(|state| (state == "moved") == (at != from)),

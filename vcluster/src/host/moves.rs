@@ -1,6 +1,7 @@
 //! This host's part in moving a node. trimtabd does the migration, once the node's metadata allows it.
 
 use super::allocations::Entry;
+use super::park::{check_cpu, cpu_file};
 use super::{Host, create_dir, libvirt, xml};
 use crate::error::{Context as _, Error, Result};
 use crate::locked;
@@ -8,6 +9,7 @@ use crate::order::{Allocation, Arrival, HostState};
 use crate::record::NodeState;
 use std::fs;
 use std::sync::Arc;
+use trimtabd::inspection::host_cpu;
 
 /// The first libvirt that we know to migrate virtiofs (`qemuMigrationSrcIsAllowed`); 9.0 refuses.
 const MIGRATES_VIRTIOFS: u64 = 11;
@@ -62,7 +64,18 @@ impl Host {
                 ));
             }
             to.parent().map(create_dir).transpose()?;
-            if to.exists() { Ok(()) } else { fs::rename(&from, &to).context(from.display()) }
+            if to.exists() {
+                return Ok(());
+            }
+            check_cpu(&from, &host_cpu(), self.config.accel.is_kvm())
+                .map_err(|why| Error::OtherCpu { node: node.to_owned(), why })?;
+            // The node has not run here, so a third host has to compare itself with the first.
+            if cpu_file(&from).exists() {
+                fs::copy(cpu_file(&from), cpu_file(&to)).context(to.display())?;
+            }
+            fs::rename(&from, &to).context(from.display())?;
+            super::delete(&cpu_file(&from));
+            Ok(())
         };
         locked(&self.allocations).receive(self.now_ms(), allocation, arrival, take)?;
         self.wake(cluster);

@@ -1,4 +1,5 @@
 //! Stops, saves and restores this host's nodes. Saved memory is in PARK_DIR/HOST/CLUSTER/NODE.save, which only root can read.
+//! NODE.cpu describes the CPU that it ran on.
 //!
 //! Every step follows from a node's recorded state and from what libvirt has, so it can be repeated after any crash.
 
@@ -8,15 +9,32 @@ use crate::error::{Context as _, Error, Result};
 use crate::locked;
 use crate::order::{Directive, Goal, HostState};
 use crate::record::NodeState;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
+use trimtabd::inspection::{Cpu, host_cpu};
 
 /// What a saved node takes besides its memory: libvirt's header and the state of devices.
 const OVERHEAD_MIB: u64 = 8;
 /// How long a host that is shutting down waits for a coordinator to begin parking.
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The description of the CPU, beside a node's saved memory.
+pub(super) fn cpu_file(memory: &Path) -> PathBuf {
+    memory.with_extension("cpu")
+}
+
+/// Checks that a node which another host has saved finds here all of the CPU that it had there.
+pub(super) fn check_cpu(memory: &Path, own: &Cpu, is_kvm: bool) -> std::result::Result<(), String> {
+    match std::fs::read(cpu_file(memory)).ok().and_then(|bytes| serde_json::from_slice::<Cpu>(&bytes).ok()) {
+        Some(saved) => saved.fits(own),
+        None if is_kvm => {
+            Err("the CPU that it ran on is not recorded, so only its own host can restore it".to_owned())
+        }
+        None => Ok(()),
+    }
+}
 
 impl Host {
     /// The directory for the nodes that `host` has saved.
@@ -94,12 +112,14 @@ impl Host {
             }
             (NodeState::Paused, true, Goal::Running) => {
                 self.libvirt.resume(uuid).await?;
-                file.iter().for_each(|file| delete(file));
+                file.iter().flat_map(|file| [cpu_file(file), file.clone()]).for_each(|file| delete(&file));
                 Ok(NodeState::Up)
             }
             (NodeState::Paused, true, Goal::Saved | Goal::Parked) => {
                 let file = file?;
                 file.parent().map(create_dir).transpose()?;
+                let (note, cpu) = (cpu_file(&file), serde_json::json!(host_cpu()).to_string());
+                std::fs::write(&note, cpu).context(note.display())?;
                 self.libvirt.save(uuid, &file).await.map(|()| NodeState::Saved)
             }
             // A save has finished without us. libvirt refuses to restore a file that is incomplete.
@@ -129,5 +149,22 @@ impl Host {
         while locked(&self.allocations).entries().any(is_awaited) {
             sleep(Duration::from_millis(100)).await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_saved_node_needs_all_of_the_cpu_that_it_had() {
+        let dir = tempfile::tempdir().unwrap();
+        let memory = dir.path().join("n.save");
+        let [old, new] =
+            ["sse", "sse avx512_vnni"].map(|flags| Cpu::parse(&format!("model : 85\nflags : {flags}")));
+        assert!(check_cpu(&memory, &new, true).is_err() && check_cpu(&memory, &new, false).is_ok());
+        std::fs::write(cpu_file(&memory), serde_json::to_vec(&new).unwrap()).unwrap();
+        assert_eq!(check_cpu(&memory, &new, true), Ok(()));
+        assert!(check_cpu(&memory, &old, true).unwrap_err().contains("lacks avx512_vnni"));
     }
 }

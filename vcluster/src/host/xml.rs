@@ -12,7 +12,7 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 /// XML namespace of the metadata that marks a domain as one of our nodes.
-pub(super) const NAMESPACE: &str = "urn:trimtab:vcluster:1";
+pub(super) const NAMESPACE: &str = trimtabd::inspection::domain::NODE_NAMESPACE;
 
 /// Everything that a node's XML depends on.
 #[derive(Clone, Debug)]

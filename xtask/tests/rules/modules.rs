@@ -4,7 +4,7 @@ use crate::{paths, tree};
 
 /// A top-level module of the daemon and the others it may name. `None`: the loop and what puts the parts together see everything.
 /// `libvirt` alone means the trait and its types; a module below it is named with it. A new module needs a line here.
-const MAY_SEE: [(&str, Option<&[&str]>); 23] = [
+const MAY_SEE: [(&str, Option<&[&str]>); 24] = [
     ("", None),
     ("setup", None),
     ("run", None),
@@ -26,7 +26,8 @@ const MAY_SEE: [(&str, Option<&[&str]>); 23] = [
     ("libvirt", Some(&["absent", "bus"])),
     ("sensors", Some(&["absent", "libvirt"])),
     ("actuators", Some(&["libvirt", "libvirt::held"])),
-    ("moves", Some(&["handle", "libvirt", "libvirt::moving"])),
+    ("inspection", Some(&["cluster", "libvirt", "libvirt::disks", "libvirt::lookups", "libvirt::metadata"])),
+    ("moves", Some(&["handle", "inspection", "libvirt", "libvirt::moving"])),
     ("dbus", Some(&["handle", "records", "bus"])),
 ];
 

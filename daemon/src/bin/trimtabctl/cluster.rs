@@ -1,4 +1,4 @@
-//! `trimtabctl cluster`: membership, key rotation and the migration check.
+//! `trimtabctl cluster`: membership and key rotation.
 
 use crate::exit::{Failure, Kind};
 use crate::output::Output;
@@ -6,15 +6,10 @@ use crate::table::{Align, Table};
 use crate::text::{number, or_absent};
 use clap::Subcommand;
 use serde_json::json;
-use std::fmt;
-use std::io::Write;
 use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs, UdpSocket};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 use std::time::Duration;
-use trimtabd::dbus::proxy::{
-    CLUSTER_PORT, CUT_OFF, Client, ClusterRecord, NO_CERTIFICATE, PeerRecord, USE_NEXT_KEY, expand_uri,
-};
+use trimtabd::dbus::proxy::{CLUSTER_PORT, CUT_OFF, Client, ClusterRecord, PeerRecord, USE_NEXT_KEY};
 
 /// The subcommands of `trimtabctl cluster`.
 #[derive(Debug, Subcommand)]
@@ -89,137 +84,9 @@ pub(crate) async fn run(client: &Client, output: &Output, command: &ClusterComma
             client.write(cluster.rotate_key(&keys)).await?
         }
         ClusterCommand::Peers => return peers(client, output).await,
-        ClusterCommand::Check => return check(client, output).await,
+        ClusterCommand::Check => return crate::check::run(client, output).await,
     };
     output.print(&json!({ "text": reply }), |_| reply.clone())
-}
-
-/// The D-Bus policy file that allows trimtabd to migrate guests.
-const POLICY_FILE: &str = "/etc/dbus-1/system.d/trimtab-moves.conf";
-/// Timeout of each virsh call.
-const LIMIT_S: &str = "30";
-
-/// The URIs by which guests reach a host.
-struct Route {
-    libvirt_uri: String,
-    /// Empty if guests travel over the network of `libvirt_uri`.
-    migrate_uri: String,
-}
-
-impl Route {
-    fn to(host: &str, config: &toml::Table) -> Self {
-        let uri = |key: &str| {
-            let template = config.get("cluster").and_then(|cluster| cluster.get(key)?.as_str());
-            expand_uri(template.unwrap_or_default(), host)
-        };
-        Self { libvirt_uri: uri("libvirt_uri"), migrate_uri: uri("migrate_uri") }
-    }
-}
-
-impl fmt::Display for Route {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let over = if self.migrate_uri.is_empty() { "" } else { " over " };
-        write!(f, "{}{over}{}", self.libvirt_uri, self.migrate_uri)
-    }
-}
-
-/// Migrates a test guest to every peer and back, with the URIs that trimtabd would use.
-async fn check(client: &Client, output: &Output) -> Result<(), Failure> {
-    let text = client.read(client.manager().policy_show()).await?;
-    let config: toml::Table =
-        text.parse().map_err(|error| Failure::failed(format!("the daemon sent no TOML: {error}")))?;
-    let own = Route::to(&sysinfo::System::host_name().unwrap_or_default(), &config);
-    let mut found = Vec::new();
-    if !Path::new(POLICY_FILE).exists() {
-        let why =
-            format!("trimtabd may not move guests: cp /usr/share/trimtab/trimtab-moves.conf {POLICY_FILE}");
-        found.push(("this host".to_owned(), Err(why)));
-    }
-    for peer in client.objects().await?.peers {
-        let Some(name) = peer.name else { continue };
-        let route = Route::to(&name, &config);
-        found.push((name, round_trip(&route, &own)));
-    }
-    if found.is_empty() {
-        return Err(Failure::failed("no other host is there to try it with".to_owned()));
-    }
-    let missing: Vec<_> = found
-        .iter()
-        .filter_map(|(host, it)| Some(json!({ "host": host, "why": it.as_ref().err()? })))
-        .collect();
-    let open = found.iter().filter_map(|(host, it)| Some((host, it.as_ref().ok()?.as_ref()?)));
-    let open: Vec<_> = open.map(|(host, why)| json!({ "host": host, "why": why })).collect();
-    output.print(&json!({ "hosts": found.len(), "missing": missing, "unencrypted": open }), |_| {
-        let works = "guests can move there and back; disks were not tried";
-        let line = |(host, it): &(String, Result<Unencrypted, String>)| match it {
-            Ok(None) => format!("{host}: {works}"),
-            Ok(Some(why)) => format!("{host}: {works}; their memory is not encrypted on the way: {why}"),
-            Err(why) => format!("{host}: {why}"),
-        };
-        found.iter().map(line).collect::<Vec<_>>().join("\n")
-    })?;
-    if missing.is_empty() {
-        Ok(())
-    } else {
-        Err(Failure::failed(format!("{} of {} failed", missing.len(), found.len())))
-    }
-}
-
-/// The XML of a diskless test guest, which is only ever started paused.
-fn test_guest_xml(name: &str) -> String {
-    format!(
-        "<domain type='qemu'><name>{name}</name><memory unit='MiB'>16</memory><os><type>hvm</type></os>\
-         <metadata><trimtab:guest xmlns:trimtab='urn:trimtab:guest:1'><trimtab:off/></trimtab:guest></metadata>\
-         <devices><controller type='usb' model='none'/><memballoon model='none'/></devices></domain>"
-    )
-}
-
-/// Why the migration stream is not encrypted; `None` if it is.
-type Unencrypted = Option<String>;
-
-fn round_trip(there: &Route, back: &Route) -> Result<Unencrypted, String> {
-    let name = format!("trimtab-check-{}", std::process::id());
-    virsh(None, &["create", "/dev/stdin", "--paused"], &test_guest_xml(&name))
-        .map_err(|error| format!("no guest to try it with: {error}"))?;
-    let went = migrate(None, &name, there);
-    let came = went.as_ref().map_or(Ok(None), |_| migrate(Some(&there.libvirt_uri), &name, back));
-    // Clean up on whichever host has the guest now.
-    drop(virsh(Some(there.libvirt_uri.as_str()).filter(|_| came.is_err()), &["destroy", &name], ""));
-    let went = went.map_err(|error| format!("from here to {there}: {error}"))?;
-    let came = came.map_err(|error| format!("from there to {back}: {error}"))?;
-    Ok(went.or(came))
-}
-
-/// Migrates as trimtabd does: with TLS, falling back to plain text if certificates are missing.
-fn migrate(from: Option<&str>, guest: &str, to: &Route) -> Result<Unencrypted, String> {
-    let mut command = vec!["migrate", "--live", "--p2p", guest, &to.libvirt_uri];
-    if !to.migrate_uri.is_empty() {
-        command.extend(["--migrateuri", &to.migrate_uri]);
-    }
-    command.push("--tls");
-    match virsh(from, &command, "") {
-        Err(why) if why.contains(NO_CERTIFICATE) => {
-            virsh(from, &command[..command.len() - 1], "").map(|()| Some(why))
-        }
-        done => done.map(|()| None),
-    }
-}
-
-/// Runs virsh against the given URI, or the local libvirt.
-fn virsh(uri: Option<&str>, command: &[&str], input: &str) -> Result<(), String> {
-    let mut virsh = Command::new("timeout");
-    virsh.args([LIMIT_S, "virsh", "-q", "-c", uri.unwrap_or("qemu:///system")]).args(command);
-    let describe = |error: std::io::Error| format!("virsh: {error}");
-    virsh.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
-    let mut child = virsh.spawn().map_err(describe)?;
-    // If virsh has already exited, its stderr says why.
-    child.stdin.take().map(|mut stdin| stdin.write_all(input.as_bytes()));
-    let output = child.wait_with_output().map_err(describe)?;
-    match output.status.code() {
-        Some(0) => Ok(()),
-        Some(124) => Err(format!("no answer within {LIMIT_S} s")),
-        _ => Err(String::from_utf8_lossy(&output.stderr).trim().replace('\n', "; ")),
-    }
 }
 
 /// Probes a member's ports after a failed join, and suggests the likely cause.

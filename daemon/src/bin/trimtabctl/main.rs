@@ -5,6 +5,7 @@
 mod actions;
 mod advice;
 mod agent;
+mod check;
 mod cli;
 mod cluster;
 mod cpus;

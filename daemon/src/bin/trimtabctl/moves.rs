@@ -125,13 +125,20 @@ pub(crate) async fn evacuate(
             format!("{reply}\nTo see them go: trimtabctl moves")
         });
     }
-    let EvacuationRecord { remaining, error, .. } = wait_for_end(client).await?;
+    let EvacuationRecord { remaining, error, left_behind, .. } = wait_for_end(client).await?;
+    let left_behind = left_behind.unwrap_or_default();
+    let others: String = left_behind.iter().map(|line| format!("\n  {line}")).collect();
     let problems: Vec<_> =
         remaining.iter().map(|(name, why)| format!("{name} stays: {why}")).chain(error).collect();
     if problems.is_empty() {
-        return output.print(&json!({ "left": [] }), |_| "Every guest has left this host.".to_owned());
+        return output.print(&json!({ "left": [], "left_behind": left_behind }), |_| match others.as_str() {
+            "" => "Every guest has left this host.".to_owned(),
+            _ => format!("Every running guest has left this host. Still here:{others}"),
+        });
     }
-    let message = format!("{}\nThis host goes on trying until 'trimtabctl uncordon'.", problems.join("\n"));
+    let others = if others.is_empty() { others } else { format!("\nAlso still here:{others}") };
+    let message =
+        format!("{}{others}\nThis host goes on trying until 'trimtabctl uncordon'.", problems.join("\n"));
     Err(Failure { kind: Kind::Unfinished, message })
 }
 

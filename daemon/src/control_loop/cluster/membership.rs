@@ -98,6 +98,7 @@ impl Cluster {
     /// Clears all back-offs, so repeating `evacuate` retries at once.
     pub(in crate::control_loop) fn restart_evacuation(&mut self) {
         self.moves.clear_back_offs();
+        self.book.clear();
         self.evacuation = Default::default();
         if let Some(node) = &mut self.node {
             node.clear_back_offs();

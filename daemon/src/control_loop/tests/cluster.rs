@@ -337,7 +337,12 @@ fn the_daemon_reports_the_end_of_an_evacuation() {
     let (mut rig, now, guest) = (Rig::new(), MonoNs(world.now), GuestId([1; 16]));
     rig.control.cluster = world.hosts.remove(A);
     let after_plans = |rig: &mut Rig, plans| {
-        (0..plans).for_each(|_| rig.control.update_evacuation(now, true));
+        for _ in 0..plans {
+            rig.control.update_evacuation(now, true);
+            rig.control.start_checks(now, &mut Vec::new());
+            rig.control.on_move(now, UnixMs(1), MoveEvent::Leftovers(vec!["b is saved".to_owned()]));
+            rig.control.update_evacuation(now, false);
+        }
         rig.control.cluster.view().evacuation.unwrap()
     };
     assert!(after_plans(&mut rig, 2).error.is_some(), "without libvirt the host only looks empty");
@@ -358,13 +363,14 @@ fn the_daemon_reports_the_end_of_an_evacuation() {
     rig.control.on_guests(Ok(Vec::new()));
     let done = after_plans(&mut rig, 1);
     assert_eq!((done.ended, done.remaining.len(), done.error), (true, 0, None));
+    assert_eq!(done.left_behind, ["b is saved"]);
 }
 
 #[test]
-fn a_guest_of_another_manager_moves_only_with_move_managed() {
+fn a_guest_moves_only_once_it_is_checked_and_that_of_another_manager_only_with_move_managed() {
     const XML: &str = "<domain type='kvm'><metadata>\
         <instance xmlns='http://openstack.org/xmlns/libvirt/nova/1.1'/></metadata></domain>";
-    let evacuated_with = |toml: &str| {
+    let evacuated_with = |toml: &str, verdict: Result<u64, &str>| {
         let (mut world, _) = World::pair();
         let memory = Some(Memory { total_mib: 4096, free_mib: 4096 });
         let idle = HostSnapshot { cores: Some(4.0), memory, ..HostSnapshot::default() };
@@ -383,12 +389,22 @@ fn a_guest_of_another_manager_moves_only_with_move_managed() {
         let (now, mut work) = (MonoNs(rig.now + 1), Vec::new());
         rig.control.cluster.on_timeout(now, UnixMs(1), &mut work);
         rig.control.begin_moves(now, UnixMs(1), &mut work);
+        assert_eq!(rig.control.cluster.moves.outgoing(), None);
+        if let Some((guest, host)) = rig.control.unchecked_move() {
+            let verdicts = Ok(vec![(host, verdict.map_err(str::to_owned))]);
+            rig.control.on_move(now, UnixMs(1), MoveEvent::Inspected(guest, verdicts));
+            rig.control.update_cluster_node(now, &mut work);
+            rig.control.on_timeout(now, UnixMs(1));
+        }
         rig.control.cluster
     };
-    let by_default = evacuated_with("");
+    let by_default = evacuated_with("", Ok(0));
     assert_eq!(by_default.moves.outgoing(), None);
     let names_it = by_default.plan.rejected.iter().any(|it| it.why.contains("belongs to OpenStack Nova"));
     assert!(names_it, "{:?}", by_default.plan);
-    let allowed = evacuated_with("[cluster]\nmove_managed = true\n");
+    let refused = evacuated_with("[cluster]\nmove_managed = true\n", Err("no pool"));
+    assert_eq!((refused.moves.outgoing(), refused.plan.rejected[0].why.as_str()), (None, "host1: no pool"));
+    let allowed = evacuated_with("[cluster]\nmove_managed = true\n", Ok(5));
+    assert_eq!(allowed.moves.view()[0].disks_mib, 5);
     assert_eq!(allowed.moves.outgoing(), Some("a"), "{:?}", allowed.plan);
 }

@@ -88,6 +88,8 @@ pub struct EvacuationRecord {
     pub error: Option<String>,
     /// The migration in progress, as text.
     pub moving: Option<String>,
+    /// What stays besides running guests, one line each. Older daemons do not send it.
+    pub left_behind: Option<Vec<String>>,
 }
 
 /// The planner's result. Wire: `a{sv}` with these names as keys.

@@ -16,6 +16,7 @@ use super::peers::Peers;
 use super::plan::MovePlan;
 use super::promise::{Answer, MoveId, Promise, Promises, Question};
 use super::room_search::RoomSearch;
+use super::safety::Request;
 use super::settle::Instance;
 use super::summary::{PeerSummaries, Summary, hash};
 use super::wire::{Dropped, Frame, Keys, Message, Wire};
@@ -58,6 +59,8 @@ pub enum Dispatch {
     Instance(HostId, GuestId, Instance),
     /// Forward this order to the local service, which will answer it.
     Order(HostId, Vec<u8>),
+    /// Reply with the response to the peer's request of this number.
+    Inspect(HostId, u64, Request),
 }
 
 /// The arguments of [`Node::new`].
@@ -97,6 +100,8 @@ pub struct Node {
     moves: u32,
     /// Whether incoming migrations are accepted.
     accepts_migrations: bool,
+    /// The boot number of each peer that has asked for a check. Its summary may not have come yet.
+    inspecting: BTreeMap<HostId, u32>,
     /// When the previous key stops being accepted.
     former_key_until: Option<MonoNs>,
     last_gossip: MonoNs,
@@ -128,6 +133,7 @@ impl Node {
             short_rounds: 0,
             moves: 0,
             accepts_migrations: true,
+            inspecting: BTreeMap::new(),
             former_key_until: None,
             last_gossip: now,
             next_gossip: now,
@@ -189,7 +195,7 @@ impl Node {
         }
         if now >= self.next_plan {
             self.next_plan = later(now, PLAN_EVERY_S);
-            let plan = self.plan(now);
+            let plan = self.plan(now).with_obstacles(&self.own.guests());
             self.events.push_back(Event::Plan(plan));
         }
     }
@@ -259,6 +265,18 @@ impl Node {
                 let why = "trimtabd there may not take it: see trimtabctl cluster check";
                 Message::Answer(Answer::Refused(id, why.to_owned()))
             }
+            // Such a source copies every disk into whatever file has its path here.
+            Message::Ask(Question::Reserve(id, needs))
+                if needs.copy && self.own.copies_disks() && !self.is_inspecting(frame.from, frame.boot) =>
+            {
+                let why =
+                    "it takes copied disks only from a trimtabd that checks them first: upgrade the one here";
+                Message::Answer(Answer::Refused(id, why.to_owned()))
+            }
+            Message::Inspect(number, request) => {
+                self.inspecting.insert(frame.from, frame.boot);
+                return Ok(Dispatch::Inspect(frame.from, number, request));
+            }
             Message::Ask(question) => {
                 let labels = self.summary.labels.clone();
                 let answer = self.promise(now, question);
@@ -277,6 +295,10 @@ impl Node {
             _ => return Err(Dropped::Unknown),
         };
         Ok(Dispatch::Reply(self.seal_reply(frame.from, answer)))
+    }
+
+    fn is_inspecting(&self, host: HostId, boot: u32) -> bool {
+        self.inspecting.get(&host) == Some(&boot) || self.summaries.last(host).is_some_and(|it| it.inspects)
     }
 
     /// Reserves or releases room on this host.
@@ -308,7 +330,7 @@ impl Node {
             }
             Message::Answer(Answer::Promised(_)) => drop(self.back_offs.remove(&frame.from)),
             Message::Answer(_) => {}
-            Message::Instance(..) | Message::Order(_) | Message::Guests(..) => {}
+            Message::Instance(..) | Message::Order(_) | Message::Guests(..) | Message::Inspected(_) => {}
             _ => return Err(Dropped::Unknown),
         }
         Ok(frame.message)

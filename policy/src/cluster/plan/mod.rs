@@ -6,6 +6,7 @@
 mod evacuation;
 pub mod names;
 mod new_guest;
+mod obstacles;
 mod own;
 mod refusal;
 mod target;
@@ -22,6 +23,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 pub use new_guest::{make_room_for_new, slots, start, start_after_evacuation};
+pub use obstacles::Obstacles;
 pub use own::own;
 use refusal::Refusals;
 use target::Purpose;
@@ -103,9 +105,17 @@ pub struct Constraints {
     /// Host CPU models ([`Summary::cpu_model`]) on which libvirt has refused to run the guest. Not sent to peers.
     #[serde(skip)]
     pub incompatible_cpus: BTreeSet<u32>,
+    /// Where it cannot move safely. Not sent to peers.
+    #[serde(skip)]
+    pub obstacles: Obstacles,
 }
 
 impl Constraints {
+    /// Whether the guest cannot leave its host, whatever the target.
+    pub fn is_fixed(&self) -> bool {
+        self.stay || self.manager.is_some() || self.obstacles.everywhere.is_some()
+    }
+
     /// The hashed `apart` and `together` labels.
     pub fn labels(&self) -> impl Iterator<Item = Label> {
         let apart = self.apart.as_deref().map(Label::apart);

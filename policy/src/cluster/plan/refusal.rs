@@ -1,19 +1,19 @@
 //! Explains why hosts cannot take a guest, with figures and a possible remedy.
 
+use super::obstacles::{by_reason, list};
 use super::target::Purpose;
 use super::unit::Unit;
 use crate::cluster::summary::{Summary, signed};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// The most hosts listed by name for one reason; beyond that only their number is given.
-const MAX_NAMED: usize = 3;
 /// The largest `cluster.memory_factor` that the configuration accepts.
 const MAX_FACTOR: f64 = 10.0;
 
 /// Why a host cannot take a guest, in the order in which reasons are reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Refusal {
+    Unsafe,
     Short,
     Memory,
     Swapping,
@@ -34,6 +34,7 @@ pub(super) enum Refusal {
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
+            Self::Unsafe => "cannot move there safely",
             Self::Short => "would be short of CPU",
             Self::Memory => "not enough memory",
             Self::Swapping => "its guests wait for memory",
@@ -61,12 +62,21 @@ pub(super) struct Refusals<'a> {
     purpose: Purpose,
     /// Errors in the host names of `only`.
     names: Vec<String>,
+    /// The unit's obstacles, by host.
+    obstacles: BTreeMap<String, String>,
     hosts: BTreeMap<Refusal, Vec<&'a Summary>>,
 }
 
 impl<'a> Refusals<'a> {
     pub(super) fn new(unit: &Unit<'_>, purpose: Purpose, names: Vec<String>) -> Self {
-        Self { asked_mib: unit.memory_mib, guests: unit.guests.len(), purpose, names, hosts: BTreeMap::new() }
+        Self {
+            asked_mib: unit.memory_mib,
+            guests: unit.guests.len(),
+            purpose,
+            names,
+            obstacles: unit.obstacles(),
+            hosts: BTreeMap::new(),
+        }
     }
 
     pub(super) fn add(&mut self, refusal: Refusal, host: &'a Summary) {
@@ -125,10 +135,13 @@ impl fmt::Display for Refusals<'_> {
                 reasons.extend(hosts.iter().filter_map(why));
                 continue;
             }
-            let names = match hosts.len() {
-                ..=MAX_NAMED => hosts.iter().map(|host| host.name.as_str()).collect::<Vec<_>>().join(", "),
-                count => format!("{count} hosts"),
-            };
+            if *refusal == Refusal::Unsafe {
+                reasons.extend(by_reason(
+                    hosts.iter().filter_map(|host| self.obstacles.get_key_value(&host.name)),
+                ));
+                continue;
+            }
+            let names = list(&hosts.iter().map(|host| host.name.as_str()).collect::<Vec<_>>());
             reasons.push(format!("{names}: {}", self.text(*refusal, hosts)));
         }
         f.write_str(if reasons.is_empty() { "there is no other host" } else { "" })?;

@@ -93,6 +93,9 @@ pub(super) fn check_host(host: &Summary, unit: &Unit<'_>, purpose: Purpose) -> R
     if !unit.may_run_on(&host.name) {
         return Err(Refusal::Only);
     }
+    if unit.has_obstacle_at(&host.name) {
+        return Err(Refusal::Unsafe);
+    }
     if host.unavailable.is_some() {
         return Err(Refusal::Unavailable);
     }

@@ -4,7 +4,7 @@ use super::names::{self, Lookup};
 use super::{Constraints, Guest, Hold};
 use crate::cluster::migration::Estimate;
 use crate::cluster::summary::{Label, Summary};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Guests that move as one.
 #[derive(Clone)]
@@ -50,7 +50,7 @@ impl<'a> Unit<'a> {
     /// Groups guests by their `together` label. Each guest's tag `T` is passed through.
     pub(super) fn group<T>(guests: impl Iterator<Item = (T, &'a Guest)>) -> Vec<Vec<(T, &'a Guest)>> {
         let mut groups: Vec<Vec<(T, &Guest)>> = Vec::new();
-        let mut labels = std::collections::BTreeMap::new();
+        let mut labels = BTreeMap::new();
         for (host, guest) in guests {
             let known =
                 guest.rules.together.as_deref().map(|label| *labels.entry(label).or_insert(groups.len()));
@@ -81,8 +81,41 @@ impl<'a> Unit<'a> {
                 false => format!("is to stay together with {}, which is to stay where it is", guest.name),
             });
         }
+        if let Some((guest, why)) =
+            self.guests.iter().find_map(|it| Some((it, it.rules.obstacles.everywhere.as_ref()?)))
+        {
+            return Some(self.about(guest, why));
+        }
         let manager = self.guests.iter().find_map(|guest| guest.rules.manager)?;
         Some(format!("belongs to {manager}, which moves it (cluster.move_managed)"))
+    }
+
+    /// Whether one of its guests cannot move safely to this host.
+    pub(super) fn has_obstacle_at(&self, host: &str) -> bool {
+        self.guests.iter().any(|guest| guest.rules.obstacles.at.contains_key(host))
+    }
+
+    /// An obstacle for each host that has one.
+    pub(super) fn obstacles(&self) -> BTreeMap<String, String> {
+        let of = |guest: &&'a Guest| {
+            guest
+                .rules
+                .obstacles
+                .at
+                .iter()
+                .map(|(host, why)| (host.clone(), self.about(guest, why)))
+                .collect::<Vec<_>>()
+        };
+        self.guests.iter().flat_map(of).collect()
+    }
+
+    /// A reason that applies to one of its guests, as told for all.
+    fn about(&self, guest: &Guest, why: &str) -> String {
+        if self.guests.len() == 1 {
+            why.to_owned()
+        } else {
+            format!("is to stay together with {}: {why}", guest.name)
+        }
     }
 
     /// The first guest that is on hold, and the reason.

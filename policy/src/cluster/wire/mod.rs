@@ -12,6 +12,7 @@ mod replay;
 use super::board::Posting;
 use super::peer::{HostId, Peer};
 use super::promise::{Answer, Question};
+use super::safety::{Request, Response};
 use super::settle::Instance;
 use super::summary::Summary;
 use crate::units::GuestId;
@@ -50,6 +51,10 @@ pub enum Message {
     Guests(Vec<String>, u32),
     /// Notices of the sender and of other hosts. Older versions ignore them.
     Notices(Vec<Posting>),
+    /// A request to check a guest, with a number that its sender never uses again. Only for a host whose summary says `inspects`.
+    Inspect(u64, Request),
+    /// The response to `Inspect`.
+    Inspected(Response),
 }
 
 /// The plain text of a frame.

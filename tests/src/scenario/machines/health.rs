@@ -70,6 +70,8 @@ pub fn play() -> Result<[f64; 2]> {
     all.daemons[0].ctl(&["uncordon"])?;
     all.shows(0, "status", &["no sign calls for action", "1 other host\n"])?;
 
+    // Guests that may have a poisoned page would stay.
+    put(&host, "proc/meminfo", &meminfo(15, 0))?;
     let begin = Instant::now();
     lay(&all, &STRONG)?;
     all.runs(1, 3)?;

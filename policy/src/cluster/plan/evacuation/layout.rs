@@ -72,7 +72,7 @@ impl<'a> Piece<'a> {
                 Admission::Cordoned => true,
                 Admission::Evacuating => false,
             };
-            guest.rules.stay || guest.rules.manager.is_some() || is_kept
+            guest.rules.is_fixed() || is_kept
         };
         let fixed = guests.iter().zip(&homes).filter(|(guest, home)| is_fixed(guest, **home));
         let fixed: Vec<usize> = fixed.map(|(_, home)| *home).collect();
@@ -91,6 +91,7 @@ impl<'a> Piece<'a> {
                 && host.memory.is_some()
                 && signed(unit.memory_mib) <= capacity_mib[at]
                 && !is_contradictory
+                && !unit.has_obstacle_at(&host.name)
                 && fixed.iter().all(|home| *home == at)
                 && !(has_rule && host.more_labels)
                 && !unit.apart.iter().any(|label| fixed_labels[at].contains(label))

@@ -1,0 +1,101 @@
+//! `copies.json` in the state directory: the files that moves have made or left on this host.
+//!
+//! It is the only proof that a file is a guest's own old copy, or was made for a move. Without it no file is reused or deleted.
+
+use crate::cluster::member::replace;
+use serde::{Deserialize, Serialize};
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use trimtab_policy::cluster::peer::HostId;
+use trimtab_policy::cluster::promise::MoveId;
+use trimtab_policy::cluster::safety::{OldCopy, Stamp};
+use trimtab_policy::units::GuestId;
+
+const FILE: &str = "copies.json";
+
+/// The contents of the file.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Ledger {
+    #[serde(skip)]
+    file: PathBuf,
+    pub(super) files: Vec<Entry>,
+    /// This host's moves for which their target may have made files.
+    pub(super) prepared: Vec<Prepared>,
+}
+
+/// One file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Entry {
+    pub(super) guest: GuestId,
+    /// The guest's name.
+    pub(super) name: String,
+    pub(super) copy: OldCopy,
+    /// The file under it, if it is an overlay. Such a file is not reused, since it would go on naming that.
+    pub(super) backing: Option<String>,
+    /// How it looked when it was made or left.
+    pub(super) stamp: Option<Stamp>,
+    pub(super) state: State,
+}
+
+/// What a move has done with a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum State {
+    /// The guest uses it, and is leaving by this move.
+    Leaving(MoveId),
+    /// It is an old copy.
+    Left,
+    /// It was created for this incoming move.
+    Made(MoveId),
+    /// It was an old copy, and this incoming move writes to it.
+    Reused(MoveId),
+}
+
+/// An outgoing move that its target was asked to prepare.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Prepared {
+    pub(super) id: MoveId,
+    pub(super) to: HostId,
+    /// The guest has stayed here, and the target has yet to hear that.
+    pub(super) has_failed: bool,
+}
+
+impl Ledger {
+    /// Reads the file. One that is damaged counts as empty.
+    pub(super) fn read(dir: &Path) -> Self {
+        let file = dir.join(FILE);
+        let found = std::fs::read(&file).and_then(|bytes| Ok(serde_json::from_slice::<Self>(&bytes)?));
+        if let Some(error) = found.as_ref().err().filter(|error| error.kind() != ErrorKind::NotFound) {
+            tracing::warn!("{} is ignored: {error}", file.display());
+        }
+        Self { file, ..found.unwrap_or_default() }
+    }
+
+    /// Adds an entry, in the place of any for the same path.
+    pub(super) fn put(&mut self, entry: Entry) {
+        self.files.retain(|it| it.copy.path != entry.copy.path);
+        self.files.push(entry);
+    }
+
+    pub(super) async fn save(&self) -> Result<(), String> {
+        let text = serde_json::to_string_pretty(self).map_err(|error| error.to_string())?;
+        let file = self.file.clone();
+        tokio::task::spawn_blocking(move || replace(&file, &text)).await.map_err(|error| error.to_string())?
+    }
+}
+
+impl Entry {
+    /// One line for the admin.
+    pub(super) fn describe(&self) -> String {
+        let Self { name, copy: OldCopy { disk, path, .. }, .. } = self;
+        let what = if disk.is_empty() { "the UEFI variables".to_owned() } else { format!("disk {disk}") };
+        let under = self.backing.as_ref().map(|path| format!(", an overlay of {path}")).unwrap_or_default();
+        match self.state {
+            State::Leaving(_) | State::Left => format!("an old copy of {what} of {name} is in {path}{under}"),
+            State::Made(id) | State::Reused(id) => {
+                format!("a copy of {what} of {name}, from move {id}, is in {path}")
+            }
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! Keeps account of what moves leave on a host, and names it.
+
+use super::ledger::{Entry, Prepared, State};
+use super::{Inspector, Result, explain};
+use crate::libvirt::lookups::{Listed, Lookups};
+use trimtab_policy::cluster::peer::HostId;
+use trimtab_policy::cluster::promise::MoveId;
+use trimtab_policy::cluster::safety::{Found, Inventory, OldCopy, Passage};
+
+/// How a move has ended for this host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ending {
+    /// The guest runs on the target.
+    Moved,
+    /// The guest has never stopped being the source's.
+    Stayed,
+    /// Neither is certain.
+    Unclear,
+}
+
+impl<L: Lookups> Inspector<L> {
+    /// Records that a target is about to create files for a move.
+    ///
+    /// # Errors
+    /// The record cannot be written.
+    pub async fn record_request(&self, id: MoveId, to: HostId) -> Result<()> {
+        let mut ledger = self.ledger.lock().await;
+        ledger.prepared.push(Prepared { id, to, has_failed: false });
+        ledger.save().await
+    }
+
+    /// Records the files that a guest will leave behind.
+    ///
+    /// # Errors
+    /// The record cannot be written.
+    pub async fn record_departure(&self, id: MoveId, guest: &Inventory, passage: &Passage) -> Result<()> {
+        let mut files = Vec::new();
+        for disk in guest.disks.iter().filter(|disk| passage.copies.iter().any(|copy| copy.disk == disk.name))
+        {
+            let [top, under @ ..] = &disk.chain[..] else { continue };
+            let copy = OldCopy {
+                disk: disk.name.clone(),
+                path: self.path(&top.source).await?.unwrap_or_default(),
+                format: disk.format.clone(),
+                capacity_bytes: disk.capacity_bytes.unwrap_or_default(),
+                used_bytes: disk.used_bytes.first().copied().unwrap_or_default(),
+            };
+            files.push((copy, under.first().map(|it| it.source.to_string())));
+        }
+        let nvram = guest.nvram.as_ref().filter(|_| passage.nvram.is_some());
+        files.extend(nvram.map(|it| (OldCopy { path: it.source.to_string(), ..OldCopy::default() }, None)));
+        if files.is_empty() {
+            return Ok(());
+        }
+        let mut ledger = self.ledger.lock().await;
+        for (copy, backing) in files {
+            let (name, state) = (guest.name.clone(), State::Leaving(id));
+            ledger.put(Entry { guest: guest.guest, name, copy, backing, stamp: None, state });
+        }
+        ledger.save().await
+    }
+
+    /// Records the end of a move, on either host. Returns a line for each file that it has left here.
+    ///
+    /// # Errors
+    /// The record cannot be written.
+    pub async fn record_end(&self, id: MoveId, ending: Ending) -> Result<Vec<String>> {
+        let mut ledger = self.ledger.lock().await;
+        let (before, mut lines) = ((ledger.files.clone(), ledger.prepared.clone()), Vec::new());
+        ledger.prepared.retain(|it| it.id != id || ending == Ending::Stayed);
+        ledger.prepared.iter_mut().filter(|it| it.id == id).for_each(|it| it.has_failed = true);
+        ledger.files.retain(|it| match it.state {
+            State::Leaving(of) => of != id || ending != Ending::Stayed,
+            State::Made(of) | State::Reused(of) => of != id || ending != Ending::Moved,
+            State::Left => true,
+        });
+        for entry in
+            ledger.files.iter_mut().filter(|it| it.state == State::Leaving(id) && ending == Ending::Moved)
+        {
+            // Without a stamp it is only named.
+            (entry.stamp, entry.state) =
+                (self.stamp(&entry.copy.path).await.unwrap_or_default(), State::Left);
+            lines.push(entry.describe());
+        }
+        if (&ledger.files, &ledger.prepared) != (&before.0, &before.1) {
+            ledger.save().await?;
+        }
+        Ok(lines)
+    }
+
+    /// The failed moves whose targets have yet to delete their files.
+    pub async fn failed_moves(&self) -> Vec<(MoveId, HostId)> {
+        self.ledger.lock().await.prepared.iter().filter(|it| it.has_failed).map(|it| (it.id, it.to)).collect()
+    }
+
+    /// Records that the target of a failed move has deleted its files.
+    ///
+    /// # Errors
+    /// The record cannot be written.
+    pub async fn record_abandoned(&self, id: MoveId) -> Result<()> {
+        let mut ledger = self.ledger.lock().await;
+        ledger.prepared.retain(|it| it.id != id);
+        ledger.save().await
+    }
+
+    /// What stays on this host when its running guests have left, one line each.
+    ///
+    /// # Errors
+    /// libvirt or a file system does not answer.
+    pub async fn leftovers(&self) -> Result<Vec<String>> {
+        let (saved, mut lines) = (self.libvirt.list(Listed::Saved).await.map_err(explain)?, Vec::new());
+        for guest in self.libvirt.list(Listed::Inactive).await.map_err(explain)? {
+            let state = if saved.contains(&guest) { "saved" } else { "shut off" };
+            lines.extend(
+                self.domain(guest)
+                    .await?
+                    .map(|it| format!("{} is {state}, and was not moved", it.inventory.name)),
+            );
+        }
+        lines.sort();
+        let mut ledger = self.ledger.lock().await;
+        if ledger.files.is_empty() {
+            return Ok(lines);
+        }
+        let (claimed, mut spent) = (self.claims().await?.all(), Vec::new());
+        for entry in &ledger.files {
+            // A file that a guest uses again must not be called old.
+            let is_used = match self.look(&entry.copy.path).await?.1 {
+                Found::Nothing => true,
+                Found::Hidden => claimed.contains(&entry.copy.path),
+                Found::File(stamp) => self.is_among(&entry.copy.path, stamp, &claimed).await?,
+            };
+            if !is_used {
+                lines.push(entry.describe());
+            } else if entry.state == State::Left {
+                spent.push(entry.clone());
+            }
+        }
+        if !spent.is_empty() {
+            ledger.files.retain(|it| !spent.contains(it));
+            ledger.save().await?;
+        }
+        Ok(lines)
+    }
+}

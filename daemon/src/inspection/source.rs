@@ -1,0 +1,142 @@
+//! The source's report: the inventory of one of this host's guests.
+
+use super::domain::{Domain, layer};
+use super::poison::SAFE_QEMU;
+use super::{Inspector, Result, explain, host_cpu};
+use crate::libvirt::lookups::{Listed, Lookups};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
+use trimtab_policy::cluster::migration::Disks;
+use trimtab_policy::cluster::safety::{Disk, Inventory, Role, Source, Tie};
+use trimtab_policy::units::GuestId;
+
+/// A guest tells no sizes while another query has its monitor, so it is asked this often, with this pause.
+const SIZE_TRIES: (u32, Duration) = (8, Duration::from_millis(150));
+
+/// The settings that decide what a move needs of a guest.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Conditions {
+    /// `cluster.disks`.
+    pub disks: Disks,
+    /// `cluster.migrate_uri` says `rdma://`.
+    pub is_rdma: bool,
+}
+
+impl<L: Lookups> Inspector<L> {
+    /// Everything that a running guest has. Also returns what its XML said, for [`Self::is_unchanged`].
+    ///
+    /// # Errors
+    /// libvirt or a file system does not answer, or the guest has ended.
+    pub async fn inventory(&self, guest: GuestId, conditions: Conditions) -> Result<(Inventory, Domain)> {
+        let domain = self.domain(guest).await?.filter(|it| it.run.is_some()).ok_or("it has ended")?;
+        let (libvirt, qemu) = self.libvirt.versions().await.map_err(explain)?;
+        let cpu = domain.has_host_cpu.then(host_cpu);
+        let mut it = Inventory { guest, setting: conditions.disks, libvirt, cpu, ..domain.inventory.clone() };
+        it.ties.extend(self.bookkeeping(guest).await?);
+        it.ties.extend(self.poisoned(&domain, qemu).await);
+        if conditions.is_rdma && !domain.has_hard_limit {
+            let why = "a move over RDMA needs a hard_limit for its memory: virsh memtune".to_owned();
+            it.ties.push(Tie { token: None, why });
+        }
+        for disk in it.disks.iter_mut().filter(|disk| disk.role == Role::Defined) {
+            self.complete_chain(disk).await?;
+        }
+        for layer in
+            it.disks.iter_mut().flat_map(|disk| &mut disk.chain).chain(&mut it.nvram).chain(&mut it.tpm)
+        {
+            layer.sight = self.sight(&layer.source).await?;
+        }
+        it.needs = self.presences(&it.needs).await?;
+        if conditions.disks == Disks::Copied {
+            self.measure(&mut it).await?;
+        }
+        if !it.fits_frame() {
+            let why = "it has too many images to describe to another host: merge its overlays".to_owned();
+            it.ties.push(Tie { token: None, why });
+        }
+        Ok((it, domain))
+    }
+
+    /// Checks that nobody has changed a guest since its inventory was taken. Once the migration runs, libvirt lets nobody.
+    ///
+    /// # Errors
+    /// It has changed, or libvirt does not answer.
+    pub async fn is_unchanged(&self, judged: &Inventory, before: &Domain) -> Result<()> {
+        let ties = self.bookkeeping(judged.guest).await?;
+        let is_same = ties.iter().all(|tie| judged.ties.contains(tie))
+            && self.domain(judged.guest).await?.as_ref() == Some(before);
+        if is_same { Ok(()) } else { Err("it was changed while it was checked".to_owned()) }
+    }
+
+    /// What libvirt records about a guest beside its XML, and drops or refuses in a migration.
+    async fn bookkeeping(&self, guest: GuestId) -> Result<Vec<Tie>> {
+        let mut ties = Vec::new();
+        for (which, token, why) in [
+            (Listed::WithSnapshots, None, "libvirt moves no guest that has snapshots: virsh snapshot-delete"),
+            (
+                Listed::WithCheckpoints,
+                Some("checkpoints"),
+                "its backup checkpoints would be lost, and its next backup would have to be a full one: virsh checkpoint-delete",
+            ),
+        ] {
+            if self.libvirt.list(which).await.map_err(explain)?.contains(&guest) {
+                ties.push(Tie { token: token.map(str::to_owned), why: why.to_owned() });
+            }
+        }
+        Ok(ties)
+    }
+
+    async fn poisoned(&self, domain: &Domain, qemu: u64) -> Option<Tie> {
+        let pid_file = self.pid_dir.join(format!("{}.pid", domain.inventory.name));
+        let started = std::fs::metadata(pid_file).and_then(|file| file.modified()).ok();
+        let kib = self.poison.lock().await.threatens(Path::new("/"), started)?;
+        // libvirt tells the version that is installed. A guest that is older than the program runs an earlier one.
+        let program = domain.emulator.as_ref().and_then(|path| std::fs::metadata(path).ok());
+        let installed = program.map(|file| UNIX_EPOCH + Duration::from_secs(file.ctime().unsigned_abs()));
+        let is_safe =
+            domain.is_kvm && qemu >= SAFE_QEMU && installed.zip(started).is_some_and(|(a, b)| a < b);
+        let why = format!(
+            "{kib} KiB of this host's memory are poisoned, and its qemu would crash if it had to copy them: shut it down instead"
+        );
+        (!is_safe).then(|| Tie { token: Some("poisoned-memory".to_owned()), why })
+    }
+
+    /// Adds the backing files of a disk that qemu has not opened, which its XML need not list.
+    async fn complete_chain(&self, disk: &mut Disk) -> Result<()> {
+        let [top] = &disk.chain[..] else { return Ok(()) };
+        let Some(path) = self.path(&top.source).await?.filter(|_| disk.format != "raw") else {
+            return Ok(());
+        };
+        let unread = || {
+            vec![Source::Other(format!(
+                "whatever backing file {path} has, which only a storage pool can tell"
+            ))]
+        };
+        let found = self
+            .backing_files(&path)
+            .await?
+            .map_or_else(unread, |all| all.into_iter().map(Source::File).collect());
+        disk.chain.extend(found.into_iter().map(layer));
+        Ok(())
+    }
+
+    /// Fills in the sizes of the disks that could be copied.
+    async fn measure(&self, it: &mut Inventory) -> Result<()> {
+        for _ in 0..SIZE_TRIES.0 {
+            let is_open = |disk: &Disk| disk.role == Role::Writable && disk.capacity_bytes.is_none();
+            if !it.disks.iter().any(is_open) {
+                break;
+            }
+            let mut sizes = self.libvirt.disk_sizes(it.guest).await.map_err(explain)?;
+            for disk in it.disks.iter_mut().filter(|disk| is_open(disk)) {
+                let size = sizes.remove(&disk.name).unwrap_or_default();
+                (disk.capacity_bytes, disk.used_bytes) = (size.capacity_bytes, size.used_bytes);
+            }
+            if it.disks.iter().any(is_open) {
+                tokio::time::sleep(SIZE_TRIES.1).await;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,267 @@
+//! What is read from a domain's XML, and what becomes of real files in a fake's pool. Whole moves are tested on real hosts.
+
+use super::*;
+use crate::libvirt::fake::{FakeGuest, FakeHypervisor};
+use crate::libvirt::lookups::{Definitions, Listed, Network};
+use std::fs;
+use tempfile::TempDir;
+use trimtab_policy::cluster::migration::Disks;
+use trimtab_policy::cluster::peer::HostId;
+use trimtab_policy::cluster::promise::MoveId;
+use trimtab_policy::cluster::safety::{Inventory, Passage, Role, judge_alone};
+
+const G: GuestId = GuestId([7; 16]);
+const OTHER: GuestId = GuestId([8; 16]);
+const COPIED: Conditions = Conditions { disks: Disks::Copied, is_rdma: false };
+
+fn id(count: u32) -> MoveId {
+    MoveId { host: HostId(1), boot: 1, count }
+}
+
+fn read(current: &str, stored: Option<&str>) -> Inventory {
+    let whole =
+        |inner: &str| format!("<domain xmlns:qemu='q' xmlns:t='urn:trimtab:guest:1'>{inner}</domain>");
+    Domain::parse(&Definitions { current: whole(current), stored: stored.map(whole) }).unwrap().inventory
+}
+
+fn disk(path: &str) -> String {
+    format!("<disk type='file'><driver type='raw'/><source file='{path}'/><target dev='vda'/></disk>")
+}
+
+#[test]
+fn a_guest_as_virt_install_makes_it_has_no_ties() {
+    let guest = read(
+        "<metadata><libosinfo xmlns='o'><os/></libosinfo></metadata><memory>1</memory><vcpu>1</vcpu><resource><partition/></resource>
+        <os firmware='efi'><type>hvm</type><firmware><feature/></firmware><loader readonly='yes' type='pflash'>/CODE</loader>
+        <nvram template='/VARS'>/g_VARS.fd</nvram><boot/></os><features><acpi/><hyperv><relaxed/></hyperv><smm/></features>
+        <cputune><shares/><vcpupin/><emulator_quota/></cputune><cpu/><clock><timer/></clock><pm><suspend-to-mem/></pm><devices>
+        <disk type='file'><driver type='qcow2'/><source file='/top'/><backingStore type='file'><format/><source file='/base'/>
+        <backingStore/></backingStore><target dev='vda'/><iotune><total_bytes_sec_max/></iotune><alias/><address/></disk>
+        <disk type='file' device='cdrom'><source index='1'/><target dev='sda'/><readonly/></disk><controller><model/></controller>
+        <interface type='bridge'><mac/><source bridge='br0'/><model/><filterref filter='clean'/></interface>
+        <serial type='pty'><source/><target><model/></target></serial><channel type='unix'><source mode='bind'/></channel>
+        <input type='tablet'/><tpm><backend type='emulator'/></tpm><graphics type='spice'><listen/><image/></graphics>
+        <sound/><audio type='spice'/><video><model/></video><redirdev type='spicevmc'/><watchdog/><memballoon><stats/></memballoon>
+        <rng><backend model='random'>/dev/urandom</backend></rng></devices><seclabel><label/></seclabel>",
+        None,
+    );
+    assert_eq!(guest.ties, []);
+    let tpm = format!("/var/lib/libvirt/swtpm/{}", guest.guest);
+    assert_eq!(
+        guest.layers().map(|it| it.source.to_string()).collect::<Vec<_>>(),
+        ["/top", "/base", "/g_VARS.fd", &tpm]
+    );
+    let needs = [Need::Port("br0".into()), Need::File("/CODE".into()), Need::Filter("clean".into())];
+    assert_eq!(Vec::from_iter(guest.needs.into_keys()), needs);
+}
+
+#[test]
+fn what_is_tied_to_a_host_or_unknown_keeps_a_guest_until_it_is_allowed() {
+    let device = |xml: &str| format!("<devices>{xml}</devices>");
+    for (xml, token) in [
+        (device("<hostdev><source><address/></source></hostdev>"), "hostdev"),
+        (device("<filesystem/>"), "filesystem"),
+        (device("<teleporter/>"), "teleporter"),
+        (device("<disk><source><reservations/></source></disk>"), "reservations"),
+        (device("<memory model='nvdimm'><source><path>/p</path></source></memory>"), "path"),
+        (device("<interface type='user'/>"), "network:user"),
+        (device("<interface type='vhostuser'/>"), "interface:vhostuser"),
+        (device("<serial type='dev'/>"), "serial"),
+        (device("<channel type='unix'><source mode='connect'/></channel>"), "channel"),
+        (device("<input type='evdev'/>"), "input"),
+        (device("<graphics type='spice'><gl enable='yes'/></graphics>"), "graphics"),
+        (device("<tpm><backend type='passthrough'/></tpm>"), "tpm"),
+        ("<os><loader type='pflash'>/f</loader></os>".to_owned(), "loader"),
+        ("<features><warp/></features>".to_owned(), "warp"),
+        ("<qemu:commandline><qemu:arg/></qemu:commandline>".to_owned(), "commandline"),
+    ] {
+        for guest in [read(&xml, None), read("", Some(&xml))] {
+            let why = judge_alone(&guest).unwrap_err();
+            assert!(why.ends_with(&format!("<allow>{token}</allow>)")) && !why.contains(';'), "{why}");
+        }
+        let allowed = format!("<metadata><t:guest><t:allow>{token}</t:allow></t:guest></metadata>{xml}");
+        assert_eq!(judge_alone(&read(&allowed, None)), Ok(()));
+    }
+}
+
+#[test]
+fn a_disk_that_is_only_in_the_definition_is_listed() {
+    let devices = |disks: &[&str]| {
+        format!("<devices>{}</devices>", disks.iter().map(|it| disk(it)).collect::<String>())
+    };
+    let guest = read(&devices(&["/a"]), Some(&devices(&["/a", "/b"])));
+    assert_eq!(guest.disks.iter().map(|it| &it.role).collect::<Vec<_>>(), [&Role::Writable, &Role::Defined]);
+}
+
+#[test]
+fn the_files_of_a_node_are_left_to_its_service() {
+    let rest = "<os><kernel>/k</kernel></os><devices><disk><source file='/image'/><readonly/></disk><filesystem><source/></filesystem>
+        <serial type='unix'><source mode='connect'/></serial></devices>";
+    let node = read(&format!("<metadata><node xmlns='{}'/></metadata>{rest}", domain::NODE_NAMESPACE), None);
+    let counts = |it: Inventory| (it.disks.len(), it.needs.len(), it.ties.len());
+    assert_eq!((counts(node), counts(read(rest, None))), ((0, 0, 0), (1, 1, 2)));
+}
+
+/// A host with one pool.
+struct Host {
+    dir: TempDir,
+    libvirt: FakeHypervisor,
+}
+
+impl Host {
+    fn new() -> Self {
+        let (dir, libvirt) = (tempfile::tempdir().unwrap(), FakeHypervisor::new());
+        let pool =
+            Pool { name: "images".into(), dir: dir.path().to_str().unwrap().into(), ..Pool::default() };
+        libvirt.stock(|it| it.pools.push(pool));
+        Self { dir, libvirt }
+    }
+
+    /// A daemon that has just started.
+    fn daemon(&self) -> Inspector<FakeHypervisor> {
+        Inspector::new(Arc::new(self.libvirt.clone()), self.dir.path(), self.dir.path().into())
+    }
+
+    fn path(&self, name: &str) -> String {
+        self.dir.path().join(name).to_str().unwrap().to_owned()
+    }
+
+    fn define(&self, guest: GuestId, devices: String) {
+        self.libvirt.stock(|it| it.devices.insert(guest, devices));
+    }
+
+    /// Runs the guest on `a.raw` and has it leave. Returns its inventory as another host, with a file of its own, would send it.
+    async fn send_away(&self) -> Inventory {
+        fs::write(self.path("a.raw"), "old").unwrap();
+        self.define(G, disk(&self.path("a.raw")));
+        self.libvirt.add(G, FakeGuest::new("g", 1, 1));
+        let (mut guest, _) = self.daemon().inventory(G, COPIED).await.unwrap();
+        self.libvirt.remove(G);
+        self.libvirt.stock(|it| it.devices.remove(&G));
+        let Sight::Path(_, Found::File(stamp)) = &mut guest.disks[0].chain[0].sight else {
+            panic!("not found")
+        };
+        stamp.inode = Some((0, 0));
+        guest
+    }
+
+    /// The same, but the ledger knows of it.
+    async fn with_old_copy() -> (Self, Inventory) {
+        let host = Self::new();
+        let guest = host.send_away().await;
+        let passage = host.daemon().judge(&guest).await.unwrap();
+        host.daemon().record_departure(id(1), &guest, &passage).await.unwrap();
+        let lines = host.daemon().record_end(id(1), Ending::Moved).await.unwrap();
+        assert_eq!(lines, [format!("an old copy of disk vda of g is in {}", host.path("a.raw"))]);
+        (host, guest)
+    }
+}
+
+fn target(passage: &Passage) -> (&str, bool) {
+    (passage.copies[0].path.rsplit('/').next().unwrap(), passage.copies[0].is_new)
+}
+
+#[tokio::test]
+async fn a_copy_gets_a_new_file_which_goes_again_if_the_guest_stays() {
+    let host = Host::new();
+    let guest = host.send_away().await;
+    // Another guest will create this one some day.
+    host.define(OTHER, disk(&host.path("a-g.raw")));
+    assert_eq!(target(&host.daemon().prepare(id(2), &guest).await.unwrap()), ("a-g-2.raw", true));
+    let is_there = || Path::new(&host.path("a-g-2.raw")).exists();
+    assert!(host.daemon().abandon(id(3)).await.unwrap().is_empty() && is_there());
+    host.define(G, String::new());
+    host.libvirt.add(G, FakeGuest::new("g", 1, 1));
+    assert!(host.daemon().abandon(id(2)).await.is_err() && is_there());
+    host.libvirt.remove(G);
+    assert!(host.daemon().abandon(id(2)).await.unwrap().len() == 1 && !is_there());
+    assert_eq!(fs::read(host.path("a.raw")).unwrap(), b"old");
+}
+
+#[tokio::test]
+async fn a_file_is_not_deleted_once_it_may_be_somebodys() {
+    for case in ["arrived", "defined", "replaced"] {
+        let host = Host::new();
+        let (guest, path) = (host.send_away().await, host.path("a-g.raw"));
+        host.daemon().prepare(id(2), &guest).await.unwrap();
+        match case {
+            "arrived" => drop(host.daemon().record_end(id(2), Ending::Moved).await.unwrap()),
+            "defined" => host.define(G, disk(&path)),
+            _ => fs::rename(host.path("a.raw"), &path).unwrap(),
+        }
+        host.daemon().abandon(id(2)).await.unwrap();
+        assert!(Path::new(&path).exists(), "{case}");
+    }
+}
+
+#[tokio::test]
+async fn an_old_copy_is_named_reused_and_never_deleted() {
+    let (host, guest) = Host::with_old_copy().await;
+    for count in [2, 3] {
+        assert_eq!(host.daemon().leftovers().await.unwrap().len(), 1);
+        assert_eq!(target(&host.daemon().prepare(id(count), &guest).await.unwrap()), ("a.raw", false));
+        fs::write(host.path("a.raw"), "half of the new").unwrap();
+        host.daemon().abandon(id(count)).await.unwrap();
+    }
+    host.define(OTHER, disk(&host.path("a.raw")));
+    assert_eq!(host.daemon().leftovers().await.unwrap(), ["off is shut off, and was not moved"]);
+}
+
+#[tokio::test]
+async fn an_old_copy_that_somebody_has_taken_is_left_alone() {
+    for case in ["written", "defined", "linked", "under an overlay", "another guest comes"] {
+        let (host, mut guest) = Host::with_old_copy().await;
+        let (old, new) = (host.path("a.raw"), host.path("b"));
+        // Linux stamps files by a clock that ticks every few milliseconds.
+        std::thread::sleep(std::time::Duration::from_millis(20));
+        match case {
+            "written" => fs::write(&old, "new").unwrap(),
+            "defined" => host.define(OTHER, disk(&old)),
+            "linked" => std::os::unix::fs::symlink(&old, &new).unwrap(),
+            "under an overlay" => {
+                let length = (old.len() as u32).to_be_bytes();
+                fs::write(
+                    &new,
+                    [&b"QFI\xfb\0\0\0\x03"[..], &20u64.to_be_bytes(), &length, old.as_bytes()].concat(),
+                )
+                .unwrap();
+            }
+            _ => guest.guest = OTHER,
+        }
+        if Path::new(&new).exists() {
+            host.define(OTHER, disk(&new).replace("'raw'", "'qcow2'"));
+        }
+        assert_eq!(target(&host.daemon().prepare(id(2), &guest).await.unwrap()), ("a-g.raw", true), "{case}");
+    }
+}
+
+#[tokio::test]
+async fn a_target_is_reminded_only_of_moves_that_have_surely_failed() {
+    let host = Host::new();
+    for (count, ending) in [(1, Ending::Moved), (2, Ending::Stayed), (3, Ending::Unclear)] {
+        host.daemon().record_request(id(count), HostId(2)).await.unwrap();
+        host.daemon().record_end(id(count), ending).await.unwrap();
+    }
+    assert_eq!(host.daemon().failed_moves().await, [(id(2), HostId(2))]);
+    host.daemon().record_abandoned(id(2)).await.unwrap();
+    assert_eq!(host.daemon().failed_moves().await, []);
+}
+
+#[tokio::test]
+async fn what_libvirt_keeps_beside_the_xml_counts_and_so_does_a_late_change() {
+    let host = Host::new();
+    host.libvirt.add(G, FakeGuest::new("g", 1, 1));
+    host.define(G, String::new());
+    let (guest, domain) = host.daemon().inventory(G, COPIED).await.unwrap();
+    assert_eq!(host.daemon().is_unchanged(&guest, &domain).await, Ok(()));
+    host.libvirt.stock(|it| it.listed.insert(Listed::WithCheckpoints, vec![G]));
+    assert!(host.daemon().is_unchanged(&guest, &domain).await.is_err());
+    let (guest, domain) = host.daemon().inventory(G, COPIED).await.unwrap();
+    host.define(G, "<interface type='bridge'><source bridge='virbr0'/></interface>".into());
+    assert!(host.daemon().is_unchanged(&guest, &domain).await.is_err());
+    let nat = Network { name: "default".into(), bridge: Some("virbr0".into()), ends_at_host: true };
+    host.libvirt.stock(|it| it.networks.push(nat));
+    let (guest, _) = host.daemon().inventory(G, Conditions { is_rdma: true, ..COPIED }).await.unwrap();
+    let why = judge_alone(&guest).unwrap_err();
+    assert!(["checkpoints", "hard_limit", "network default"].iter().all(|word| why.contains(word)), "{why}");
+}

@@ -1,0 +1,105 @@
+//! Points a domain's XML at the files that the target of a move has chosen.
+
+use super::definition::child;
+use super::escape;
+use roxmltree::{Document, Node};
+use std::ops::Range;
+use trimtab_policy::cluster::safety::{Passage, Source, own_nvram};
+
+/// The XML for the target; `None` if nothing has to change.
+///
+/// A copy holds its whole chain, so it loses its backing files. Disks are matched by their image, because the stored definition may
+/// have it under another target name.
+pub(super) fn relocated(xml: &str, passage: &Passage) -> Option<String> {
+    let document = Document::parse(xml).ok()?;
+    let domain = document.root_element();
+    let mut changes: Vec<(Range<usize>, String)> = Vec::new();
+    for disk in child(domain, "devices")?.children().filter(|node| node.has_tag_name("disk")) {
+        let Some(source) = child(disk, "source") else { continue };
+        let has = |name: &str, value: &str| source.attribute(name) == Some(value);
+        let change = passage.copies.iter().find_map(|copy| match &copy.from {
+            Source::File(path) if has("file", path) => Some(("file", copy.path.as_str())),
+            Source::Volume(pool, name) if has("pool", pool) && has("volume", name) => {
+                Some(("volume", copy.path.rsplit('/').next()?))
+            }
+            _ => None,
+        });
+        let Some((name, value)) = change else { continue };
+        changes.extend(set(source, name, value));
+        changes.extend(
+            child(disk, "backingStore").filter(Node::has_children).map(|it| (it.range(), String::new())),
+        );
+    }
+    if let Some((nvram, path)) =
+        child(domain, "os").and_then(|os| child(os, "nvram")).zip(passage.nvram.as_deref())
+    {
+        // The target either keeps the path or takes the one that is named after the guest.
+        let name = child(domain, "name").and_then(|name| name.text()).unwrap_or_default();
+        match child(nvram, "source") {
+            _ if path != own_nvram(name, path) => {}
+            Some(source) => changes.extend(set(source, "file", path)),
+            None => changes.extend(
+                nvram.first_child().filter(|it| it.text() != Some(path)).map(|it| (it.range(), escape(path))),
+            ),
+        }
+    }
+    changes.sort_by_key(|(place, _)| place.start);
+    let mut rest = xml.to_owned();
+    changes.iter().rev().for_each(|(place, text)| rest.replace_range(place.clone(), text));
+    (!changes.is_empty()).then_some(rest)
+}
+
+/// The change that gives an element's attribute another value.
+fn set(node: Node<'_, '_>, name: &str, value: &str) -> Option<(Range<usize>, String)> {
+    let attribute = node.attribute_node(name).filter(|it| it.value() != value)?;
+    Some((attribute.range(), format!("{name}='{}'", escape(value))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use trimtab_policy::cluster::safety::DiskCopy;
+
+    fn passage(from: Source, path: &str) -> Passage {
+        let copy = DiskCopy {
+            disk: "vda".into(),
+            from,
+            pool: "p".into(),
+            path: path.into(),
+            is_new: true,
+            format: "qcow2".into(),
+            capacity_bytes: 1,
+            data_bytes: 1,
+            keeps_holes: false,
+        };
+        Passage { copies: vec![copy], ..Passage::default() }
+    }
+
+    #[test]
+    fn only_a_copied_disk_gets_its_new_file_and_loses_its_chain() {
+        let chain = "<backingStore type='file'><source file='/base'/><backingStore/></backingStore>";
+        let other = format!("<disk><source file='/b'/>{chain}</disk>");
+        let xml = |first: &str| format!("<domain><devices><disk>{first}</disk>{other}</devices></domain>");
+        let file = passage(Source::File("/a".into()), "/it's");
+        assert_eq!(
+            relocated(&xml(&format!("<source file='/a'/>{chain}")), &file),
+            Some(xml("<source file='/it&apos;s'/>"))
+        );
+        assert_eq!(relocated(&xml("<source file='/a'/>"), &passage(Source::File("/a".into()), "/a")), None);
+        let volume = passage(Source::Volume("p".into(), "a".into()), "/p/a-g");
+        assert_eq!(
+            relocated(&xml("<source pool='p' volume='a'/>"), &volume),
+            Some(xml("<source pool='p' volume='a-g'/>"))
+        );
+    }
+
+    #[test]
+    fn uefi_variables_can_get_the_guests_name() {
+        let xml = |path: &str| {
+            format!("<domain><name>g</name><os><nvram template='t'>{path}</nvram></os><devices/></domain>")
+        };
+        let to = |path: &str| Passage { nvram: Some(path.into()), ..Passage::default() };
+        assert_eq!(relocated(&xml("/n/old_VARS.fd"), &to("/n/g_VARS.fd")), Some(xml("/n/g_VARS.fd")));
+        assert_eq!(relocated(&xml("/n/old_VARS.fd"), &to("/n/old_VARS.fd")), None);
+    }
+}

@@ -1,0 +1,131 @@
+//! Decides whether a guest can change hosts without losing anything, and which of its disks are copied where.
+//!
+//! The source reports an [`Inventory`], the target its [`Findings`], and [`judge`] decides. Whatever they do not show to be safe
+//! keeps the guest where it is. Reasons are written to follow the target's name, which they call "there".
+
+mod cpu;
+mod disks;
+mod report;
+mod sight;
+mod state;
+
+pub use cpu::Cpu;
+pub use disks::file_names;
+pub use report::{
+    Disk, DiskCopy, Findings, Inventory, Layer, Need, OldCopy, Passage, Pool, Presence, Request, Response,
+    Role, Source, Tie, Twin,
+};
+pub use sight::{Found, Likeness, Mount, Server, Sight, Stamp};
+pub use state::own_nvram;
+
+/// Why little can be shown about a host whose daemon has no [`Findings`] to give.
+const TOO_OLD: &str = "trimtabd there is too old to check it: upgrade it";
+/// The most reasons that are spelled out for one guest and host.
+const MAX_REASONS: usize = 4;
+
+/// The reasons that keep a guest, without those that its admin has waived.
+struct Reasons<'a> {
+    guest: &'a Inventory,
+    all: Vec<String>,
+}
+
+impl<'a> Reasons<'a> {
+    fn new(guest: &'a Inventory) -> Self {
+        Self { guest, all: Vec::new() }
+    }
+
+    fn add(&mut self, why: String) {
+        if !self.all.contains(&why) {
+            self.all.push(why);
+        }
+    }
+
+    /// Adds a reason that `<allow>token</allow>` waives.
+    fn unless_allowed(&mut self, token: &str, why: &str) {
+        if !self.guest.allowed.contains(token) {
+            self.add(format!("{why} (to move it anyway: <allow>{token}</allow>)"));
+        }
+    }
+
+    fn end(mut self) -> Result<(), String> {
+        if self.all.len() > MAX_REASONS {
+            let more = self.all.split_off(MAX_REASONS).len();
+            self.all.push(format!("and {more} more"));
+        }
+        if self.all.is_empty() { Ok(()) } else { Err(self.all.join("; ")) }
+    }
+}
+
+/// The part of [`judge`] that needs no target, so that no host is asked about a guest that none could take.
+///
+/// # Errors
+/// What ties the guest to its host, and what would help.
+pub fn judge_alone(guest: &Inventory) -> Result<(), String> {
+    let mut reasons = Reasons::new(guest);
+    for Tie { token, why } in &guest.ties {
+        match token {
+            Some(token) => reasons.unless_allowed(token, why),
+            None => reasons.add(why.clone()),
+        }
+    }
+    for presence in guest.needs.values() {
+        if let Presence::EndsAtHost(name) = presence {
+            let why = format!(
+                "its network {name} ends at this host, so it would lose its neighbours and connections: put it on a bridge"
+            );
+            reasons.unless_allowed(&format!("network:{name}"), &why);
+        }
+    }
+    reasons.end()
+}
+
+/// Decides on one guest and one target. `there` is `None` for a target whose daemon is too old to report anything.
+///
+/// # Errors
+/// Why the guest stays, and what would help.
+pub fn judge(guest: &Inventory, there: Option<&Findings>) -> Result<Passage, String> {
+    judge_alone(guest)?;
+    let mut reasons = Reasons::new(guest);
+    if let Some(cpu) = &guest.cpu {
+        let fits = there
+            .map_or_else(|| Err(format!("it uses this host's CPU, and {TOO_OLD}")), |it| cpu.fits(&it.cpu));
+        fits.unwrap_or_else(|why| {
+            reasons.unless_allowed("cpu", &format!("{why}: give it a named CPU model"))
+        });
+    }
+    if let Some(there) = there {
+        judge_twin(there, &mut reasons);
+        judge_needs(there, &mut reasons);
+    }
+    let (copies, vouches) = disks::judge(there, &mut reasons);
+    let nvram = state::judge_nvram(there, &mut reasons);
+    state::judge_tpm(there, &mut reasons);
+    reasons.end().map(|()| Passage { copies, vouches, nvram })
+}
+
+fn judge_twin(there: &Findings, reasons: &mut Reasons<'_>) {
+    let why = match there.twin {
+        None => return,
+        Some(Twin::Name) => "another guest there has its name: rename one of them",
+        Some(Twin::Active) => "a guest with its UUID is active there",
+        // The next start would continue from that memory, on disks that have changed since.
+        Some(Twin::Saved) => "an older state of it is saved there: virsh managedsave-remove",
+    };
+    reasons.add(why.to_owned());
+}
+
+fn judge_needs(there: &Findings, reasons: &mut Reasons<'_>) {
+    for (need, here) in &reasons.guest.needs {
+        match there.needs.get(need) {
+            Some(Presence::EndsAtHost(name)) => {
+                let why = format!("its network {name} ends at that host, so it would lose its neighbours");
+                reasons.unless_allowed(&format!("network:{name}"), &why);
+            }
+            // What the source does not find either is hidden from the daemons. libvirt refuses the guest if it is missing.
+            Some(Presence::Missing) if *here != Presence::Missing || matches!(need, Need::Network(_)) => {
+                reasons.add(format!("{need} is missing there"));
+            }
+            _ => {}
+        }
+    }
+}

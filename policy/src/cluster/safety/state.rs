@@ -1,0 +1,70 @@
+//! Judges UEFI variables and TPM state. qemu carries both in its stream; the danger is in what happens to their files.
+
+use super::disks::likeness;
+use super::report::{Findings, Source};
+use super::sight::{Likeness, Mount};
+use super::{Reasons, TOO_OLD};
+
+/// libvirt 9.0 deletes a shared TPM state when a move fails, on any file system (`qemuMigrationDstFinishActive`). This version
+/// keeps it on those that it recognises.
+const KEEPS_SHARED_TPM: u64 = 11_003_000;
+
+/// The path, beside `path`, that libvirt gives to the UEFI variables of a guest with this name.
+pub fn own_nvram(guest: &str, path: &str) -> String {
+    let dir = path.rsplit_once('/').map_or("", |(dir, _)| dir);
+    format!("{dir}/{guest}_VARS.{}", if path.ends_with(".qcow2") { "qcow2" } else { "fd" })
+}
+
+/// Returns the target's file for the variables, which qemu overwrites; `None` if it needs none.
+pub(super) fn judge_nvram(there: Option<&Findings>, reasons: &mut Reasons<'_>) -> Option<String> {
+    let guest = reasons.guest;
+    let layer = guest.nvram.as_ref().filter(|it| likeness(it, there) != Likeness::Same)?;
+    let Source::File(path) = &layer.source else {
+        let why =
+            format!("its UEFI variables ({}) cannot be shown to be the same storage there", layer.source);
+        reasons.unless_allowed("nvram", &why);
+        return None;
+    };
+    let own = own_nvram(&guest.name, path);
+    let Some(there) = there else {
+        let why = format!("its UEFI variables would overwrite any {path} there, and {TOO_OLD}");
+        reasons.unless_allowed("nvram", &why);
+        return None;
+    };
+    let is_free = there.vacant.contains(path) || there.old_copies.iter().any(|old| old.path == *path);
+    // libvirt's directory is closed to the daemon. A file with the guest's name that no other guest claims is the guest's.
+    let found =
+        [is_free.then_some(path), Some(&own)].into_iter().flatten().find(|it| !there.claimed.contains(*it));
+    if found.is_none() {
+        reasons.add(format!(
+            "its UEFI variables would overwrite {own}, which another guest there uses: rename that file"
+        ));
+    }
+    found.cloned()
+}
+
+/// libvirt deletes the state on the host that the guest leaves, or fails to reach. If it is shared, that is the only one.
+pub(super) fn judge_tpm(there: Option<&Findings>, reasons: &mut Reasons<'_>) {
+    let guest = reasons.guest;
+    let Some(layer) = &guest.tpm else { return };
+    let path = layer.source.to_string();
+    let Some(there) = there else {
+        return reasons.add(format!("its TPM state may be shared, and {TOO_OLD}"));
+    };
+    let other = there.sights.get(&layer.source);
+    let mounts = layer.sight.mount().zip(other.and_then(|it| it.mount()));
+    let both = |is: fn(&Mount) -> bool| mounts.is_some_and(|(a, b)| is(a) && is(b));
+    let is_kept = both(Mount::is_recognised) && guest.libvirt.min(there.libvirt) >= KEEPS_SHARED_TPM;
+    match likeness(layer, Some(there)) {
+        Likeness::Same if is_kept => {}
+        // A network file system may not show a new directory at once.
+        Likeness::Distinct if both(Mount::is_local) => {
+            if !path.contains(&guest.guest.to_string()) && !there.vacant.contains(&path) {
+                reasons.add(format!("its TPM state would overwrite {path} there: remove that"));
+            }
+        }
+        _ => reasons.add(format!(
+            "its TPM state ({path}) may be shared with that host, where libvirt would delete it: keep it on each host's own disk"
+        )),
+    }
+}

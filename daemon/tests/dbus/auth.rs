@@ -15,7 +15,7 @@ fn policy_file() -> &'static Path {
 }
 
 /// Every mutating command and its action.
-const MUTATING: [(&[&str], &str); 11] = [
+const MUTATING: [(&[&str], &str); 12] = [
     (&["mode", "observe"], "org.trimtab1.set-mode"),
     (&["pause"], "org.trimtab1.pause"),
     (&["pause", "--restore"], "org.trimtab1.pause"),

@@ -6,8 +6,8 @@ use clap::{Parser, Subcommand, ValueEnum};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use trimtab_tests::scenario::{
-    balance, bench, cluster, demo, exit_status, finish, hosts, lab, machines, moved, shares, still, turns,
-    vcluster,
+    balance, bench, cluster, demo, disks, exit_status, finish, hosts, lab, machines, moved, shares, still,
+    turns, vcluster,
 };
 use trimtab_tests::{Testbed, testbed};
 
@@ -59,6 +59,15 @@ enum Command {
         /// Write the results to FILE as [{"name","value","bound","unit","pass"}]
         #[arg(long, value_name = "FILE")]
         json: Option<PathBuf>,
+    },
+    /// Evacuate 100 random pairs of hosts, and check that nobody loses data
+    Disks {
+        /// Write the results to FILE as [{"name","value","bound","unit","pass"}]
+        #[arg(long, value_name = "FILE")]
+        json: Option<PathBuf>,
+        /// The number of the first pair, which is also its seed
+        #[arg(long, default_value_t = 0, value_name = "N")]
+        first: u32,
     },
     /// Benchmark virtual clusters: time to a job's output, image distribution, cleanup after faults
     Vcluster {
@@ -195,6 +204,7 @@ fn main() -> ExitCode {
         Command::Still { json } => still::run(json.as_deref()),
         Command::Faults { json } => moved::faults(json.as_deref()),
         Command::Moves { json } => moved::moves(json.as_deref()),
+        Command::Disks { json, first } => disks::random::bench((*first).into(), json.as_deref()),
         Command::Stranger { .. } | Command::Finish { .. } | Command::Nodes { .. } => Ok(true),
         Command::Bench { json, part } => bench::run(json.as_deref(), part),
     };

@@ -12,6 +12,7 @@ pub mod budget;
 pub mod cluster;
 pub mod course;
 pub mod demo;
+pub mod disks;
 pub mod faults;
 pub mod finish;
 pub mod hosts;

@@ -8,10 +8,11 @@ use serde_json::Value;
 use std::process::Command;
 
 /// The parts with real hosts, each with the command of the scenario program.
-const LIVE: [(&str, &str); 8] = [
+const LIVE: [(&str, &str); 9] = [
     ("live", "cluster"),
     ("faults", "faults"),
     ("moves", "moves"),
+    ("disks", "disks"),
     ("balance", "balance"),
     ("still", "still"),
     ("health", "health"),

@@ -35,6 +35,9 @@ const COMMON: &[Entry] = &[
     ("e2fsprogs", Purpose::Host),
     // Certificates for encrypted migration.
     ("openssl", Purpose::Host),
+    // An emulated TPM, whose state has to survive a move.
+    ("swtpm", Purpose::Host),
+    ("swtpm-tools", Purpose::Host),
     // Root images for virtual cluster nodes, and access to the nodes.
     ("squashfs-tools", Purpose::Host),
     ("openssh-client", Purpose::Host),

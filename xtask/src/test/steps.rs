@@ -9,12 +9,13 @@ use std::process::Command;
 /// The package that needs an MPI library to build.
 const MPI: &str = "trimtab-bench";
 
-/// One live test per component, as (test target, name filter): the lab, tuning, migration, the package under systemd
+/// One live test per component, as (test target, name filter): the lab, tuning, migration, copied disks, the package under systemd
 /// and virtual clusters. These run before every commit and in each additional environment.
-const ONE_OF_EACH_PART: [(&str, &str); 5] = [
+const ONE_OF_EACH_PART: [(&str, &str); 6] = [
     ("lab", "ssh::"),
     ("live_daemon", "live_every_change_is_on_record_and_can_be_reverted"),
     ("live_moves", "live_a_guest_leaves_its_host"),
+    ("live_moves_cases", "live_only_the_local_disk_is_copied"),
     ("live_systemd", ""),
     ("live_vcluster", "live_a_job_runs"),
 ];
@@ -78,7 +79,9 @@ pub(super) fn all(args: &Args) -> Result<Vec<Step>> {
                 (None, None) => continue,
             };
             let mut command = workspace::all_crates("test");
-            command.args(["--test", target, "--", wanted, "--test-threads=1"]);
+            // These cases mostly wait, and their guests take next to no CPU time.
+            let threads = if target == "live_moves_cases" { "--test-threads=3" } else { "--test-threads=1" };
+            command.args(["--test", target, "--", wanted, threads]);
             if !args.all && args.filter.is_none() && std::env::var_os("TRIMTAB_FAULTS").is_none() {
                 // One fault during a migration instead of four.
                 command.env("TRIMTAB_FAULTS", "SourceKilled");

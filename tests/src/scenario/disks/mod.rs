@@ -1,0 +1,10 @@
+//! Whether moves cost anybody data: two hosts that are reused from case to case, and guests that start within milliseconds.
+//!
+//! Must not: ask Trimtab what a guest has or where it may go. Disks are found in libvirt's definitions and read with qemu-img.
+
+mod hosts;
+pub mod random;
+mod scribe;
+
+pub use hosts::{Evacuation, Files, Hosts, LOCAL, NBD_SERVER};
+pub use scribe::{Scribe, Work, wrong_bytes};

@@ -1,0 +1,177 @@
+//! Every move ends: at a limit, when it is cancelled, or with its guest on the target however slow that is.
+
+use super::{has_stayed, leave, start, with_hosts};
+use std::time::{Duration, Instant};
+use trimtab_tests::scenario::disks::{Hosts, LOCAL, Scribe, Work};
+use trimtab_tests::testbed::wait_for;
+
+/// A guest that changes 4 MiB of memory all the time never converges at this rate.
+const NARROW: &str = "bandwidth_mib_per_s = 2";
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// How far qemu throttles the guest, in percent.
+fn throttle(hosts: &Hosts, guest: &str) -> u32 {
+    let job = hosts.host(0).virsh(&[&format!("domjobinfo {guest}")]).unwrap_or_default();
+    let figure = job.lines().find_map(|line| line.strip_prefix("Auto converge throttle:"));
+    figure.map_or(0, |figure| figure.trim().parse().unwrap())
+}
+
+/// Asserts that the guest runs on the first host only, and that qemu neither migrates nor throttles it.
+#[track_caller]
+fn runs_at_full_speed(hosts: &Hosts, guest: &str) {
+    let qemu = hosts.host(0).virsh(&[&format!("qemu-monitor-command {guest} query-migrate")]).unwrap();
+    assert!(qemu.contains("\"status\":\"cancelled\"") && !qemu.contains("throttle"), "{qemu}");
+    assert_eq!(hosts.host(1).virsh(&["list --all --name"]).unwrap().trim(), "");
+    hosts.goes_on(guest).unwrap();
+}
+
+/// Starts an evacuation, and waits until the move has come this far.
+fn evacuate_until(hosts: &Hosts, what: &str, has_come: impl Fn() -> bool) {
+    hosts.wait_until_known(0).unwrap();
+    hosts.ctl(0, &["evacuate"]).unwrap();
+    let state = || if has_come() { Ok(()) } else { Err(format!("{:?}", hosts.last_move(0))) };
+    wait_for(what, PATIENCE, state).unwrap();
+}
+
+/// Starts the guest `log` with a full local disk, and waits until that is being copied. Returns what it held.
+fn copy_begins(hosts: &Hosts, work: Work) -> Vec<Vec<u8>> {
+    hosts.sh(0, "head -c 16M /dev/urandom > $LOCAL/log.raw").unwrap();
+    let before = start(hosts, &Scribe::new("log", work, &hosts.disks(&[format!("{LOCAL}/log.raw")])));
+    let is_copied =
+        || hosts.last_move(0).unwrap().is_some_and(|it| it.guest == "log" && it.state.contains("MiB left"));
+    evacuate_until(hosts, "the copy", is_copied);
+    before
+}
+
+/// Waits until the target has deleted the unfinished copy.
+fn is_cleared_away(hosts: &Hosts) {
+    let is_cleared =
+        || Some(hosts.sh(1, "ls $LOCAL").unwrap()).filter(|files| !files.is_empty()).map_or(Ok(()), Err);
+    wait_for("the unfinished copy to be deleted", PATIENCE, is_cleared).unwrap();
+}
+
+#[test]
+fn live_a_guest_that_never_converges_is_given_up_at_each_limit() {
+    with_hosts("shared", |hosts| {
+        hosts.start(0, &Scribe::new("busy", Work::Churn, "")).unwrap();
+        for (settings, key, most) in [
+            (
+                "max_throttle_percent = 0\ndeadline_s_per_gib = 1",
+                "deadline of 10 s (cluster.deadline_s_per_gib)",
+                0,
+            ),
+            ("max_throttle_percent = 25", "cluster.max_throttle_percent", 30),
+            ("max_throttle_s = 1", "cluster.max_throttle_s", 50),
+        ] {
+            hosts.configure("shared", &format!("{NARROW}\n{settings}")).unwrap();
+            let (mut highest, told) = (0, std::sync::OnceLock::new());
+            std::thread::scope(|scope| {
+                let evacuation = scope.spawn(|| told.set(hosts.evacuate(0).unwrap()));
+                while !evacuation.is_finished() {
+                    highest = highest.max(throttle(hosts, "busy"));
+                    std::thread::sleep(Duration::from_millis(500));
+                }
+            });
+            println!("{key}: {:?} s, throttled by {highest} %", hosts.last_move(0).unwrap().unwrap().seconds);
+            has_stayed(hosts, told.get().unwrap(), "busy", key);
+            assert!(highest <= most && (highest > 0) == (most > 0), "{key}: {highest} %");
+            runs_at_full_speed(hosts, "busy");
+        }
+    });
+}
+
+#[test]
+fn live_a_throttled_move_is_stopped_on_either_host_and_by_uncordon() {
+    with_hosts("shared", |hosts| {
+        hosts.configure("shared", NARROW).unwrap();
+        hosts.start(0, &Scribe::new("busy", Work::Churn, "")).unwrap();
+        assert_eq!(hosts.ctl(0, &["moves", "--cancel"]).unwrap(), "No guest is on its way.\n");
+        for (host, command, state) in [
+            (0, &["moves", "--cancel", "busy"][..], "stayed: cancelled"),
+            (0, &["uncordon"], "stayed: the evacuation was called off"),
+            (1, &["moves", "--cancel", "--json"], "stayed: given up: its target has called it off"),
+        ] {
+            evacuate_until(hosts, "throttling", || throttle(hosts, "busy") > 0);
+            let unknown = hosts.ctl(host, &["moves", "--cancel", "other"]).unwrap_err().to_string();
+            assert!(unknown.contains("exit status: 5"), "{unknown}");
+            let stopped = Instant::now();
+            let said = hosts.ctl(host, command).unwrap();
+            let is_over =
+                || hosts.last_move(0).unwrap().filter(|it| it.seconds.is_some()).ok_or_else(String::new);
+            let over = wait_for("the end of the move", Duration::from_secs(5), is_over).unwrap();
+            println!("{command:?}: over after {:?}: {said}", stopped.elapsed());
+            assert_eq!(over.state, state);
+            runs_at_full_speed(hosts, "busy");
+        }
+        hosts.ctl(0, &["uncordon"]).unwrap();
+    });
+}
+
+#[test]
+fn live_a_disk_that_is_written_faster_than_the_link_carries_is_copied_or_cleared_away() {
+    with_hosts("copied", |hosts| {
+        hosts.configure("copied", "bandwidth_mib_per_s = 2").unwrap();
+        let before = copy_begins(hosts, Work::Flood);
+        hosts.ctl(0, &["moves", "--cancel"]).unwrap();
+        hosts.goes_on("log").unwrap();
+        is_cleared_away(hosts);
+        // The key would limit only the copy, not the guest's own writes to the target.
+        hosts.configure("copied", "").unwrap();
+        hosts.cluster.wire(24, 50).unwrap();
+        leave(hosts, 0, &["log"]);
+        println!("{:?}", hosts.last_move(0));
+        assert_eq!(hosts.lost_bytes("log", &before).unwrap(), 0);
+        hosts.sh(0, "tc qdisc del dev to-hostb root").unwrap();
+        hosts.sh(1, "tc qdisc del dev up0 root").unwrap();
+    });
+}
+
+#[test]
+fn live_a_link_that_dies_while_a_disk_is_copied_costs_no_write() {
+    with_hosts("copied", |hosts| {
+        hosts.configure("copied", "bandwidth_mib_per_s = 1").unwrap();
+        let before = copy_begins(hosts, Work::Write);
+        hosts.host(1).cut().unwrap();
+        for second in (5..=50).step_by(5) {
+            std::thread::sleep(Duration::from_secs(5));
+            println!(
+                "{second} s: {} steps, {}",
+                hosts.steps("log"),
+                hosts.last_move(0).unwrap().unwrap().state
+            );
+        }
+        hosts.host(1).mend().unwrap();
+        let is_over =
+            || hosts.last_move(0).unwrap().filter(|it| it.seconds.is_some()).ok_or_else(String::new);
+        let over = wait_for("the end of the move", 2 * PATIENCE, is_over).unwrap();
+        println!("{over:?}");
+        hosts.ctl(0, &["uncordon"]).unwrap();
+        assert!(over.state.starts_with("stayed"), "{over}");
+        is_cleared_away(hosts);
+        assert_eq!(hosts.lost_bytes("log", &before).unwrap(), 0);
+    });
+}
+
+#[test]
+fn live_a_target_that_is_slow_to_start_qemu_is_waited_for() {
+    with_hosts("shared", |hosts| {
+        let reload = "kill -HUP $(pidof libvirtd); sleep 2";
+        // Longer than a transfer may stand still.
+        let hook = "#!/bin/sh\n[ $2 != prepare ] || [ $1 != slow ] || { [ -e /run/guests/starts ] || sleep 43; echo >> /run/guests/starts; }";
+        let script = format!(
+            "mkdir -p /etc/libvirt/hooks; cd /etc/libvirt/hooks; echo '{hook}' > qemu; chmod +x qemu; {reload}"
+        );
+        hosts.sh(1, &script).unwrap();
+        // This move finds out that qemu has no certificates.
+        hosts.start(0, &Scribe::new("first", Work::Idle, "")).unwrap();
+        leave(hosts, 0, &["first"]);
+        hosts.start(0, &Scribe::new("slow", Work::Idle, "")).unwrap();
+        leave(hosts, 0, &["slow"]);
+        assert_eq!(
+            hosts
+                .sh(1, &format!("wc -l < /run/guests/starts; rm /etc/libvirt/hooks/qemu; {reload}"))
+                .unwrap(),
+            "1\n"
+        );
+    });
+}

@@ -44,6 +44,11 @@
       <arg name="evacuation" type="a{sv}" direction="out"/>
       <annotation name="org.gtk.GDBus.DocString" value="The progress of this host's evacuation. Keys: ended (b: every guest has left, or the remaining ones cannot be moved for now; the daemon keeps trying), remaining (a(ss): each guest that has not left, and why), error (s: why that list may be incomplete, else missing), moving (s: the migration in progress, if any). Errors: Conflict (this host is not being evacuated)."/>
     </method>
+    <method name="Cancel">
+      <arg name="guest" type="s" direction="in"/>
+      <arg name="ids" type="as" direction="out"/>
+      <annotation name="org.gtk.GDBus.DocString" value="Stop a move to or from this host, so that its guest stays on the source. guest: its name or UUID; empty for all moves. Answers at once, with the ids of the moves; Moves tells how they end, since one that is being handed over cannot be stopped any more. Errors: NotFound, NotAuthorized."/>
+    </method>
     <method name="Adopt">
       <arg name="guest" type="s" direction="in"/>
       <arg name="text" type="s" direction="out"/>
@@ -91,5 +96,5 @@
     <property name="State" type="s" access="read">
       <annotation name="org.gtk.GDBus.DocString" value="alone, ok, or why the other hosts cannot be reached."/>
     </property>
-    <annotation name="org.gtk.GDBus.DocString" value="The hosts that know of each other. Each other one that is alive is an object below this one. Init, Join, Leave and RotateKey need org.trimtab1.cluster, Admit and AdmitBecause org.trimtab1.evacuate and Adopt org.trimtab1.adopt; all of them answer with what was done and what is to be done next, for people."/>
+    <annotation name="org.gtk.GDBus.DocString" value="The hosts that know of each other. Each other one that is alive is an object below this one. Init, Join, Leave and RotateKey need org.trimtab1.cluster, Admit, AdmitBecause and Cancel org.trimtab1.evacuate and Adopt org.trimtab1.adopt; all but Cancel answer with what was done and what is to be done next, for people."/>
   </interface>

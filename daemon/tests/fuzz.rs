@@ -13,6 +13,8 @@ mod domain_stats;
 mod guest_metadata;
 #[path = "../../fuzz/bodies/kernel_text.rs"]
 mod kernel_text;
+#[path = "../../fuzz/bodies/recording.rs"]
+mod recording;
 #[path = "../../fuzz/bodies/rules.rs"]
 mod rules;
 
@@ -96,6 +98,28 @@ fn frames() -> Vec<Vec<u8>> {
     ];
     let frame = |message| Frame { from: HostId(2), boot: 3, count: 9, to: None, message };
     messages.map(|message| frame(message).encode()).into()
+}
+
+/// The first ticks of a recording, uncompressed: gzip would notice all damage.
+fn recordings() -> Vec<Vec<u8>> {
+    use trimtabd::recording::{Reader, frame, preamble};
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/released/recording1.rec");
+    let mut reader = Reader::new(std::fs::File::open(file).expect(file)).expect(file);
+    let mut bytes = preamble(reader.header()).expect(file);
+    while let Some(entry) = reader.next_entry().expect(file).filter(|_| reader.ticks() <= 3) {
+        bytes.extend(frame(&entry).expect(file));
+    }
+    bytes.push(0);
+    vec![bytes]
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(2026), ..ProptestConfig::default() })]
+
+    #[test]
+    fn recordings_of_hosts(bytes in damaged(recordings())) {
+        recording::run(&bytes);
+    }
 }
 
 proptest! {

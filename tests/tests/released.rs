@@ -320,6 +320,18 @@ fn journals_open_whole() {
     }
 }
 
+/// Its findings may change with the engine, but nothing that it holds may be lost.
+#[test]
+fn recordings_open_whole() {
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("released/recording1.rec");
+    let report = trimtabd::recording::replay(std::fs::File::open(&file).unwrap(), None, |_| ()).unwrap();
+    assert_eq!((report.ticks, report.guests.len(), report.decisions.len()), (20, 2, 1));
+    assert!(report.guests.values().all(|guest| guest.speed().is_some()));
+    let dir = file.parent().unwrap();
+    let documents = [("replay", run(dir, "trimtabctl replay --json recording1.rec"))];
+    compare("json-replay.txt", &field_lines(documents));
+}
+
 #[test]
 fn metadata_of_guests_are_still_understood() {
     let metadata = metadata::of_domain(&released("guest.xml").1).unwrap();

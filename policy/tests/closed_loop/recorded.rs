@@ -1,4 +1,4 @@
-//! Replays of a running engine. The tape compares the findings of every tick; `chaos` has one running, too.
+//! Replays of a running engine. The tape compares the findings of every tick; the other scenarios have one running, too.
 
 use super::world::{Tape, World};
 use trimtab_policy::decision::{Decision, Mode, Verdict};

@@ -217,6 +217,10 @@ impl World {
         for (id, guest) in &mut sample.guests {
             guest.together = guest.together.filter(|_| self.engine.wanted(*id, at).together);
         }
+        // Every scenario checks replays on the way, unless it is long or large.
+        if self.ticks == 4 && self.tape.is_none() && self.replay.is_none() && self.host.guests.len() <= 16 {
+            self.tape = Some(Tape::new(&self.engine));
+        }
         self.last = match &mut self.tape {
             Some(tape) => tape.observe(&mut self.engine, sample),
             None => self.engine.observe(sample),

@@ -183,6 +183,8 @@ pub struct Host {
     pub now: MonoNs,
     /// Time of the last sample.
     pub sampled_at: MonoNs,
+    /// The length of the last tick that had rates.
+    pub tick_ms: Option<u64>,
     /// Configuration in force.
     #[serde(skip)]
     pub config: PolicyConfig,
@@ -211,6 +213,11 @@ pub struct Host {
 }
 
 impl Host {
+    /// The length of a tick; a second until one has been measured.
+    pub fn tick_ms(&self) -> u64 {
+        self.tick_ms.unwrap_or(1_000).max(1)
+    }
+
     /// All usable CPUs.
     pub fn cpus(&self) -> CpuSet {
         self.topology.cpu_set()

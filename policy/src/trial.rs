@@ -31,6 +31,8 @@ pub struct Criteria {
     pub undoes: bool,
     /// The change was made to bring guests back to their floors, and it did so without pushing anybody else below.
     pub floors_restored: bool,
+    /// The time between two samples. Below a second, they are more alike.
+    pub tick_ms: u64,
 }
 
 /// The factor by which the window grows from one look to the next.
@@ -50,7 +52,7 @@ pub fn look_due(measured_ms: u64, looks: u64, config: &TrialConfig) -> Option<bo
 /// the trial is bound to be reverted and should wait for a longer baseline. `false` for fewer than two samples.
 pub fn can_detect(before: &[f64], expected: f64, after_ticks: usize, confidence: f64) -> bool {
     let Some(b) = mean(before).filter(|b| *b > 0.0 && before.len() >= 2) else { return false };
-    let rho = autocorrelation(before, b, &[], 0.0);
+    let rho = autocorrelation(before, b, &[], 0.0, PRIOR_RHO);
     let (var_b, df_b) = variance_of_mean(before, b, rho);
     let (have, will) = (effective_samples(before.len(), rho), effective_samples(after_ticks, rho));
     let var_a = var_b * have / will;
@@ -130,7 +132,8 @@ pub fn judge(before: &[f64], after: &[f64], criteria: &Criteria) -> Option<(Judg
     if b <= 0.0 || before.len() < 2 || after.len() < 2 {
         return None;
     }
-    let rho = autocorrelation(before, b, after, a);
+    let prior = PRIOR_RHO.powf(criteria.tick_ms.min(1_000) as f64 / 1e3);
+    let rho = autocorrelation(before, b, after, a, prior);
     let (var_b, df_b) = variance_of_mean(before, b, rho);
     let (var_a, df_a) = variance_of_mean(after, a, rho);
     let half = half_width((var_b, df_b), (var_a, df_a), criteria.confidence) / b;
@@ -151,7 +154,7 @@ fn half_width((var_b, df_b): (f64, f64), (var_a, df_a): (f64, f64), confidence: 
 pub fn mean_and_error(samples: &[f64], others: &[f64]) -> Option<(f64, f64)> {
     let m = mean(samples).filter(|_| samples.len() >= 2)?;
     let o = mean(others).unwrap_or_default();
-    let rho = autocorrelation(samples, m, others, o);
+    let rho = autocorrelation(samples, m, others, o, PRIOR_RHO);
     let (mut sigma2, df) = noise(samples, m, rho);
     if others.len() >= 2 {
         let (others2, others_df) = noise(others, o, rho);
@@ -189,7 +192,7 @@ pub(crate) fn mean(values: impl IntoIterator<Item = impl Borrow<f64>>) -> Option
 }
 
 /// Lag-1 coefficient of the residuals of both windows, corrected for the bias of short series, drawn to the prior.
-fn autocorrelation(before: &[f64], b: f64, after: &[f64], a: f64) -> f64 {
+fn autocorrelation(before: &[f64], b: f64, after: &[f64], a: f64, prior: f64) -> f64 {
     let (mut products, mut squares) = (0.0, 0.0);
     for (samples, mean) in [(before, b), (after, a)] {
         squares += samples.iter().map(|x| (x - mean).powi(2)).sum::<f64>();
@@ -200,7 +203,7 @@ fn autocorrelation(before: &[f64], b: f64, after: &[f64], a: f64) -> f64 {
     // Subtracting each window's mean pulls the estimate down by about (1 + 3 rho) / n per window (Kendall).
     let windows = if after.is_empty() { 1.0 } else { 2.0 };
     let unbiased = raw + windows * (1.0 + 3.0 * raw.max(0.0)) / n;
-    ((unbiased * n + PRIOR_RHO * PRIOR_SAMPLES) / (n + PRIOR_SAMPLES)).clamp(0.0, 0.9)
+    ((unbiased * n + prior * PRIOR_SAMPLES) / (n + PRIOR_SAMPLES)).clamp(0.0, 0.9)
 }
 
 /// Variance of the mean of an AR(1) series, and the degrees of freedom that remain.
@@ -273,6 +276,7 @@ mod tests {
     use super::*;
 
     const RULE: Criteria = Criteria {
+        tick_ms: 1_000,
         min_gain: 0.03,
         confidence: 0.95,
         last_look: false,

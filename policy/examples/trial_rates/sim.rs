@@ -73,6 +73,7 @@ pub(crate) fn run(kind: Kind, trials: u32, random: &mut Normal) -> Tally {
             let Some(last_look) = look_due(look as u64 * 1000, looks, &config.trial) else { continue };
             looks += 1;
             let criteria = Criteria {
+                tick_ms: 1_000,
                 min_gain: config.arbiter.min_gain_pct / 100.0,
                 confidence: config.trial.confidence_pct / 100.0,
                 last_look,

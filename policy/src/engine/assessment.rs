@@ -1,5 +1,6 @@
 //! Turns samples into a finding for each guest, and into the host's CPU load, score and workload profile.
 
+use super::trials::WATCH_WINDOW_MS;
 use crate::family::{Families, original_weight};
 use crate::host::{Guest, Host};
 use crate::identify::features::{Features, History};
@@ -15,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 
-/// The weight of the newest tick in a CPU's smoothed load, which averages over about three ticks.
+/// The weight of the newest second in a CPU's smoothed load, which averages over about three seconds.
 const BUSY_SMOOTHING: f64 = 0.3;
 /// The ticks needed to assess a guest, since a single one may be an outlier.
 const POINTS_MIN: usize = 2;
@@ -48,19 +49,22 @@ impl Assessment {
     /// Assesses all guests from a new sample. `host.guests` must already be in sync with it.
     pub(super) fn update(&mut self, host: &mut Host, families: Families, sample: Sample) -> Rates {
         let rates = self.tracker.next(sample, host.config.identify.gap_max_ms);
-        if rates.dt_s.is_none() {
+        let Some(dt_s) = rates.dt_s else {
             self.history.clear();
             self.capacity.clear();
             mark_disturbed(host, host.now);
             return rates;
-        }
+        };
+        host.tick_ms = Some((dt_s * 1e3).round() as u64);
         let trial = &host.config.trial;
-        let keep_ms = trial.before_max_ms.max(trial.after_max_ms) + host.config.identify.window_ms;
+        let keep_ms =
+            trial.before_max_ms.max(trial.after_max_ms).max(WATCH_WINDOW_MS) + host.config.identify.window_ms;
         self.history.push(&rates, keep_ms);
         self.measure_capacity(host, &rates, keep_ms);
+        let weight = 1.0 - (1.0 - BUSY_SMOOTHING).powf(dt_s);
         for (&cpu, &busy) in &rates.host.cpus {
             let smooth = host.busy.entry(cpu).or_insert(busy);
-            *smooth += BUSY_SMOOTHING * (busy - *smooth);
+            *smooth += weight * (busy - *smooth);
         }
         let idle = IdleOutside::default();
         let findings: Vec<(GuestId, Finding)> = host

@@ -32,7 +32,7 @@ pub enum Command {
     Reconfigure(Box<PolicyConfig>),
 }
 
-/// For this long after [`Command::Resume`], outside changes to knobs do not count as overrides.
+/// For this long, or three ticks, after [`Command::Resume`], outside changes to knobs do not count as overrides.
 const RESUME_GRACE_MS: u64 = 3_000;
 
 /// A description of what a command has started.
@@ -91,7 +91,8 @@ impl Engine {
             Command::Resume => {
                 self.paused = false;
                 // A sample that is already in progress may still show the other tool's values.
-                self.ignore_changes_until = self.ignore_changes_until.min(now.after_ms(RESUME_GRACE_MS));
+                let grace_ms = RESUME_GRACE_MS.max(3 * self.host.tick_ms());
+                self.ignore_changes_until = self.ignore_changes_until.min(now.after_ms(grace_ms));
                 vec!["control is resumed".to_owned()]
             }
             Command::Revert(decision) => self.undo(&decision)?,

@@ -99,17 +99,17 @@ impl Engine {
             .max(stable_since(host))
             .max(self.assessment.profile_since);
         let before = Baseline::measure(host, &self.assessment, start, &affects);
-        if before.ticks.len() < 2 || host.now.ms_since(start) / 1_000 < trial.before_ms / 1_000 {
+        if before.ticks.len() < 2 || host.now.ms_since(start) < trial.before_ms {
             return Err("waits until there is enough to compare with");
         }
         let restores_floors = self.chooser.restores_floors(proposal, host);
         let undoes = proposal.plan.undoes;
         // Once the baseline has its maximum length, waiting cannot reduce the noise, so try anyway.
-        let ticks = |ms: u64| (ms / 1_000) as usize;
+        let after_ticks = (trial.after_max_ms / host.tick_ms()) as usize;
         let confidence = trial.confidence_pct / 100.0;
         let [samples, _] = adjust_for_transients(&before.ticks, &[]);
-        let detectable = samples.len() >= ticks(trial.before_max_ms)
-            || can_detect(&samples, proposal.expected, ticks(trial.after_max_ms), confidence);
+        let detectable = host.now.ms_since(start) >= trial.before_max_ms
+            || can_detect(&samples, proposal.expected, after_ticks, confidence);
         if !restores_floors && !undoes && !detectable {
             return Err("waits until its gain could be told from the noise");
         }

@@ -55,7 +55,7 @@ use log::Log;
 use std::collections::BTreeMap;
 use trials::{Blame, Closing, End, Phase, Trial, Trials};
 
-/// A guest's cgroup limits are reread for this long after a knob change, which may have altered them.
+/// A guest's cgroup limits are reread for this long, or two ticks, after a knob change, which may have altered them.
 const REREAD_LIMITS_MS: u64 = 2_000;
 
 /// The initial state of an engine.
@@ -400,7 +400,7 @@ impl Engine {
             thread_io: guest.finding.role.does_io(),
             together: tried
                 || self.families.monitors().any(|family| family.needs_vcpu_overlap(&self.host, guest)),
-            limits: at <= guest.stable_since.after_ms(REREAD_LIMITS_MS),
+            limits: at <= guest.stable_since.after_ms(REREAD_LIMITS_MS.max(2 * self.host.tick_ms())),
         }
     }
 

@@ -11,7 +11,7 @@ use crate::topology::CpuSet;
 use crate::units::GuestId;
 use std::collections::BTreeSet;
 
-/// The pause between two refits, which lets a whole window show what the last one did.
+/// The pause between two refits, unless two windows are longer: a whole one must show what the last refit did.
 const REFIT_MS: u64 = 10_000;
 
 impl Engine {
@@ -51,7 +51,8 @@ impl Engine {
             && self.trials.open.is_empty()
             && !self.ledger.is_turning(&self.host);
         if is_due {
-            self.next_refit_at = self.host.now.after_ms(REFIT_MS);
+            self.next_refit_at =
+                self.host.now.after_ms(REFIT_MS.max(2 * self.host.config.identify.window_ms));
         }
         is_due
     }

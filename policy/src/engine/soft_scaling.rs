@@ -12,7 +12,7 @@ use crate::trial::{Criteria, Judgement, judge};
 use crate::units::{GuestId, MonoNs};
 use std::collections::BTreeMap;
 
-/// Ticks measured before and after the change.
+/// What is measured before and after the change: this many ticks, and at least as many seconds.
 const TICKS: usize = 30;
 /// The pause between two attempts.
 const RETRY_MS: u64 = 3_600_000;
@@ -27,6 +27,7 @@ const WORKING: f64 = 0.25;
 #[derive(Clone, Debug, Default)]
 struct Window {
     watts: Vec<f64>,
+    seconds: f64,
     busy_cpus: f64,
     waits: BTreeMap<GuestId, f64>,
 }
@@ -65,12 +66,15 @@ impl Engine {
             return;
         };
         window.watts.push(watts);
-        window.busy_cpus += rates.host.cpus.values().sum::<f64>() / TICKS as f64;
+        window.busy_cpus += rates.host.cpus.values().sum::<f64>();
+        window.seconds += rates.dt_s.unwrap_or_default();
         for (id, guest) in &rates.guests {
-            *window.waits.entry(*id).or_default() += guest.wait.unwrap_or_default() / TICKS as f64;
+            *window.waits.entry(*id).or_default() += guest.wait.unwrap_or_default();
         }
-        if window.watts.len() == TICKS {
-            let window = std::mem::take(window);
+        if window.watts.len() >= TICKS && window.seconds.round() >= TICKS as f64 {
+            let mut window = std::mem::take(window);
+            let ticks = window.watts.len() as f64;
+            window.waits.values_mut().chain([&mut window.busy_cpus]).for_each(|sum| *sum /= ticks);
             if open.is_some() {
                 let end = self.judge_saving(&window).map_or_else(End::failed, End::Keep);
                 self.end_trials(|trial| trial.decision.recipe == RECIPE, &end);
@@ -119,6 +123,7 @@ impl Engine {
             last_look: true,
             undoes: false,
             floors_restored: false,
+            tick_ms: self.host.tick_ms(),
         };
         // Less is better, so the windows change places.
         let (judgement, evidence) =

@@ -25,7 +25,7 @@ const OTHER_PROFILE_TICKS: u32 = 2;
 const UNRESPONSIVE_MAX_MS: u64 = 5_000;
 /// How long a kept decision is watched for harm. The window is longer than a trial's, so it detects smaller harm.
 const WATCH_MS: u64 = 60_000;
-const WATCH_WINDOW_MS: u64 = 15_000;
+pub(super) const WATCH_WINDOW_MS: u64 = 15_000;
 /// Tolerance for tick jitter, so that an evaluation is not postponed by a whole tick.
 const TICK_SLACK_MS: u64 = 250;
 
@@ -307,6 +307,7 @@ impl Trial {
 /// The configured criteria for a gain.
 fn criteria(host: &Host, last_look: bool) -> Criteria {
     Criteria {
+        tick_ms: host.tick_ms(),
         min_gain: host.config.arbiter.min_gain_pct / 100.0,
         confidence: host.config.trial.confidence_pct / 100.0,
         last_look,

@@ -74,8 +74,8 @@ const MIN_DEVIATION: f64 = 0.15;
 const REFIT_TOLERANCE: f64 = 0.03;
 /// The fraction of the total throughput that a trial must preserve.
 const MIN_THROUGHPUT_KEPT: f64 = 0.9;
-/// Seconds from one fit to the next.
-const REFIT_INTERVAL_S: u64 = 2;
+/// The time from one fit to the next.
+const REFIT_INTERVAL_MS: u64 = 2_000;
 
 /// Splits a knob name into its disk target and kind of limit.
 pub fn target(knob: &Knob) -> Option<(&str, Limit)> {
@@ -181,7 +181,8 @@ impl Tried for Disk {
 
 impl Fitted for Disk {
     fn fit(&self, host: &Host) -> Vec<Step> {
-        if !(host.now.0 / 1_000_000_000).is_multiple_of(REFIT_INTERVAL_S) {
+        // Only the first tick of each interval fits.
+        if host.now.0 / 1_000_000 % REFIT_INTERVAL_MS >= host.tick_ms() {
             return Vec::new();
         }
         // A guest that now uses several disks drops out of the sharing.
@@ -197,8 +198,9 @@ impl Fitted for Disk {
 
 impl Monitor for Disk {
     fn observe(&self, host: &mut Host, rates: &Rates) {
+        let dt_s = rates.dt_s.unwrap_or_default();
         for (id, rates) in rates.guests.iter().filter(|(_, rates)| !rates.disks.is_empty()) {
-            host.guests.entry(*id).and_modify(|guest| guest.disks.update(&rates.disks));
+            host.guests.entry(*id).and_modify(|guest| guest.disks.update(&rates.disks, dt_s));
         }
     }
 

@@ -121,6 +121,7 @@ impl Monitor for Memory {
             let held = guest.knobs.held(KNOB).and_then(|held| held.set.number());
             let read_bytes_per_s = rates.disk.map(|disk| disk.read_bytes_per_s);
             guest.memory_use.changed = guest.current_habit.changed;
+            guest.memory_use.window_ms = host.config.identify.window_ms;
             // libvirt knows the balloon size even when the guest's statistics are stale.
             let current = |memory: MemoryStats| rates.balloon_kib.unwrap_or(memory.current_kib);
             let memory = rates.memory.map(|memory| MemoryStats { current_kib: current(memory), ..memory });

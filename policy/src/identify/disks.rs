@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The decay of the usage per update, which gives a half-life of 23 s.
+/// The decay of the usage per second, which gives a half-life of 23 s.
 const DECAY: f64 = 0.03;
 /// The share of all bytes that makes a disk the main one. It leaves room for a log or swap disk.
 const MAIN_DISK_SHARE: f64 = 0.9;
@@ -30,11 +30,14 @@ impl Disks {
         self.places = Arc::clone(places);
     }
 
-    /// Adds one tick's rates, by target name.
-    pub fn update(&mut self, rates: &BTreeMap<String, DiskRates>) {
+    /// Adds the rates of a tick of `dt_s` seconds, by target name.
+    pub fn update(&mut self, rates: &BTreeMap<String, DiskRates>, dt_s: f64) {
         let usage = |DiskPlace { target, .. }: &DiskPlace| {
             let before = self.used.get(target).copied().unwrap_or_default();
-            Some((target.clone(), before * (1.0 - DECAY) + rates.get(target)?.bytes_per_s()))
+            Some((
+                target.clone(),
+                before * (1.0 - DECAY).powf(dt_s) + rates.get(target)?.bytes_per_s() * dt_s,
+            ))
         };
         self.used = self.places.iter().filter_map(usage).collect();
         self.latest.clone_from(rates);
@@ -80,7 +83,7 @@ mod tests {
     fn a_read_only_disk_does_not_count_however_busy() {
         let mut disks = Disks::default();
         disks.set_places(&[place("vda")].into());
-        disks.update(&reading(10e6, 500e6));
+        disks.update(&reading(10e6, 500e6), 1.0);
         assert_eq!(disks.main_rates().map(DiskRates::bytes_per_s), Some(10e6));
     }
 
@@ -93,7 +96,7 @@ mod tests {
         disks.set_places(&[place("vda"), place("vdb")].into());
         assert_eq!(main(&disks), None, "nobody knows which one");
         let mut seconds = |n: u32, a: f64, b: f64| {
-            (0..n).for_each(|_| disks.update(&reading(a, b)));
+            (0..n).for_each(|_| disks.update(&reading(a, b), 1.0));
             main(&disks)
         };
         assert_eq!(seconds(10, 100e6, 1e6).as_deref(), Some("vda"));

@@ -10,9 +10,6 @@ use crate::units::{GuestId, MonoNs};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 
-/// The maximum number of ticks kept per guest, which bounds memory at short sampling intervals.
-const POINTS_MAX: usize = 64;
-
 /// vCPUs that overlap for less than this fraction of their run time are badly co-scheduled. Measured: 0.3 beside a busy
 /// neighbour, 0.8 when taking turns with it (docs/internals/algorithms/gang.md).
 const LOW_OVERLAP: f64 = 0.6;
@@ -225,9 +222,7 @@ impl History {
         for (&id, guest) in &rates.guests {
             let points = self.guests.entry(id).or_default();
             points.extend(Point::of(rates.at, guest));
-            while points.len() > POINTS_MAX
-                || points.front().is_some_and(|p| rates.at.since(p.at) > keep_ms.saturating_mul(1_000_000))
-            {
+            while points.front().is_some_and(|p| rates.at.since(p.at) > keep_ms.saturating_mul(1_000_000)) {
                 points.pop_front();
             }
         }

@@ -23,7 +23,7 @@ const BALLOON_DELAY_MS: u64 = 4_000;
 const BALLOON_TOLERANCE: f64 = 0.02;
 
 /// A shortage can look like a different kind of load, so a change of habit this soon after ballooning counts as one if
-/// the guest has had to use its reserve. Detecting it takes two windows.
+/// the guest has had to use its reserve. Detecting it takes two windows, so it lasts for at least three.
 const LOAD_CHANGE_MS: u64 = 15_000;
 
 /// The rates derived from one update of the guest's statistics.
@@ -58,6 +58,8 @@ pub struct MemoryUse {
     last: Option<(MonoNs, MemoryStats)>,
     /// When the guest last changed to another kind of load.
     pub changed: Option<MonoNs>,
+    /// The window over which such changes are found.
+    pub window_ms: u64,
     /// Trimtab's balloon target in KiB, if any, and when it was set.
     held: (Option<i64>, MonoNs),
     /// Whether the balloon has reached that target.
@@ -146,7 +148,9 @@ impl MemoryUse {
         if is_low && reading.read_bytes_per_s > NORMAL_READ_BYTES_PER_S.max(2.0 * self.before.1) {
             return Some(Symptom::Rereads);
         }
-        let changed = self.changed.is_some_and(|at| at > since && at.ms_since(since) <= LOAD_CHANGE_MS);
+        let changed = self
+            .changed
+            .is_some_and(|at| at > since && at.ms_since(since) <= LOAD_CHANGE_MS.max(3 * self.window_ms));
         // A guest with memory to spare has evicted nothing, and the habit of a nearly idle one changes by chance.
         let uses_reserve = (now.unused_kib as f64) < RESERVE * now.total_kib as f64;
         (changed && uses_reserve).then_some(Symptom::Changed)

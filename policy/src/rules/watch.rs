@@ -15,9 +15,10 @@ use crate::knob::Name;
 use crate::units::{GuestId, MonoNs};
 use std::collections::BTreeMap;
 
-/// A condition becomes false once its value has been missing for this long. A busy libvirt delivers statistics a few
-/// seconds late.
+/// A condition becomes false once its value has been missing for this long and for this many ticks. A busy libvirt
+/// delivers statistics a few seconds late.
 const UNKNOWN_MS: u64 = 10_000;
+const UNKNOWN_TICKS: u32 = 3;
 
 /// The inputs for evaluating rules at one point in time.
 pub struct Moment<'a> {
@@ -37,15 +38,20 @@ struct State {
     holds: bool,
     /// The last known result of the conditions, and its time.
     seen: (bool, MonoNs),
+    /// The ticks without a result since then.
+    missed: u32,
     /// When that result began to differ from `holds`.
     differs_since: Option<MonoNs>,
 }
 
 impl State {
     fn update(&mut self, at: MonoNs, is: Option<bool>, for_s: u32) -> bool {
+        self.missed = if is.is_some() { 0 } else { self.missed.saturating_add(1) };
         match is {
             Some(is) => self.seen = (is, at),
-            None if at.ms_since(self.seen.1) > UNKNOWN_MS => self.seen.0 = false,
+            None if at.ms_since(self.seen.1) > UNKNOWN_MS && self.missed >= UNKNOWN_TICKS => {
+                self.seen.0 = false
+            }
             None => {}
         }
         if self.seen.0 == self.holds {

@@ -143,3 +143,19 @@ fn a_limit_ends_with_its_disk_and_where_another_one_comes() {
     w.stop(true);
     assert!(w.at_originals() && w.holds_nothing(), "{}", w.differences());
 }
+
+#[test]
+fn limits_follow_the_load_in_whichever_second_long_ticks_fall() {
+    for phase in 0..2 {
+        let (mut w, ids) = writers(WEIGHTS);
+        w.seconds(60 + phase);
+        let before = limit(&w, ids[1]);
+        w.host.set_load(ids[0], Load::Idle);
+        for _ in 0..6 {
+            w.pass(1);
+            w.tick();
+        }
+        let after = limit(&w, ids[1]);
+        assert!(before > 0 && (after == NO_LIMIT || after > before * 3 / 2), "{phase}: {before} -> {after}");
+    }
+}

@@ -11,8 +11,10 @@ use trimtab_policy::rules::{Condition, Moment, Rules, Watch};
 use trimtab_policy::units::{GuestId, MonoNs, UnixMs};
 use trimtab_store::{SampleRow, samples_since};
 
-/// A longer gap between samples means that the daemon was down, so no rule applied.
+/// A longer gap between samples means that the daemon was down, so no rule applied, unless the gap before was as long.
 const MAX_GAP_MS: i64 = 60_000;
+/// The longest `store.sample_every_s`.
+const MAX_STEP_MS: i64 = 3_600_000;
 
 /// A metric's name and how to get it from a journal sample.
 type JournalMetric = (&'static str, fn(&SampleRow) -> Option<f64>);
@@ -89,6 +91,8 @@ struct Replay<'r> {
     /// The samples collected for the current timestamp.
     now: Vec<(GuestId, SampleRow)>,
     last_ms: i64,
+    /// The time between the last two samples.
+    step_ms: i64,
     open: BTreeMap<(Name, GuestId), ActivePeriod>,
     held: Vec<ActivePeriod>,
 }
@@ -96,7 +100,7 @@ struct Replay<'r> {
 impl<'r> Replay<'r> {
     fn new(rules: &'r Rules) -> Self {
         let (watch, now, open, held) = Default::default();
-        Self { rules, watch, now, last_ms: 0, open, held }
+        Self { rules, watch, now, last_ms: 0, step_ms: 0, open, held }
     }
 
     fn take(&mut self, row: SampleRow) {
@@ -112,10 +116,11 @@ impl<'r> Replay<'r> {
     fn evaluate(&mut self) {
         let mut rows = std::mem::take(&mut self.now);
         let Some(at_ms) = rows.first().map(|(_, row)| row.time_ms) else { return };
-        if at_ms - self.last_ms > MAX_GAP_MS {
+        let step_ms = at_ms - self.last_ms;
+        if step_ms > MAX_GAP_MS.max(self.step_ms.min(MAX_STEP_MS) * 3 / 2) {
             self.close_periods();
         }
-        self.last_ms = at_ms;
+        (self.last_ms, self.step_ms) = (at_ms, step_ms);
         rows.sort_by_key(|(id, _)| *id);
         let guests: Vec<(GuestId, &str)> =
             rows.iter().map(|(id, row)| (*id, row.guest_name.as_str())).collect();
@@ -174,6 +179,16 @@ mod tests {
         let held =
             ActivePeriod { rule: "slow".to_owned(), guest: "db1".to_owned(), from_ms: 30_000, to_ms: 65_000 };
         assert_eq!(checked.held, [held]);
+
+        let seldom = |n: i64| SampleRow { speed: Some(0.3), ..row(10_000 + n * 300) };
+        store.samples((0..4).map(seldom).collect());
+        store.flush().unwrap();
+        let held = check_rules(&file, &[], Some((10_000_000, dir.path()))).unwrap().held;
+        assert_eq!(
+            held.iter().map(|it| it.to_ms - it.from_ms).collect::<Vec<_>>(),
+            [600_000],
+            "sample_every_s = 300"
+        );
 
         std::fs::write(&file, "[rule.slow]\nguests = 7\n").unwrap();
         let error = check_rules(&file, &[], None).unwrap_err();

@@ -28,6 +28,7 @@ fn main() -> ExitCode {
         }
     };
     if cli.check_config {
+        config.remarks().iter().for_each(|line| eprintln!("trimtabd: {line}"));
         return ExitCode::SUCCESS;
     }
     match serve(cli, config) {

@@ -32,6 +32,8 @@ use trimtab_store::Store;
 
 /// How long a tick waits for libvirt's statistics, as a fraction of the interval.
 const DEADLINE: f64 = 0.4;
+/// A tick may be skipped, and the next one late, without the watchdog ending the daemon.
+const WATCHDOG_TICKS: u32 = 4;
 /// How long shutdown waits for knobs to be restored.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -138,6 +140,7 @@ pub async fn run<H: Hypervisor>(mut control: ControlLoop, mut parts: Parts<H>) -
     let mut ticks = tokio::time::interval_at(first, parts.interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let mut ready = false;
+    stretch_watchdog(parts.interval);
     loop {
         let timeout = control.next_timeout().map(|at| clock.instant(at));
         let event = next(&mut ticks, timeout, &mut parts, &mut inbox, &mut signals).await;
@@ -333,6 +336,15 @@ pub async fn save_members(dir: PathBuf, mut states: mpsc::UnboundedReceiver<Save
             let until = |error| format!("done, but only until trimtabd is started again: {error}");
             drop(reply.send(saved.map(|()| text).map_err(|error| RequestError::Failed(until(error)))));
         }
+    }
+}
+
+/// Has systemd's watchdog wait for at least [`WATCHDOG_TICKS`], if its unit says less (`WATCHDOG_USEC=` in sd_notify(3)).
+fn stretch_watchdog(interval: Duration) {
+    let least = interval * WATCHDOG_TICKS;
+    if sd_notify::watchdog_enabled().is_some_and(|set| set < least) {
+        let usec = u32::try_from(least.as_micros()).unwrap_or(u32::MAX);
+        drop(sd_notify::notify(&[sd_notify::NotifyState::WatchdogUsec(usec)]));
     }
 }
 

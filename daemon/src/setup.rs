@@ -66,6 +66,7 @@ impl Default for Registry {
 /// Startup failed. Later failures of libvirt, the bus or the disk are not fatal.
 pub async fn run_daemon(cli: Cli, config: Config, registry: Registry) -> anyhow::Result<()> {
     let config = with_cli_overrides(&cli, config)?;
+    log_remarks(&config);
     let bus: Bus = config.dbus.bus.parse()?;
     let (store, loaded) = Store::open(store_options(&config, &bus)?)?;
     for line in &loaded.warnings {
@@ -83,7 +84,7 @@ pub async fn run_daemon(cli: Cli, config: Config, registry: Registry) -> anyhow:
     let store = Arc::new(store);
     let (lessons, habits) = journal::decode_lessons(&loaded.lessons);
     let engine = Engine::new(Start {
-        config: config.policy.clone(),
+        config: config.policy_in_force().0,
         families: registry.families,
         rules: config.rules.clone(),
         next_decision: loaded.last_decision + 1,
@@ -132,7 +133,7 @@ pub async fn run_daemon(cli: Cli, config: Config, registry: Registry) -> anyhow:
     result.context("cannot handle signals")
 }
 
-fn loop_options(config: &Config, pid_dir: PathBuf) -> LoopOptions {
+pub(crate) fn loop_options(config: &Config, pid_dir: PathBuf) -> LoopOptions {
     LoopOptions {
         pid_dir,
         interval_ms: config.sensors.interval_ms,
@@ -195,8 +196,13 @@ fn reload(cli: Cli, running: Config) -> Box<dyn Fn() -> Result<Config, String> +
         if !new.waiting.is_empty() {
             tracing::warn!("changed, but only taken over at the next start: {}", new.waiting.join(", "));
         }
+        log_remarks(&new);
         Ok(new)
     })
+}
+
+fn log_remarks(config: &Config) {
+    config.remarks().iter().for_each(|line| tracing::warn!("{line}"));
 }
 
 pub(crate) fn libvirt_config(config: &Config) -> anyhow::Result<LibvirtConfig> {
@@ -244,7 +250,12 @@ fn sensors_config(bus: &Bus, config: &Config) -> SensorsConfig {
         let lowered = nice::can_be_lowered(Path::new("/proc"));
         if lowered { "nice".to_owned() } else { format!("off: {}", nice::NOT_LOWERED) }
     });
-    SensorsConfig { without_groups, perf: config.sensors.perf, ..SensorsConfig::default() }
+    SensorsConfig {
+        without_groups,
+        perf: config.sensors.perf,
+        interval_ms: config.sensors.interval_ms,
+        ..SensorsConfig::default()
+    }
 }
 
 /// The journal's location and limits.

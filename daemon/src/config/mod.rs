@@ -9,6 +9,7 @@
 //! it.
 
 mod error;
+mod following;
 mod layers;
 mod sections;
 #[cfg(test)]
@@ -98,7 +99,8 @@ pub fn load_over(under: &Config, path: &Path) -> Result<Config, ConfigErrors> {
         true => layers::read(&[path.to_owned()])?,
         false => (vec![layers::read_one(path.to_owned())?], Vec::new()),
     };
-    fragments.insert(0, layers::parse("the recorded configuration".into(), under.to_toml().into_bytes())?);
+    let under = toml::to_string(under).unwrap_or_default();
+    fragments.insert(0, layers::parse("the recorded configuration".into(), under.into_bytes())?);
     combine(fragments, errors)
 }
 
@@ -164,10 +166,13 @@ fn error_in(violation: &Violation, fragment: &Fragment, key: &str) -> Option<Con
     Some(fragment.error(fragment.span_of(key)?.start, Some(violation.key.clone()), &violation.text))
 }
 
-/// The violation as an error in the last fragment that sets its key, or else the key that it conflicts with.
+/// The violation as an error in the last fragment that sets its key or the key that it conflicts with.
 fn error_in_last(violation: &Violation, fragments: &[Fragment]) -> ConfigError {
-    let last = |key: &str| fragments.iter().rev().find_map(|fragment| error_in(violation, fragment, key));
-    let error = last(&violation.key).or_else(|| last(violation.other.as_ref()?));
+    let either = |fragment: &Fragment| {
+        let of = |key: &str| error_in(violation, fragment, key);
+        of(&violation.key).or_else(|| of(violation.other.as_ref()?))
+    };
+    let error = fragments.iter().rev().find_map(either);
     error.unwrap_or_else(|| ConfigError::file(Path::new("built-in defaults"), violation.to_string()))
 }
 
@@ -180,13 +185,16 @@ impl Config {
         } else {
             from.into_iter().collect::<Vec<_>>().join(", ")
         };
+        let in_force = Self { policy: self.policy_in_force().0, ..self.clone() };
+        let remarks: String = self.remarks().iter().map(|line| format!("# {line}\n")).collect();
         // Plain tables, strings and numbers within the ranges always encode.
-        let text = toml::to_string_pretty(self).unwrap_or_else(|error| format!("# not shown: {error}\n"));
+        let text =
+            toml::to_string_pretty(&in_force).unwrap_or_else(|error| format!("# not shown: {error}\n"));
         let waiting = match self.waiting.join(", ") {
             keys if keys.is_empty() => keys,
             keys => format!("# changed there, but only taken over at the next start: {keys}\n"),
         };
-        format!("# from {from}\n{waiting}{text}")
+        format!("# from {from}\n{waiting}{remarks}{text}")
     }
 
     /// The effective configuration after reloading `new`: keys that need a restart keep their current values.

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr as _;
 use trimtab_policy::cluster::migration::Disks;
 use trimtab_policy::cluster::transfer::Limits;
-use trimtab_policy::config::{PolicyConfig, Violation};
+use trimtab_policy::config::{KeyDoc, PolicyConfig, Violation};
 use trimtab_policy::config_section;
 use trimtab_policy::decision::Mode;
 use trimtab_policy::power::PowerConfig;
@@ -101,7 +101,8 @@ impl StoreSection {
 config_section! {
     /// What is measured, and how often.
     SensorsSection at "sensors" {
-        /// The time between two samples.
+        /// The time between two samples. Times in `[policy.trial]` and `[policy.identify]` that are too short for it are
+        /// raised; `trimtabd --check-config` names them.
         interval_ms: u64 = 1_000, range 250..=10_000;
         /// Use perf events if the host has them.
         perf: bool = true;
@@ -192,6 +193,21 @@ pub enum ClusterMode {
 }
 
 impl Config {
+    /// The documentation of every section and key, in the order of the packaged file.
+    pub fn docs() -> Vec<KeyDoc> {
+        let sections = [
+            PolicyConfig::docs(),
+            LibvirtSection::docs(),
+            StoreSection::docs(),
+            SensorsSection::docs(),
+            DbusSection::docs(),
+            ClusterSection::docs(),
+            HealthSection::docs(),
+            PowerConfig::docs(),
+        ];
+        sections.concat()
+    }
+
     /// Every invalid value.
     pub(super) fn violations(&self) -> Vec<Violation> {
         let mut found = [

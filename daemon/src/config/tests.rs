@@ -3,7 +3,6 @@
 use super::*;
 use proptest::prelude::*;
 use std::fs;
-use trimtab_policy::config::PolicyConfig;
 use trimtab_policy::decision::Mode;
 
 struct Dirs {
@@ -301,17 +300,7 @@ fn the_packaged_file_is_up_to_date() {
     let packaged = fs::read_to_string(path).unwrap();
     let mut text = format!("{}\n", packaged.split("\n\n").next().unwrap());
     let defaults = toml::Value::try_from(Config::default()).unwrap();
-    let sections = [
-        PolicyConfig::docs(),
-        LibvirtSection::docs(),
-        StoreSection::docs(),
-        SensorsSection::docs(),
-        DbusSection::docs(),
-        ClusterSection::docs(),
-        HealthSection::docs(),
-        trimtab_policy::power::PowerConfig::docs(),
-    ];
-    for doc in sections.concat() {
+    for doc in Config::docs() {
         let range = doc.range.map(|range| format!("Range: {range}.")).unwrap_or_default();
         let about = comment(&format!("{} {range}", doc.text));
         let default = doc.key.split('.').try_fold(&defaults, |table, name| table.get(name));

@@ -126,6 +126,13 @@ pub struct LoopOptions {
     pub max_queries: usize,
 }
 
+impl LoopOptions {
+    /// The number of ticks in this time, but at least one.
+    fn ticks(&self, ms: u64) -> u64 {
+        (ms / self.interval_ms).max(1)
+    }
+}
+
 /// The state of the control loop.
 pub struct ControlLoop {
     engine: Engine,
@@ -352,6 +359,7 @@ impl ControlLoop {
             let effects = self.engine.wake(now, wall);
             self.perform(wall, effects, &mut work);
         }
+        self.answer_restore_waiters(now);
         self.cluster.on_timeout(now, wall, &mut work);
         self.begin_moves(now, wall, &mut work);
         self.publish_cluster_changes(wall);
@@ -360,7 +368,8 @@ impl ControlLoop {
 
     /// When `on_timeout` should be called next.
     pub fn next_timeout(&self) -> Option<MonoNs> {
-        self.engine.next_timeout().into_iter().chain(self.cluster.next_timeout()).min()
+        let waiters = self.restore_waiters.iter().map(undo::RestoreWaiter::deadline);
+        waiters.chain(self.engine.next_timeout()).chain(self.cluster.next_timeout()).min()
     }
 
     /// Handles an event from trimtab-link.

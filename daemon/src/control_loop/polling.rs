@@ -11,19 +11,19 @@ use trimtab_policy::knob::{Knob, KnobValue};
 use trimtab_policy::rates::{GuestRates, RoleRates};
 use trimtab_policy::units::{GuestId, MonoNs, UnixMs};
 
-/// Ticks between refreshes of the guest list, in case a lifecycle event was lost.
-const RESYNC_TICKS: u64 = 30;
-/// Ticks between periodic reads of a guest's knobs.
-const READBACK_TICKS: u64 = 30;
-/// Ticks between reads of a guest whose knobs Trimtab has changed: an admin's override must be noticed soon, even if its event is lost.
-const READBACK_TURNED_TICKS: u64 = 5;
-/// Ticks between checks for an active libvirt job, retries of unread metadata and readings of halt polling.
-const JOB_TICKS: u64 = 5;
-/// Maximum number of guests per tick for each periodic query, which stretches the periods above 50 guests. Assumes that libvirt handles
+/// Time between refreshes of the guest list, in case a lifecycle event was lost.
+const RESYNC_MS: u64 = 30_000;
+/// Time between periodic reads of a guest's knobs.
+const READBACK_MS: u64 = 30_000;
+/// Time between reads of a guest whose knobs Trimtab has changed: an admin's override must be noticed soon, even if its event is lost.
+const READBACK_TURNED_MS: u64 = 5_000;
+/// Time between checks for an active libvirt job, retries of unread metadata and readings of halt polling.
+const JOB_MS: u64 = 5_000;
+/// Maximum number of guests per second for each periodic query, which stretches the periods above 50 guests. Assumes that libvirt handles
 /// about 100 queries per second (200 guests, two cores), some of which admins need.
-const GUESTS_PER_TICK: u64 = 10;
-/// Maximum number of ticks for which knob changes hold back queries. They only take longer when libvirt is slow or rejects them.
-const WRITE_PRIORITY_TICKS: u64 = 10;
+const GUESTS_PER_S: u64 = 10;
+/// The longest time for which knob changes hold back queries. They only take longer when libvirt is slow or rejects them.
+const WRITE_PRIORITY_MS: u64 = 10_000;
 
 impl ControlLoop {
     /// Applies the bulk statistics. If they missed the deadline, they go into the next sample with their arrival time.
@@ -183,7 +183,7 @@ impl ControlLoop {
     /// nudged (see `libvirt::calls`), and 160 changes would take half a minute.
     pub(super) fn writes_have_priority(&self) -> bool {
         let all_known = || self.engine.host().guests.values().all(|guest| guest.knobs.is_known());
-        self.engine.is_busy() && self.busy_ticks < WRITE_PRIORITY_TICKS && all_known()
+        self.engine.is_busy() && self.busy_ticks < self.options.ticks(WRITE_PRIORITY_MS) && all_known()
     }
 
     /// Requeues the guest if it has more queries, and fills the slot that its reply has freed.
@@ -209,19 +209,19 @@ impl ControlLoop {
         if self.libvirt_status != CONNECTED {
             return;
         }
-        if self.tick.is_multiple_of(RESYNC_TICKS) {
+        if self.tick.is_multiple_of(self.options.ticks(RESYNC_MS)) {
             self.list_wanted = true;
         }
         self.list_guests(work);
-        let least = (self.guests.len() as u64).div_ceil(GUESTS_PER_TICK);
+        let least_ms = (self.guests.len() as u64).div_ceil(GUESTS_PER_S) * 1000;
+        let every = |ms: u64| self.options.ticks(ms.max(least_ms));
         for (slot, (&id, guest)) in self.guests.iter_mut().enumerate() {
             let phase = self.tick + slot as u64;
-            let may_be_turned = phase.is_multiple_of(READBACK_TURNED_TICKS.max(least));
+            let may_be_turned = phase.is_multiple_of(every(READBACK_TURNED_MS));
             let known = self.engine.host().guests.get(&id).filter(|_| may_be_turned);
             let turned = known.is_some_and(|known| known.knobs.holds_any());
-            let knobs =
-                (turned || phase.is_multiple_of(READBACK_TICKS.max(least))).then_some(GuestQuery::Knobs);
-            let often = phase.is_multiple_of(JOB_TICKS.max(least));
+            let knobs = (turned || phase.is_multiple_of(every(READBACK_MS))).then_some(GuestQuery::Knobs);
+            let often = phase.is_multiple_of(every(JOB_MS));
             let job = often.then_some(GuestQuery::Job);
             let metadata = (often && !guest.is_known).then_some(GuestQuery::Metadata);
             // Asking may interrupt its vCPUs. That is nothing to a guest that leaves guest mode all the time, unless it is isolated.

@@ -134,12 +134,13 @@ impl ControlLoop {
     pub fn reconfigure(&mut self, now: MonoNs, wall: UnixMs, config: Config) -> Vec<Work> {
         let mut work = Vec::new();
         self.policy_toml = config.to_toml();
+        let (policy, _) = config.policy_in_force();
         self.awaits_restart = config.waiting;
         self.cluster.around.settings = config.cluster;
         self.cluster.health.settings = config.health;
         self.cluster.power.settings = config.power;
         self.engine.set_rules(config.rules);
-        match self.engine.command(now, wall, Command::Reconfigure(Box::new(config.policy))) {
+        match self.engine.command(now, wall, Command::Reconfigure(Box::new(policy))) {
             Ok((effects, _)) => self.perform(wall, effects, &mut work),
             Err(error) => tracing::error!(%error, "configuration not taken over"),
         }

@@ -4,6 +4,7 @@ mod cluster;
 mod lives;
 mod machine;
 mod polling;
+mod ranges;
 mod undo;
 
 use super::guests::GuestMetadata;

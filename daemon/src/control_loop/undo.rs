@@ -10,9 +10,9 @@ use trimtab_policy::knob::Knob;
 use trimtab_policy::units::{GuestId, MonoNs, UnixMs};
 
 /// A request stops waiting after this long without progress. A responsive guest is far quicker.
-const STALL_TIMEOUT_S: f64 = 10.0;
+const STALL_TIMEOUT_MS: u64 = 10_000;
 /// Limit on the total wait. Shorter than the D-Bus timeout, whose error could not list the remaining knobs.
-const TOTAL_TIMEOUT_S: f64 = 50.0;
+const TOTAL_TIMEOUT_MS: u64 = 50_000;
 
 /// A client waiting for knobs to be restored.
 #[derive(Debug)]
@@ -26,6 +26,13 @@ pub(super) struct RestoreWaiter {
     left: BTreeSet<(GuestId, Knob)>,
     lines: Vec<String>,
     reply: Reply<Vec<String>>,
+}
+
+impl RestoreWaiter {
+    /// The first moment at which it has waited for too long.
+    pub(super) fn deadline(&self) -> MonoNs {
+        self.progress.after_ms(STALL_TIMEOUT_MS).min(self.since.after_ms(TOTAL_TIMEOUT_MS)).after_ms(1)
+    }
 }
 
 impl ControlLoop {
@@ -70,8 +77,7 @@ impl ControlLoop {
             if waiter.left.len() < before {
                 waiter.progress = now;
             }
-            let waits = now.secs_since(waiter.progress) <= STALL_TIMEOUT_S
-                && now.secs_since(waiter.since) <= TOTAL_TIMEOUT_S;
+            let waits = now < waiter.deadline();
             let answer = match waiter.left.is_empty() {
                 true => Ok(waiter.lines),
                 false if waits => {

@@ -238,7 +238,7 @@ impl Manager {
     }
 
     /// The guests' demand on each usable CPU, ordered by CPU number. Keys: cpu (u), demand (d: in CPUs, with threads balanced within their
-    /// affinities; 2 means two threads that are always runnable), idle (d: idle fraction smoothed over about three ticks, 0 to 1, missing
+    /// affinities; 2 means two threads that are always runnable), idle (d: idle fraction smoothed over about three seconds, 0 to 1, missing
     /// if unknown), over_committed (b: demand clearly exceeds capacity), has_room (b: there is substantial spare capacity), guests
     /// (a(ssd): UUID, name and demand of each guest, highest first).
     /// Errors: Failed.

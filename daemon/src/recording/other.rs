@@ -17,10 +17,10 @@ impl OtherConfig {
         interval_ms: u64,
     ) -> Result<(PolicyConfig, Option<Rules>), ConfigErrors> {
         let is_whole = Path::is_dir(&self.0);
-        let mut under =
+        let under =
             Config { policy: if is_whole { PolicyConfig::default() } else { recorded }, ..Config::default() };
-        under.sensors.interval_ms = interval_ms;
-        let Config { policy, rules, .. } = config::load_over(&under, &self.0)?;
+        let Config { mut policy, rules, .. } = config::load_over(&under, &self.0)?;
+        policy.follow_interval(interval_ms);
         Ok((policy, (is_whole || !rules.is_empty()).then_some(rules)))
     }
 }

@@ -2,7 +2,6 @@
 //!
 //! Sources in Linux 6.12: arch/x86/events/rapl.c and drivers/hwmon/acpi_power_meter.c.
 
-use super::SETTINGS_TICKS;
 use super::files::{children, text};
 use perf_event::events::Dynamic;
 use perf_event::{Builder, Counter};
@@ -12,6 +11,8 @@ use tokio::sync::watch;
 use trimtab_policy::topology::CpuSet;
 
 const METER_EVERY: Duration = Duration::from_secs(10);
+/// How often missing sources are looked for again.
+const REOPEN_TICKS: u64 = 30;
 
 /// The energy counters and the power meter, as far as the machine has them.
 #[derive(Debug, Default)]
@@ -57,7 +58,7 @@ impl Energy {
     /// The energy that CPUs and memory have used since the counters were opened. Call it once a tick.
     pub fn cpu_joules(&mut self) -> Option<f64> {
         self.reads += 1;
-        if self.reads.is_multiple_of(SETTINGS_TICKS) {
+        if self.reads.is_multiple_of(REOPEN_TICKS) {
             self.open_missing();
         }
         let each =
@@ -113,7 +114,7 @@ mod tests {
         std::fs::create_dir_all(&dir).unwrap();
         std::fs::write(dir.join("name"), "power_meter\n").unwrap();
         std::fs::write(dir.join("power1_average"), "212000000\n").unwrap();
-        assert!((0..SETTINGS_TICKS).all(|_| energy.cpu_joules().is_none()));
+        assert!((0..REOPEN_TICKS).all(|_| energy.cpu_joules().is_none()));
         assert_eq!(energy.status(), "power meter");
     }
 }

@@ -47,15 +47,15 @@ use vhost::VhostFinder;
 
 /// A guest that is not sampled for this many ticks is dropped, which closes its files.
 const FORGET_TICKS: u64 = 3;
-/// Ticks between scans for vhost kernel threads. A new guest triggers one immediately.
-const VHOST_TICKS: u64 = 30;
-/// Ticks between reads of settings that rarely change, such as quotas and sysctls.
-const SETTINGS_TICKS: u64 = 30;
-/// Context switches, CPU migrations and per-thread I/O are read in only two consecutive ticks of this many, enough for a rate. Reading I/O
+/// Time between scans for vhost kernel threads. A new guest triggers one immediately.
+const VHOST_MS: u64 = 30_000;
+/// Time between reads of settings that rarely change, such as quotas and sysctls.
+const SETTINGS_MS: u64 = 30_000;
+/// Context switches, CPU migrations and per-thread I/O are read in only two consecutive ticks in this time, enough for a rate. Reading I/O
 /// at every tick added two thirds to the sampling cost.
-const EXPENSIVE_TICKS: u64 = 30;
-/// Ticks between reads of the pluggable data sources.
-const READING_TICKS: u64 = 10;
+const EXPENSIVE_MS: u64 = 30_000;
+/// Time between reads of the pluggable data sources.
+const READING_MS: u64 = 10_000;
 
 /// Settings of the sensors. The default reads the real host.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,6 +72,8 @@ pub struct SensorsConfig {
     pub allowed: Option<CpuSet>,
     /// Set if guests have no cgroups (session mode): the status text for the priority mechanism that is used instead.
     pub without_groups: Option<String>,
+    /// The time between two ticks.
+    pub interval_ms: u64,
     /// Ticks between reads of the CPU on which a thread last ran.
     pub stat_ticks: u64,
     /// Count perf events of the guests' threads, as far as the host allows it.
@@ -89,6 +91,7 @@ impl Default for SensorsConfig {
             root: "/".into(),
             allowed: None,
             without_groups: None,
+            interval_ms: 1_000,
             stat_ticks: 30,
             perf: true,
             descriptors: None,
@@ -247,10 +250,10 @@ impl Sensors {
         let held: usize = self.guests.values().map(|g| g.threads.descriptors() + g.group.descriptors()).sum();
         self.budget.set_used(held + self.host.descriptors() + self.topology.descriptors());
         if tick >= self.vhost_due {
-            self.vhost_due = tick + VHOST_TICKS;
+            self.vhost_due = tick + self.ticks(VHOST_MS);
             self.adopt_vhost();
         }
-        if tick % SETTINGS_TICKS == 1 {
+        if tick % self.ticks(SETTINGS_MS) == 1 {
             self.look_again();
         }
         self.cpu_groups = guests_groups(&self.config, &self.hierarchies, !self.guests.is_empty());
@@ -293,12 +296,12 @@ impl Sensors {
     /// Samples the guest whose qemu has this `pid`. `None` if the process does not exist.
     pub fn read(&mut self, pid: i32, wanted: Wanted) -> Option<GuestReading> {
         let phase = self.phase(pid);
-        self.want_thread_io(pid, wanted.thread_io && phase % EXPENSIVE_TICKS < 2);
+        self.want_thread_io(pid, wanted.thread_io && phase % self.ticks(EXPENSIVE_MS) < 2);
         let threads = self.guest(pid)?;
         let together = self.together(pid, wanted.together, &threads);
         let (throttled_ns, memory) = self.guest_limits(pid, wanted.limits);
         let is_new = self.guests.get(&pid).is_some_and(|guest| guest.sampled_at == guest.found_at);
-        let readings = (is_new || phase.is_multiple_of(READING_TICKS)).then(|| {
+        let readings = (is_new || phase.is_multiple_of(self.ticks(READING_MS))).then(|| {
             let mut readings = BTreeMap::new();
             for source in &mut self.sources {
                 source.read(&self.config.proc_root, pid, &mut readings);
@@ -306,6 +309,11 @@ impl Sensors {
             readings
         });
         Some(GuestReading { threads, psi: self.guest_psi(pid), together, throttled_ns, memory, readings })
+    }
+
+    /// The number of ticks in this time, but at least one.
+    fn ticks(&self, ms: u64) -> u64 {
+        (ms / self.config.interval_ms.max(1)).max(1)
     }
 
     /// The tick number plus a per-guest offset, which spreads periodic reads evenly across ticks.
@@ -318,7 +326,7 @@ impl Sensors {
         if !self.guests.contains_key(&pid) {
             self.open_guest(pid).ok()?;
         }
-        self.context.with_software_events = self.phase(pid) % EXPENSIVE_TICKS < 2;
+        self.context.with_software_events = self.phase(pid) % self.ticks(EXPENSIVE_MS) < 2;
         let guest = self.guests.get_mut(&pid)?;
         guest.sampled_at = self.context.tick;
         let threads =
@@ -341,7 +349,7 @@ impl Sensors {
     /// Reads the guest's throttled time and its memory per NUMA node. `quota_changed` forces a new search for quotas.
     fn guest_limits(&mut self, pid: i32, quota_changed: bool) -> (Option<u64>, BTreeMap<u32, u64>) {
         let numa = self.host_nodes > 1;
-        let phase = self.phase(pid).is_multiple_of(SETTINGS_TICKS);
+        let phase = self.phase(pid).is_multiple_of(self.ticks(SETTINGS_MS));
         let Some(guest) = self.guests.get_mut(&pid) else { return Default::default() };
         // Quotas and memory placement change rarely.
         let due = phase || guest.sampled_at == guest.found_at;

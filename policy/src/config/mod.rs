@@ -1,11 +1,13 @@
 //! The `[policy]` section of the configuration. The daemon reads the files.
 //!
 //! The defaults assume that a tick is 1 s, that a guest's throughput follows a knob within about 1 s, and that an admin
-//! expects a result within 30 s.
+//! expects a result within 30 s. `ticks.rs` raises the times that are too short for longer ticks.
 
 mod section;
+mod ticks;
 
 pub use section::{KeyDoc, Violation, check_range};
+pub use ticks::Raised;
 
 use crate::config_section;
 use crate::decision::Mode;
@@ -66,18 +68,18 @@ config_section! {
 config_section! {
     /// How a change is measured.
     TrialConfig at "policy.trial" {
-        /// The shortest measurement before a change.
+        /// The shortest measurement before a change; at least 4 times `sensors.interval_ms`.
         before_ms: u64 = 5_000, range 2_000..=600_000;
-        /// The longest measurement before a change. On a noisy host a trial waits until it has this much.
+        /// The longest measurement before a change; at least 8 intervals. On a noisy host a trial waits until it has this much.
         // Older samples probably show a different load.
         before_max_ms: u64 = 24_000, range 2_000..=600_000, at_least before_ms;
-        /// How long to wait after a change before measuring.
+        /// How long to wait after a change before measuring; at least 1 interval.
         // Discards one whole tick.
         settle_ms: u64 = 1_500, range 0..=60_000;
-        /// The measurement time until a change is first evaluated. It grows by half for each further evaluation.
+        /// The measurement time until a change is first evaluated; at least 3 intervals. It grows by half for each further evaluation.
         // The first verdict comes after about 11 s, so two failures and a success fit into 30 s.
         after_ms: u64 = 6_000, range 2_000..=600_000;
-        /// The measurement time until the last evaluation.
+        /// The measurement time until the last evaluation; at least 8 intervals.
         // Detects a 10 % gain under 10 % noise seven times in ten, given 24 s before the change.
         after_max_ms: u64 = 30_000, range 2_000..=600_000, at_least after_ms;
         /// The one-sided confidence level of each evaluation.
@@ -89,9 +91,9 @@ config_section! {
 config_section! {
     /// How a guest's load is classified.
     IdentifyConfig at "policy.identify" {
-        /// The time over which a guest's measurements are averaged.
+        /// The time over which a guest's measurements are averaged; at least 3 times `sensors.interval_ms`.
         window_ms: u64 = 5_000, range 1_000..=600_000;
-        /// No rates are computed between two samples that are further apart than this.
+        /// No rates are computed between two samples that are further apart than this; at least 3 intervals.
         gap_max_ms: u64 = 5_000, range 1_000..=600_000;
         /// A guest counts as waiting for CPUs when it loses more than this percentage of its speed.
         // The same tolerance as the floor's.

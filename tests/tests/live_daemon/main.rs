@@ -18,5 +18,6 @@ mod memory;
 mod outages;
 mod page;
 mod promises;
+mod ranges;
 mod top;
 mod vcpus;

@@ -57,7 +57,12 @@ fn render(
             "Host",
             match status.last_tick {
                 None => "not measured yet".to_owned(),
-                Some(_) if status.cpus.is_empty() => "not measured without libvirt".to_owned(),
+                Some(_) if status.cpus.is_empty() && status.libvirt != "connected" => {
+                    "not measured without libvirt".to_owned()
+                }
+                Some(_) if status.cpus.is_empty() => {
+                    "not measured yet: that takes two ticks in a row".to_owned()
+                }
                 Some(_) => format!(
                     "CPUs {}, {} % busy, {} % of the time some task waited for a CPU",
                     status.cpus,

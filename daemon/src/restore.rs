@@ -1,4 +1,4 @@
-//! `trimtabd --restore`: restores knobs without a running daemon, using the originals in each guest's metadata or in a version 0.1
+//! `trimtabd --restore`: restores knobs without a running daemon, using the originals in each guest's metadata or in a schema 4
 //! journal.
 //!
 //! Used when the service has failed for good, when the package is removed, and on hosts without a daemon that receive a tuned guest.
@@ -93,7 +93,7 @@ async fn restore_one<H: Hypervisor>(
 ) -> anyhow::Result<()> {
     let online = actuator.online();
     let (_, saved) = actuator.carried(guest.id, &guest.name).await?;
-    // The guest's metadata is newer than version 0.1 records.
+    // The guest's metadata is newer than schema 4 records.
     let left = old.filter(|_| saved.holdings().is_empty()).unwrap_or_else(|| saved.holdings().clone());
     // Records written by a newer version.
     let unknown = left.knobs.keys().filter(|&&knob| families.of(knob).is_none()).map(Knob::to_string);

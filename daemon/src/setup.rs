@@ -264,7 +264,7 @@ pub(crate) fn store_options(config: &Config, bus: &Bus) -> anyhow::Result<Option
     Ok(config.store.options(&directories.state, directories.runtime.as_deref()))
 }
 
-/// The journal's version 0.1 records, and the decisions whose trials were interrupted.
+/// The journal's schema 4 records, and the decisions whose trials were interrupted.
 pub(crate) fn unfinished_work(loaded: &Loaded) -> (Legacy, Vec<Decision>) {
     let pending: Vec<_> =
         loaded.pending.iter().filter_map(|row| log_skipped(journal::decode_decision(row))).collect();

@@ -101,7 +101,7 @@ impl Keys {
 #[serde(deny_unknown_fields)]
 struct Record {
     host: String,
-    /// Version 0.1 did not write it.
+    /// Older files lack it.
     name: Option<String>,
     boot: u32,
     address: SocketAddr,
@@ -273,7 +273,7 @@ mod tests {
         Host { name: Some(name), addresses: vec![address.parse().unwrap()], now: UnixMs(now_s * 1000) }
     }
 
-    /// A file written by version 0.1.
+    /// A file that does not name its host.
     const OLD: &str = "host = \"00000000000000ff\"\nboot = 7\naddress = \"10.0.0.1:7246\"\nknown = [\"10.0.0.9:7246\"]\n\
         admission = \"open\"\n\n[runs_on]\ng = \"a-1-1\"\n";
 

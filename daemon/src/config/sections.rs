@@ -86,7 +86,7 @@ config_section! {
 }
 
 impl StoreSection {
-    /// Options of the journal in `state_dir`; `runtime_dir` is where version 0.1 kept a part of it.
+    /// Options of the journal in `state_dir`; `runtime_dir` is where schema 4 kept a part of it.
     pub fn options(&self, state_dir: &Path, runtime_dir: Option<&Path>) -> Options {
         Options {
             legacy_dir: runtime_dir.map(Path::to_owned),

@@ -1,4 +1,4 @@
-//! Upgrade from version 0.1, which kept original knob values in its journal and under /run. They are copied into each guest's metadata
+//! Upgrade from schema 4, which kept original knob values in the journal and under /run. They are copied into each guest's metadata
 //! before the engine may tune that guest, and only then deleted.
 //!
 //! Stale records are harmless: a record only applies while the knob still has the recorded value.
@@ -12,13 +12,13 @@ use trimtab_policy::decision::{Decision, Effect, HeldKnob, Holdings, Override, T
 use trimtab_policy::units::{GuestId, UnixMs};
 use trimtab_store::{OriginalRow, OverrideRow};
 
-/// The version 0.1 records that are not yet in their guests' metadata.
+/// The schema 4 records that are not yet in their guests' metadata.
 #[derive(Clone, Debug, Default)]
 pub struct Legacy(BTreeMap<GuestId, Holdings>);
 
 /// Parses a JSON column, logging and skipping invalid ones.
 fn parse_json<T: DeserializeOwned>(text: &str) -> Option<T> {
-    let log = |error: &serde_json::Error| tracing::error!(%error, text, "record of version 0.1 not read");
+    let log = |error: &serde_json::Error| tracing::error!(%error, text, "record of schema 4 not read");
     serde_json::from_str(text).inspect_err(log).ok()
 }
 

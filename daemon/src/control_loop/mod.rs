@@ -73,7 +73,7 @@ pub enum Work {
     Samples(Vec<SampleRow>),
     /// Write a move to the journal; sent when it begins and when it ends.
     RecordMove(MoveView),
-    /// Delete from the journal the records that version 0.1 wrote for a guest, now that they are no longer needed.
+    /// Delete from the journal the schema 4 records of a guest, now that they are no longer needed.
     ForgetLegacy(GuestId),
     /// Query the journal, which replies to the client directly.
     QueryJournal(JournalQuery),

@@ -117,7 +117,7 @@ impl ControlLoop {
             guest.answered(GuestQuery::Metadata, &answer);
             let carried = answer.as_ref().ok();
             work.extend(carried.and_then(|(_, saved)| self.legacy.migrate(id, &guest.next.name, saved)));
-            // Keep the guest excluded until its version 0.1 records are in its metadata.
+            // Keep the guest excluded until its schema 4 records are in its metadata.
             if !matches!(work[..], [Work::Perform(..)]) {
                 guest.apply_metadata(answer);
             }

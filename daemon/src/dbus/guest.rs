@@ -45,7 +45,7 @@ impl ExportedInterface for Guest {
 
 #[interface(name = "org.trimtab1.Guest")]
 impl Guest {
-    /// The name of NotTuned in version 0.1.
+    /// An older name of NotTuned.
     #[zbus(property)]
     fn left_alone(&self) -> Result<String, Error> {
         self.record().and_then(|guest| guest.not_tuned).ok_or_else(|| self.not_found("LeftAlone"))

@@ -74,7 +74,7 @@ fn live_what_a_guest_carries_outlives_a_managed_save() {
     stage.pulse().beats();
 }
 
-/// Version 0.1 kept the original values in its journal, with a more recent copy on tmpfs.
+/// Schema 4 kept the original values in the journal, with a more recent copy on tmpfs.
 #[test]
 fn live_what_version_0_1_turned_is_taken_over() {
     let stage = stage!();

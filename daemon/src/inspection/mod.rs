@@ -17,6 +17,7 @@ mod tests;
 
 pub use leftovers::Ending;
 pub use source::Conditions;
+pub use target::nearly_full;
 pub use trimtab_policy::cluster::safety::Cpu;
 
 use crate::libvirt::LibvirtError;
@@ -119,7 +120,9 @@ impl<L: Lookups> Inspector<L> {
         let mut volume = self.libvirt.volume(path).await.map_err(explain)?;
         // Another host may have created the file since the pool was last read.
         if volume.is_none() && !mount.is_local() {
-            self.libvirt.refresh(&pool.name).await.map_err(explain)?;
+            if self.libvirt.refresh(&pool.name).await.is_err() {
+                return Ok((mount, found));
+            }
             volume = self.libvirt.volume(path).await.map_err(explain)?;
         }
         let stamp = |changed_ns| Found::File(Stamp { changed_ns, ..Stamp::default() });

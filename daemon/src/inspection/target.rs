@@ -26,6 +26,7 @@ impl<L: Lookups> Inspector<L> {
     /// Why the guest cannot come. Files that were created all the same are deleted by [`Self::abandon`].
     pub async fn prepare(&self, id: MoveId, guest: &Inventory) -> Result<Passage> {
         let mut ledger = self.ledger.lock().await;
+        let mut left = self.left_by(guest, &ledger);
         // libvirt finds and creates volumes by what it last read of a pool.
         for pool in self.libvirt.pools().await.map_err(explain)? {
             let holds = |source: &Source| match source {
@@ -35,11 +36,14 @@ impl<L: Lookups> Inspector<L> {
                 }
                 _ => false,
             };
-            if guest.layers().any(|layer| holds(&layer.source)) {
-                self.libvirt.refresh(&pool.name).await.map_err(explain)?;
+            if guest.layers().any(|layer| holds(&layer.source))
+                && self.libvirt.refresh(&pool.name).await.is_err()
+            {
+                // A new overlay on an old copy would be missed.
+                left.retain(|it| it.copy.disk.is_empty());
             }
         }
-        let mut found = self.findings(guest, self.left_by(guest, &ledger)).await?;
+        let mut found = self.findings(guest, left).await?;
         let mut passage = safety::judge(guest, Some(&found))?;
         if passage.copies.is_empty() && passage.nvram.is_none() {
             return Ok(passage);
@@ -122,6 +126,16 @@ impl<L: Lookups> Inspector<L> {
         Ok(lines)
     }
 
+    /// Whether files are waiting for this move's guest, or are being filled.
+    pub async fn is_receiving(&self, id: MoveId) -> bool {
+        self.ledger
+            .lock()
+            .await
+            .files
+            .iter()
+            .any(|it| [State::Made(id), State::Reused(id)].contains(&it.state))
+    }
+
     fn left_by(&self, guest: &Inventory, ledger: &Ledger) -> Vec<Entry> {
         let is_left =
             |it: &&Entry| it.guest == guest.guest && it.state == State::Left && it.backing.is_none();
@@ -201,6 +215,18 @@ impl<L: Lookups> Inspector<L> {
         }
         Ok(None)
     }
+}
+
+/// The directory of a copy in which half of the reserve has been used up, if the daemon can see one.
+pub async fn nearly_full(copies: &[DiskCopy]) -> Option<&str> {
+    for (dir, _) in copies.iter().filter_map(|copy| copy.path.rsplit_once('/')) {
+        if let Ok(Some((size_bytes, free_bytes))) = files::space(dir).await
+            && free_bytes < (size_bytes / 10).min(1 << 30) / 2
+        {
+            return Some(dir);
+        }
+    }
+    None
 }
 
 /// The paths in a pool that copies of the guest's disks might get.

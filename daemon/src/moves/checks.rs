@@ -4,8 +4,9 @@
 
 use super::{MoveEvent, MoveSpec, Mover, Outcome, Signals};
 use crate::inspection::domain::Domain;
-use crate::inspection::{Conditions, Ending};
+use crate::inspection::{self, Conditions, Ending};
 use crate::libvirt::Hypervisor;
+use crate::libvirt::lookups::Listed;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -14,7 +15,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use trimtab_policy::cluster::migration::Disks;
 use trimtab_policy::cluster::peer::HostId;
-use trimtab_policy::cluster::safety::{self, Inventory, Passage, Request, Response};
+use trimtab_policy::cluster::promise::{MoveId, Question};
+use trimtab_policy::cluster::safety::{self, DiskCopy, Inventory, Passage, Request, Response};
 use trimtab_policy::cluster::settle::Mark;
 use trimtab_policy::cluster::wire::Message;
 use trimtab_policy::units::GuestId;
@@ -27,6 +29,8 @@ const PATIENCE: Duration = Duration::from_secs(120);
 const SILENCES: u32 = 2;
 /// The target's qemu may take a moment to end, so its files are asked for this often, with this pause.
 const ABANDON_TRIES: (u32, Duration) = (3, Duration::from_secs(2));
+/// How often the free space is read while disks are copied. 10 Gbit/s fill half of a pool's reserve in twice that time.
+const ROOM_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A possible target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,10 +90,13 @@ impl<H: Hypervisor> Mover<H> {
         let (inventory, domain) =
             inspector.inventory(spec.guest, spec.conditions).await.map_err(Outcome::Stayed)?;
         safety::judge_alone(&inventory).map_err(Outcome::Unsafe)?;
+        // A host whose own disk fails must still be emptied. Without a record, files are only kept for longer.
+        let unrecorded =
+            |error: String| tracing::warn!(error, "the files of move {id} are not accounted for");
         let verdict = if spec.target_inspects {
             self.abandon_failed(Some(to), 1).await;
             if spec.conditions.disks == Disks::Copied || inventory.nvram.is_some() {
-                inspector.record_request(id, to).await.map_err(Outcome::Stayed)?;
+                inspector.record_request(id, to).await.unwrap_or_else(unrecorded);
             }
             let verdict =
                 self.request(to, Request::Prepare(id, Box::new(inventory.clone())), Some(signals)).await;
@@ -98,7 +105,7 @@ impl<H: Hypervisor> Mover<H> {
             safety::judge(&inventory, None)
         };
         let passage = verdict.map_err(Outcome::Unsafe)?;
-        inspector.record_departure(id, &inventory, &passage).await.map_err(Outcome::Stayed)?;
+        inspector.record_departure(id, &inventory, &passage).await.unwrap_or_else(unrecorded);
         Ok((passage, inventory, domain))
     }
 
@@ -196,10 +203,37 @@ impl<H: Hypervisor> Mover<H> {
         response.borrow().clone()
     }
 
+    /// Calls a move off before its copies fill a pool, which would stop the guests that are here. What a compressed image or a
+    /// writing guest will take is not known beforehand.
+    async fn guard_room(&self, id: MoveId, guest: GuestId, copies: &[DiskCopy]) {
+        let mut seen = Instant::now();
+        while !copies.is_empty() && self.inspector.is_receiving(id).await {
+            if let Some(dir) = inspection::nearly_full(copies).await
+                && self.ask(id.host, Message::Ask(Question::Release(id))).await.is_ok()
+            {
+                return self.emit(MoveEvent::Note(format!(
+                    "move {id} is called off: its disks leave no room in {dir}"
+                )));
+            }
+            if seen.elapsed() > PATIENCE {
+                if self.hypervisor.list(Listed::Active).await.is_ok_and(|active| !active.contains(&guest)) {
+                    return;
+                }
+                seen = Instant::now();
+            }
+            sleep(ROOM_INTERVAL).await;
+        }
+    }
+
     async fn serve(&self, request: Request) -> Result<Passage, String> {
         match request {
             Request::Judge(guest) => self.inspector.judge(&guest).await,
-            Request::Prepare(id, guest) => self.inspector.prepare(id, &guest).await,
+            Request::Prepare(id, guest) => {
+                let passage = self.inspector.prepare(id, &guest).await?;
+                let (mover, copies) = (self.clone(), passage.copies.clone());
+                tokio::spawn(async move { mover.guard_room(id, guest.guest, &copies).await });
+                Ok(passage)
+            }
             Request::Abandon(id) => {
                 self.inspector
                     .abandon(id)

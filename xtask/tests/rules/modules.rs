@@ -27,7 +27,7 @@ const MAY_SEE: [(&str, Option<&[&str]>); 24] = [
     ("sensors", Some(&["absent", "libvirt"])),
     ("actuators", Some(&["libvirt", "libvirt::held"])),
     ("inspection", Some(&["cluster", "libvirt", "libvirt::disks", "libvirt::lookups", "libvirt::metadata"])),
-    ("moves", Some(&["handle", "inspection", "libvirt", "libvirt::moving"])),
+    ("moves", Some(&["handle", "inspection", "libvirt", "libvirt::lookups", "libvirt::moving"])),
     ("dbus", Some(&["handle", "records", "bus"])),
 ];
 

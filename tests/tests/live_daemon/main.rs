@@ -19,5 +19,6 @@ mod outages;
 mod page;
 mod promises;
 mod ranges;
+mod recording;
 mod top;
 mod vcpus;

@@ -124,6 +124,8 @@ pub enum MoveEvent {
     MayReceive(bool),
     /// The migration failed and the guest keeps running here, so the target's instance is now stale.
     KeptRunning(GuestId, MoveId),
+    /// The source of a move has asked about a guest that waits here, paused.
+    Waiting(GuestId, Mark),
     /// The guest runs on both hosts.
     SplitBrain(GuestId),
     /// The result of [`Task::Inspect`].

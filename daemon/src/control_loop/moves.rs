@@ -376,6 +376,7 @@ impl ControlLoop {
                 self.cluster.node.iter_mut().for_each(|node| node.accept_migrations(takes));
             }
             MoveEvent::KeptRunning(guest, id) => self.cluster.set_kept_running(guest, Some(id), &mut work),
+            MoveEvent::Waiting(guest, mark) => work.extend(self.on_mark(now, wall, guest, mark)),
             MoveEvent::SplitBrain(guest) => {
                 if let Some(it) = self.cluster.moves.open.get(&guest) {
                     let text =

@@ -212,7 +212,15 @@ impl<H: Hypervisor> Mover<H> {
             }
             Message::Instance(guest, own)
         });
+        let waits = matches!(answer, Some(Message::Instance(_, own)) if own.state == State::Held && own.id.host != self.host);
         self.emit(MoveEvent::Reply(host, number, answer));
+        // The control loop may not have read the mark yet, if it has backed off from a guest whose queries were blocked.
+        if waits
+            && let Ok(Some(DomainStatus { mark: Some(mark), activity: Activity::PausedByUser, .. })) =
+                self.hypervisor.domain_status(guest).await
+        {
+            self.emit(MoveEvent::Waiting(guest, mark));
+        }
     }
 
     /// Reads the local instance from libvirt.

@@ -75,6 +75,7 @@ struct World {
     ran_on: bool,
     /// How often room was asked for.
     reserved: u32,
+    waiting_guests: Vec<(HostId, GuestId, Mark)>,
 }
 
 impl World {
@@ -93,6 +94,7 @@ impl World {
             in_doubt: 0,
             ran_on: false,
             reserved: 0,
+            waiting_guests: Vec::new(),
         }
     }
 
@@ -120,6 +122,7 @@ impl World {
             MoveEvent::Stage(_, Stage::InDoubt) => self.in_doubt += 1,
             MoveEvent::Stage(..) | MoveEvent::MayReceive(_) | MoveEvent::Note(_) => {}
             MoveEvent::Inspected(..) | MoveEvent::Leftovers(_) => panic!("nobody has asked"),
+            MoveEvent::Waiting(guest, mark) => self.waiting_guests.push((host, guest, mark)),
             MoveEvent::KeptRunning(..) => self.ran_on = true,
             MoveEvent::SplitBrain(_) => panic!("it runs twice"),
             MoveEvent::Ended(_, outcome) => self.ended.push((host, outcome)),
@@ -208,6 +211,14 @@ async fn a_move_that_costs_too_much_is_given_up_and_its_guest_runs_on() {
         assert_eq!((world.a.activity(), world.b.activity()), (Some(Activity::Running), None));
         assert_eq!(world.a.libvirt.guest(G).unwrap().metadata.mark, None);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_target_that_has_not_noticed_its_paused_guest_learns_of_it_from_the_source() {
+    let (mut world, _) = copying(1, Progress::default(), Limits::default());
+    world.taken = true;
+    world.run(1).await;
+    assert_eq!(world.waiting_guests.first(), Some(&(B, G, mark())));
 }
 
 #[tokio::test(start_paused = true)]

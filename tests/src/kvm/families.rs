@@ -1,6 +1,6 @@
 //! The families `memory` and `vcpus` on a KVM guest, seen from inside it.
 
-use super::guest::{BURN, WRITER};
+use super::guest::{BURN, BURNER, JOB, WRITER};
 use super::host::Host;
 use crate::scenario::bench::Bound;
 use anyhow::{Context, Result};
@@ -42,6 +42,8 @@ pub(super) fn memory(host: &Host) -> Result<()> {
 /// A guest with work for two vCPUs gets its second, uses it, and loses it when tuning ends.
 pub(super) fn vcpus(host: &Host) -> Result<()> {
     let last = host.last_decision()?;
+    // Even idle guests take from the CPU that has to be free.
+    host.run(&format!("virsh 'suspend {}; suspend {}'", JOB.name, BURNER.name))?;
     host.mark(WRITER, "<vcpus max=\"2\"/>")?;
     // Stands in for the udev rule by which distributions bring new CPUs online.
     let online = "until echo 1 > /sys/devices/system/cpu/cpu1/online; do sleep 1; done";

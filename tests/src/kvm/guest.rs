@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 const KERNEL_OPTIONS: &str =
     "console=ttyS0 quiet mitigations=off nohz=off highres=off lapic=notscdeadline no_timer_check";
 /// Longest time for making or booting a guest.
-const BOOT_S: u64 = 300;
+const BOOT_S: u64 = 150;
 
 /// A guest. Its address is 192.168.122.`number`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 /// Time limit of a command that takes a second on a real host.
 pub(super) const COMMAND_S: u64 = 90;
 /// Every command takes CPU time from the guests, so it is not repeated sooner.
-const POLL: Duration = Duration::from_secs(3);
+const POLL: Duration = Duration::from_secs(5);
 
 /// A booted host.
 pub(super) struct Host {

@@ -20,8 +20,8 @@ const SSH_GRACE_S: u64 = 30;
 /// The exit status of `timeout` when the time is up.
 const TIMED_OUT: i32 = 124;
 /// What a kernel prints when it is no longer sound.
-const KERNEL_FAULTS: [&str; 5] =
-    ["Kernel panic", "Oops:", "BUG:", "general protection fault", "detected stall"];
+const KERNEL_FAULTS: [&str; 6] =
+    ["Kernel panic", "Oops:", "BUG:", "general protection fault", "detected stall", "blocked for more than"];
 
 /// A running emulator. Dropping it ends it, or pauses it if it is to be kept.
 pub(super) struct Machine {
@@ -79,6 +79,14 @@ impl Machine {
             "systemd-run --quiet --on-active=1 --timer-property=AccuracySec=100ms systemctl reboot",
         )?;
         self.await_boot(&before, || Ok(true))
+    }
+
+    /// Presses the reset button.
+    pub(super) fn reset(&self) -> Result<()> {
+        // The connection would not notice. There may be none.
+        let _ = self.ssh(&["-O", "exit"]).output();
+        self.monitor("system_reset")?;
+        self.await_boot("", || Ok(self.monitor("info status").is_ok()))
     }
 
     fn boot_id(&self) -> Result<String> {
@@ -147,8 +155,9 @@ impl Machine {
         if let Some(line) = kernel_fault(&String::from_utf8_lossy(&console)) {
             return Some(format!("its kernel says: {line}"));
         }
-        match self.boot_id() {
-            Err(error) => Some(format!("it does not answer: {error}")),
+        // ps hangs on a process that is stuck in the kernel.
+        match self.run(20, "ps -ef").and_then(|_| self.boot_id()) {
+            Err(error) => Some(format!("it hangs: {}", error.to_string().lines().next().unwrap_or_default())),
             Ok(id) => (fs::read_to_string(self.dir.join("boot_id")).ok() != Some(id))
                 .then(|| "it has reset itself".to_owned()),
         }
@@ -231,9 +240,14 @@ fn ssh_config(image: &Path, dir: &Path, port: u16) -> String {
     )
 }
 
-/// The first line of a console that shows a kernel in trouble.
+/// The first line of a console's last boot that shows a kernel in trouble.
 fn kernel_fault(console: &str) -> Option<&str> {
-    console.lines().find(|line| KERNEL_FAULTS.iter().any(|fault| line.contains(fault))).map(str::trim)
+    console
+        .rsplit("Linux version")
+        .next()?
+        .lines()
+        .find(|line| KERNEL_FAULTS.iter().any(|fault| line.contains(fault)))
+        .map(str::trim)
 }
 
 /// The text as one word of a shell.
@@ -250,6 +264,7 @@ mod tests {
         let sound = "[    0.0] Linux version 6.12\r\n[   91.2] reboot: Restarting system\r\n";
         assert_eq!(kernel_fault(sound), None);
         let panic = "[  812.3] Kernel panic - not syncing: corrupted stack end detected inside scheduler";
-        assert_eq!(kernel_fault(&format!("{sound}{panic}\r\n{sound}")), Some(panic));
+        assert_eq!(kernel_fault(&format!("{sound}{panic}\r\n")), Some(panic));
+        assert_eq!(kernel_fault(&format!("{panic}\r\n{sound}")), None);
     }
 }

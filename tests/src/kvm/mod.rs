@@ -114,6 +114,8 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         }
     };
     let prepared = if options.resume { Ok(()) } else { prepare(&host, options) };
+    let prepared =
+        prepared.and_then(|()| steadily(&host, "starting guests", Fault::Ground, || host.start_guests()));
     let fault = prepared.err().or_else(|| test(&host, options));
     if let Some(file) = &options.json {
         let rows: &[Row] = &host.figures();
@@ -121,7 +123,7 @@ pub fn run(options: &Options) -> Result<ExitCode> {
             .with_context(|| file.display().to_string())?;
     }
     // A host that is at fault may not answer.
-    let _ = host.machine.save("journal.log", "journalctl --no-pager --output short-precise");
+    let _ = host.machine.save("journal.log", "journalctl --no-pager --lines 5000 --output short-precise");
     println!("Its console, its journal and the recordings are in {}", host.machine.dir().display());
     if options.shell {
         host.machine.ssh(&[]).status()?;
@@ -132,8 +134,7 @@ pub fn run(options: &Options) -> Result<ExitCode> {
 fn prepare(host: &Host, options: &Options) -> Result<(), Fault> {
     step(host, "making guests", Fault::Ground, || host.define_guests())?;
     step(host, "installing the packages", Fault::Trimtab, || packages::install(host, &options.packages))?;
-    step(host, "rebooting", Fault::Ground, || host.machine.reboot())?;
-    step(host, "starting guests", Fault::Ground, || host.start_guests())
+    step(host, "rebooting", Fault::Ground, || host.machine.reboot())
 }
 
 /// Runs the chosen tests until the ground fails. A failure of Trimtab counts more than a later one of the ground.
@@ -149,7 +150,7 @@ fn test(host: &Host, options: &Options) -> Option<Fault> {
             anyhow::ensure!(host.missed() == missed, "a bound is missed");
             packages::no_complaints(host)
         };
-        let fault = step(host, &format!("{test:?}").to_lowercase(), Fault::Trimtab, run).err();
+        let fault = steadily(host, &format!("{test:?}").to_lowercase(), Fault::Trimtab, run).err();
         first = first.or(fault);
         match fault {
             None => passed += 1,
@@ -159,6 +160,19 @@ fn test(host: &Host, options: &Options) -> Option<Fault> {
     }
     println!("{passed} passed, {failed} failed");
     first
+}
+
+/// Like [`step`], but a host that has crashed or hangs is reset, and the step is repeated once.
+fn steadily(host: &Host, name: &str, suspect: Fault, work: impl Fn() -> Result<()>) -> Result<(), Fault> {
+    match step(host, name, suspect, &work) {
+        Err(Fault::Ground) if host.machine.fault().is_some() => {
+            step(host, "resetting the host", Fault::Ground, || {
+                host.machine.reset().and_then(|()| host.start_guests())
+            })?;
+            step(host, name, suspect, work)
+        }
+        result => result,
+    }
 }
 
 /// Runs one step and reports it. A failure is `suspect`'s, unless something is wrong with the ground.

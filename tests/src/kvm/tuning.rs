@@ -15,6 +15,10 @@ const ROUNDS: usize = 3;
 const WINDOW_S: u64 = 10;
 /// Longest wait for a kept decision. It allows for a failed trial and the back-off after it.
 const PATIENCE_S: u64 = 240;
+/// The share of the static setting's gain that is enough.
+const OF_STATIC: f64 = 0.8;
+/// A smaller ratio is noise.
+const LEAST: f64 = 1.1;
 
 /// A guest that is held back by others.
 struct Case {
@@ -48,12 +52,12 @@ pub(super) fn writer(host: &Host) -> Result<()> {
     WRITER.work(&host.machine, &[WRITE])?;
     let by_virsh =
         ["virsh schedinfo writer --live cpu_shares=800", "virsh schedinfo writer --live cpu_shares=100"];
-    compare(host, &Case { guest: WRITER, counter: Counter::Written, unit: "MB/s", least: 1.1, by_virsh })
+    compare(host, &Case { guest: WRITER, counter: Counter::Written, unit: "MB/s", least: LEAST, by_virsh })
 }
 
 fn compare(host: &Host, case: &Case) -> Result<()> {
     let name = case.guest.name;
-    let recording = Recording::start(host, name, 60)?;
+    let recording = Recording::start(host, name, 80)?;
     let (mut untouched, mut by_virsh, mut tuned) = (Vec::new(), Vec::new(), Vec::new());
     for round in 1..=ROUNDS {
         // As the manual says for benchmarks: the daemon does not take these changes for an admin's.
@@ -78,10 +82,14 @@ fn compare(host: &Host, case: &Case) -> Result<()> {
         paired_ratio(&pairs).map(|ratio| ratio.value)
     };
     let before: Vec<f64> = untouched.iter().map(|rates| rates.work).collect();
+    // Where the emulator leaves less to gain, most of what the static setting gains will do.
+    let least = gain(&by_virsh, |it| it.work)
+        .map_or(case.least, |by_virsh| case.least.min(1.0 + OF_STATIC * (by_virsh - 1.0)));
+    let least = (100.0 * least.max(LEAST)).ceil() / 100.0;
     let figure = |what: &str, value, bound, unit| host.figure(&format!("{name}: {what}"), value, bound, unit);
     figure("its own counter, untouched", mean(&before), Bound::Reported, case.unit);
     figure("a static setting against untouched", gain(&by_virsh, |it| it.work), Bound::Reported, "1");
-    figure("Trimtab against untouched", gain(&tuned, |it| it.work), Bound::AtLeast(case.least), "1");
+    figure("Trimtab against untouched", gain(&tuned, |it| it.work), Bound::AtLeast(least), "1");
     figure(
         "the burner's CPU time, Trimtab against untouched",
         gain(&tuned, |it| it.burner),

@@ -40,10 +40,10 @@ impl Host {
         guest::ALL.iter().try_for_each(|guest| guest.define(&self.machine))
     }
 
-    /// Starts the guests that are shut off, one after the other: the emulated host has crashed while two were in their firmware.
-    pub(super) fn start_guests(&self) -> Result<()> {
+    /// Starts those that are shut off, one after the other: the emulated host has crashed while two were in their firmware.
+    pub(super) fn start_guests(&self, guests: &[Guest]) -> Result<()> {
         let off = self.run("virsh list --inactive --name")?;
-        for guest in guest::ALL.iter().filter(|guest| off.lines().any(|name| name == guest.name)) {
+        for guest in guests.iter().filter(|guest| off.lines().any(|name| name == guest.name)) {
             self.run(&format!("virsh start {}", guest.name))?;
             guest.await_boot(&self.machine)?;
         }

@@ -15,6 +15,7 @@ mod watching;
 use crate::scenario::bench::Row;
 use anyhow::{Context, Result};
 use clap::ValueEnum;
+use guest::{BURNER, Guest, JOB};
 use host::Host;
 use machine::Machine;
 use std::path::PathBuf;
@@ -50,6 +51,15 @@ pub enum Test {
 }
 
 impl Test {
+    /// The guests that must be running.
+    fn guests(self) -> &'static [Guest] {
+        match self {
+            Self::Idle | Self::Writer | Self::Polling | Self::Memory | Self::Vcpus => &guest::ALL,
+            Self::Job | Self::Status | Self::Top | Self::Purge => &[JOB, BURNER],
+            Self::Cluster => &[],
+        }
+    }
+
     fn run(self, host: &Host) -> Result<()> {
         match self {
             Self::Idle => watching::idle(host),
@@ -114,8 +124,6 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         }
     };
     let prepared = if options.resume { Ok(()) } else { prepare(&host, options) };
-    let prepared =
-        prepared.and_then(|()| steadily(&host, "starting guests", Fault::Ground, || host.start_guests()));
     let fault = prepared.err().or_else(|| test(&host, options));
     if let Some(file) = &options.json {
         let rows: &[Row] = &host.figures();
@@ -143,14 +151,7 @@ fn test(host: &Host, options: &Options) -> Option<Fault> {
         |test: &&Test| options.tests.contains(test) || (options.tests.is_empty() && !options.shell);
     let (mut passed, mut failed, mut first) = (0, 0, None);
     for test in Test::value_variants().iter().filter(is_chosen) {
-        let run = || {
-            host.reset()?;
-            let missed = host.missed();
-            test.run(host)?;
-            anyhow::ensure!(host.missed() == missed, "a bound is missed");
-            packages::no_complaints(host)
-        };
-        let fault = steadily(host, &format!("{test:?}").to_lowercase(), Fault::Trimtab, run).err();
+        let fault = steadily(host, *test).err();
         first = first.or(fault);
         match fault {
             None => passed += 1,
@@ -162,14 +163,23 @@ fn test(host: &Host, options: &Options) -> Option<Fault> {
     first
 }
 
-/// Like [`step`], but a host that has crashed or hangs is reset, and the step is repeated once.
-fn steadily(host: &Host, name: &str, suspect: Fault, work: impl Fn() -> Result<()>) -> Result<(), Fault> {
-    match step(host, name, suspect, &work) {
+/// Starts the guests that a test needs, and runs it. A host that has crashed or hangs is reset, and gets a second chance.
+fn steadily(host: &Host, test: Test) -> Result<(), Fault> {
+    let run = || {
+        host.reset()?;
+        let missed = host.missed();
+        test.run(host)?;
+        anyhow::ensure!(host.missed() == missed, "a bound is missed");
+        packages::no_complaints(host)
+    };
+    let attempt = || {
+        step(host, "starting guests", Fault::Ground, || host.start_guests(test.guests()))?;
+        step(host, &format!("{test:?}").to_lowercase(), Fault::Trimtab, run)
+    };
+    match attempt() {
         Err(Fault::Ground) if host.machine.fault().is_some() => {
-            step(host, "resetting the host", Fault::Ground, || {
-                host.machine.reset().and_then(|()| host.start_guests())
-            })?;
-            step(host, name, suspect, work)
+            step(host, "resetting the host", Fault::Ground, || host.machine.reset())?;
+            attempt()
         }
         result => result,
     }

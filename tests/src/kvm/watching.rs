@@ -106,7 +106,7 @@ pub(super) fn top(host: &Host) -> Result<()> {
     let drawn = host.run(
         "sleep 8 | TERM=xterm script --quiet --return --command 'stty rows 30 cols 140; trimtabctl top -n 3' /dev/null",
     )?;
-    let is_drawn = drawn.contains("\x1b[") && guest::ALL.iter().all(|guest| drawn.contains(guest.name));
+    let is_drawn = drawn.contains("\x1b[") && [JOB, BURNER].iter().all(|guest| drawn.contains(guest.name));
     ensure!(is_drawn, "it draws {drawn:?}");
     Ok(())
 }

@@ -16,12 +16,13 @@ const READS: [[&str; 2]; 6] = [
 const READERS: [&str; 3] = ["daemon/src/run.rs", "daemon/src/control_loop.rs", "daemon/src/control_loop/"];
 
 /// Other path prefixes that may read a clock, with the reason. An unused entry is an error.
-const EXCEPTIONS: [(&str, &str); 4] = [
+const EXCEPTIONS: [(&str, &str); 5] = [
     ("daemon/src/bin/trimtabctl/", "another program: it says how long ago something was"),
     (
         "daemon/src/libvirt/",
         "time-outs, back-offs and probes of its own calls, by tokio's clock, which tests can halt",
     ),
+    ("daemon/src/inspection/poison.rs", "compares a loss of memory with the time of a pid file"),
     ("daemon/src/moves", "time-outs of moves, by tokio's clock, too"),
     (
         "daemon/src/sensors/together.rs",

@@ -205,7 +205,7 @@ impl Reader {
         match kind {
             // The running definition shows the kind of connection that the network has resulted in.
             "network" | "bridge" | "direct" if named("network").is_some() => {
-                self.need(Need::Network, named("network"))
+                self.need(Need::Network, named("network"));
             }
             "bridge" | "direct" => self.need(Need::Port, named("bridge").or_else(|| named("dev"))),
             "null" => {}

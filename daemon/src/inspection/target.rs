@@ -116,7 +116,7 @@ impl<L: Lookups> Inspector<L> {
                     ));
                 }
                 (None, _) if now.is_none() && entry.state == State::Made(id) => {
-                    ledger.files.retain(|it| it.copy.path != path)
+                    ledger.files.retain(|it| it.copy.path != path);
                 }
                 // Not provably ours: it stays, is named, and is never reused.
                 _ => ledger.put(Entry { stamp: None, state: State::Left, ..entry }),

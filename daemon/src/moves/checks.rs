@@ -156,7 +156,7 @@ impl<H: Hypervisor> Mover<H> {
                     Err(why) => Err(why),
                 };
                 done.unwrap_or_else(|why| {
-                    tracing::debug!(why, "the target keeps the files of move {id} for now")
+                    tracing::debug!(why, "the target keeps the files of move {id} for now");
                 });
             }
         }

@@ -50,7 +50,7 @@ impl State {
         match is {
             Some(is) => self.seen = (is, at),
             None if at.ms_since(self.seen.1) > UNKNOWN_MS && self.missed >= UNKNOWN_TICKS => {
-                self.seen.0 = false
+                self.seen.0 = false;
             }
             None => {}
         }

@@ -22,7 +22,7 @@ fn nfs(host: &str) -> Sight {
 }
 
 fn nothing() -> Sight {
-    Sight::Path(local("b").mount().unwrap().clone(), Found::Nothing)
+    Sight::Path(local("b").mount().expect("it is a path").clone(), Found::Nothing)
 }
 
 fn layer(path: &str, sight: Sight) -> Layer {
@@ -122,7 +122,7 @@ fn a_guest_stays_with_its_reason() {
         (
             |g, t| {
                 (g.nvram, t.claimed) =
-                    (Some(add(t, "/g_VARS.fd", local("a"), local("b"))), ["/g_VARS.fd".into()].into())
+                    (Some(add(t, "/g_VARS.fd", local("a"), local("b"))), ["/g_VARS.fd".into()].into());
             },
             "UEFI",
         ),
@@ -131,7 +131,7 @@ fn a_guest_stays_with_its_reason() {
                 (g.cpu, t.cpu) = (
                     Some(Cpu::parse("model : 85\nflags : sse avx512_vnni hwp")),
                     Cpu::parse("model : 85\nflags : sse"),
-                )
+                );
             },
             "lacks avx512_vnni:",
         ),
@@ -139,7 +139,7 @@ fn a_guest_stays_with_its_reason() {
             |g, t| {
                 (g.needs, t.needs) = [Presence::Present, Presence::Missing]
                     .map(|it| [(Need::Port("br0".into()), it)].into())
-                    .into()
+                    .into();
             },
             "br0 is missing",
         ),

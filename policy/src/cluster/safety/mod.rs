@@ -90,7 +90,7 @@ pub fn judge(guest: &Inventory, there: Option<&Findings>) -> Result<Passage, Str
         let fits = there
             .map_or_else(|| Err(format!("it uses this host's CPU, and {TOO_OLD}")), |it| cpu.fits(&it.cpu));
         fits.unwrap_or_else(|why| {
-            reasons.unless_allowed("cpu", &format!("{why}: give it a named CPU model"))
+            reasons.unless_allowed("cpu", &format!("{why}: give it a named CPU model"));
         });
     }
     if let Some(there) = there {

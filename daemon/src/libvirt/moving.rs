@@ -53,9 +53,6 @@ const UNSAFE: u32 = 512;
 const ABORT_ON_IO_ERROR: u32 = 4096;
 const AUTO_CONVERGE: u32 = 8192;
 const ENCRYPTED: u32 = 1 << 16;
-/// A write to a copied disk ends only when the target has it, too. Otherwise a guest that writes faster than the link carries keeps
-/// its disk from ever being in step, and throttling is for memory only. Since libvirt 8.0.
-const SYNCHRONOUS_WRITES: u32 = 1 << 18;
 
 /// `VIR_DOMAIN_XML_SECURE | VIR_DOMAIN_XML_MIGRATABLE`. The target gets only the XML passed to it (`qemuMigrationSrcBeginXML` in
 /// src/qemu/qemu_migration.c), so without `SECURE` the console would lose its password.
@@ -149,7 +146,8 @@ impl Migration {
     }
 
     fn flags(&self) -> u32 {
-        let copied = if self.passage.copies.is_empty() { 0 } else { COPY_DISKS | SYNCHRONOUS_WRITES };
+        // Without synchronous writes: with them, the guest's own writes hang when the link dies.
+        let copied = if self.passage.copies.is_empty() { 0 } else { COPY_DISKS };
         let disks = copied | if self.passage.vouches { UNSAFE } else { 0 };
         let definition = if self.persistent { PERSIST_DEST | UNDEFINE_SOURCE } else { 0 };
         let throttle = self.limits.first_throttle_percent().map_or(0, |_| AUTO_CONVERGE);

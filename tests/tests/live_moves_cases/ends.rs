@@ -108,21 +108,17 @@ fn live_a_throttled_move_is_stopped_on_either_host_and_by_uncordon() {
 }
 
 #[test]
-fn live_a_disk_that_is_written_faster_than_the_link_carries_is_copied_or_cleared_away() {
+fn live_a_disk_that_is_written_faster_than_the_link_carries_is_given_up_and_cleared_away() {
     with_hosts("copied", |hosts| {
         hosts.configure("copied", "bandwidth_mib_per_s = 2").unwrap();
         let before = copy_begins(hosts, Work::Flood);
         hosts.ctl(0, &["moves", "--cancel"]).unwrap();
         hosts.goes_on("log").unwrap();
         is_cleared_away(hosts);
-        // The key would limit only the copy, not the guest's own writes to the target.
-        hosts.configure("copied", "").unwrap();
-        hosts.cluster.wire(24, 50).unwrap();
-        leave(hosts, 0, &["log"]);
-        println!("{:?}", hosts.last_move(0));
+        hosts.configure("copied", "bandwidth_mib_per_s = 1\ndeadline_s_per_gib = 1").unwrap();
+        has_stayed(hosts, &hosts.evacuate(0).unwrap(), "log", "cluster.deadline_s_per_gib");
+        is_cleared_away(hosts);
         assert_eq!(hosts.lost_bytes("log", &before).unwrap(), 0);
-        hosts.sh(0, "tc qdisc del dev to-hostb root").unwrap();
-        hosts.sh(1, "tc qdisc del dev up0 root").unwrap();
     });
 }
 
@@ -132,14 +128,9 @@ fn live_a_link_that_dies_while_a_disk_is_copied_costs_no_write() {
         hosts.configure("copied", "bandwidth_mib_per_s = 1").unwrap();
         let before = copy_begins(hosts, Work::Write);
         hosts.host(1).cut().unwrap();
-        for second in (5..=50).step_by(5) {
-            std::thread::sleep(Duration::from_secs(5));
-            println!(
-                "{second} s: {} steps, {}",
-                hosts.steps("log"),
-                hosts.last_move(0).unwrap().unwrap().state
-            );
-        }
+        std::thread::sleep(Duration::from_secs(10));
+        hosts.goes_on("log").unwrap();
+        std::thread::sleep(Duration::from_secs(35));
         hosts.host(1).mend().unwrap();
         let is_over =
             || hosts.last_move(0).unwrap().filter(|it| it.seconds.is_some()).ok_or_else(String::new);

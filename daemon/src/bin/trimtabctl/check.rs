@@ -232,7 +232,7 @@ fn try_disk(dir: &str, there: &Route, setting: &str) -> Result<&'static str, Str
         let options: &[&str] = match (is_shared, setting) {
             (true, "shared") => &[],
             (true, _) => &["--unsafe"],
-            (false, "copied") => &["--copy-storage-all", "--copy-storage-synchronous-writes"],
+            (false, "copied") => &["--copy-storage-all"],
             (false, _) => return Err("it is not shared, and cluster.disks is not \"copied\"".to_owned()),
         };
         create(None, &xml)?;

@@ -42,7 +42,7 @@
     </method>
     <method name="Evacuation">
       <arg name="evacuation" type="a{sv}" direction="out"/>
-      <annotation name="org.gtk.GDBus.DocString" value="The progress of this host's evacuation. Keys: ended (b: every guest has left, or the remaining ones cannot be moved for now; the daemon keeps trying), remaining (a(ss): each guest that has not left, and why), error (s: why that list may be incomplete, else missing), moving (s: the migration in progress, if any). Errors: Conflict (this host is not being evacuated)."/>
+      <annotation name="org.gtk.GDBus.DocString" value="The progress of this host's evacuation. Keys: ended (b: every guest has left, or the remaining ones cannot be moved for now; the daemon keeps trying), remaining (a(ss): each guest that has not left, and why), error (s: why that list may be incomplete, else missing), moving (s: the migration in progress, if any), left_behind (as: once it has ended, the guests that are shut off or saved, and the old copies of disks). Errors: Conflict (this host is not being evacuated)."/>
     </method>
     <method name="Cancel">
       <arg name="guest" type="s" direction="in"/>

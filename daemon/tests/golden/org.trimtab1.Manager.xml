@@ -64,7 +64,7 @@
     </method>
     <method name="CpuLoads">
       <arg name="loads" type="aa{sv}" direction="out"/>
-      <annotation name="org.gtk.GDBus.DocString" value="The guests' demand on each usable CPU, ordered by CPU number. Keys: cpu (u), demand (d: in CPUs, with threads balanced within their affinities; 2 means two threads that are always runnable), idle (d: idle fraction smoothed over about three ticks, 0 to 1, missing if unknown), over_committed (b: demand clearly exceeds capacity), has_room (b: there is substantial spare capacity), guests (a(ssd): UUID, name and demand of each guest, highest first). Errors: Failed."/>
+      <annotation name="org.gtk.GDBus.DocString" value="The guests' demand on each usable CPU, ordered by CPU number. Keys: cpu (u), demand (d: in CPUs, with threads balanced within their affinities; 2 means two threads that are always runnable), idle (d: idle fraction smoothed over about three seconds, 0 to 1, missing if unknown), over_committed (b: demand clearly exceeds capacity), has_room (b: there is substantial spare capacity), guests (a(ssd): UUID, name and demand of each guest, highest first). Errors: Failed."/>
     </method>
     <method name="Advice">
       <arg name="guest" type="s" direction="in"/>

@@ -139,7 +139,7 @@ fn live_a_guest_leaves_its_host_whatever_breaks() {
         std::fs::create_dir(&certificates).unwrap();
     }
     let text = cluster.daemon(0).ctl(&["evacuate", "--wait"]).unwrap();
-    assert!(text.contains("Every guest has left"), "{text}");
+    assert!(text.contains("Every running guest has left") && text.contains("nova is shut off"), "{text}");
     assert_eq!(cluster.host(1).virsh(&["domstate g"]).unwrap().trim(), "running");
     cluster.daemon(0).ctl(&["uncordon"]).unwrap();
     at = cluster.settled(&guest).unwrap();

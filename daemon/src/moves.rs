@@ -68,6 +68,8 @@ pub enum Stage {
     Asking,
     /// Transferring memory, with the remaining MiB if known.
     Copying(Option<u64>),
+    /// Waiting for libvirt to end a transfer that has been aborted.
+    Aborting,
     /// Agreeing with the other host on which instance runs.
     Settling,
     /// The handover is stuck because the other host does not answer.

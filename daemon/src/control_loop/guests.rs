@@ -51,6 +51,8 @@ pub struct TrackedGuest {
     pub queued: bool,
     /// Whether the guest is being migrated to or from this host.
     pub migrating: bool,
+    /// Whether this host has promised room to it, and waits for its migration to end.
+    pub is_incoming: bool,
     /// Resident memory of its qemu process, once libvirt has reported it.
     pub resident_kib: Option<u64>,
     /// Its disks according to its XML, which does not say where the volumes of a storage pool are.

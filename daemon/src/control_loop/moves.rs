@@ -19,6 +19,7 @@ use trimtab_policy::cluster::migration::{CompletedMove, History, MOVED, expand_u
 use trimtab_policy::cluster::node::Node;
 use trimtab_policy::cluster::peer::HostId;
 use trimtab_policy::cluster::plan::Move;
+use trimtab_policy::cluster::promise::MoveId;
 use trimtab_policy::cluster::settle::{IN_DOUBT, Mark, Side};
 use trimtab_policy::decision::Effect;
 use trimtab_policy::engine::Command;
@@ -66,6 +67,8 @@ pub(super) struct Moves {
     is_stopping: bool,
     /// When each guest was migrated away from this host.
     sent_away: BTreeMap<GuestId, MonoNs>,
+    /// The last move that has brought a guest here. Its mark may still be in an answer of libvirt.
+    arrived: Option<MoveId>,
     /// For each guest, the host CPU models on which libvirt has refused to run it.
     pub(super) incompatible_cpus: BTreeMap<GuestId, BTreeSet<u32>>,
     /// A move has ended since the last tick, so plans rest on an outdated list of guests.
@@ -187,6 +190,7 @@ impl Stage {
             Self::Asking => "asking for room".to_owned(),
             Self::Copying(None) => "copying".to_owned(),
             Self::Copying(Some(mib)) => format!("copying, {mib} MiB left"),
+            Self::Aborting => "giving up".to_owned(),
             Self::Settling => "handing over".to_owned(),
             Self::InDoubt => IN_DOUBT.to_owned(),
         }
@@ -194,6 +198,11 @@ impl Stage {
 }
 
 impl Cluster {
+    /// Whether a guest of this name is to arrive by migration.
+    pub(super) fn expects(&self, name: &str) -> bool {
+        self.node.as_ref().and_then(Node::expected) == Some(name)
+    }
+
     /// The name of a live peer.
     fn name_of(&self, host: HostId) -> Option<String> {
         Some(self.node.as_ref()?.summary_of(host)?.name.clone())
@@ -288,9 +297,9 @@ impl ControlLoop {
     pub(super) fn on_mark(&mut self, now: MonoNs, wall: UnixMs, guest: GuestId, mark: Mark) -> Vec<Work> {
         let mut work = Vec::new();
         let Some(own) = self.cluster.node.as_ref().map(|node| node.own().host) else { return work };
-        let (Some(side), false) = (mark.side(own), self.cluster.moves.open.contains_key(&guest)) else {
-            return work;
-        };
+        let moves = &self.cluster.moves;
+        let is_known = moves.open.contains_key(&guest) || moves.arrived == Some(mark.id);
+        let (Some(side), false) = (mark.side(own), is_known) else { return work };
         let name = self.guests.get(&guest).map(|guest| guest.next.name.clone()).unwrap_or_default();
         let other = mark.other(side);
         let other = self.cluster.name_of(other).unwrap_or_else(|| other.to_string());

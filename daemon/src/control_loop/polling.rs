@@ -74,6 +74,7 @@ impl ControlLoop {
                 guest.restarted(pid);
                 self.query_queue.mark_stale(id);
             }
+            guest.is_incoming = self.cluster.expects(&guest.next.name);
             // Pacemaker can take over a running guest without any event in libvirt.
             if let Some(manager) = manager_by_agent(Path::new("/"), &guest.next.name) {
                 Arc::make_mut(&mut guest.next.meta).rules.manager.get_or_insert(manager);
@@ -216,6 +217,7 @@ impl ControlLoop {
         let least_ms = (self.guests.len() as u64).div_ceil(GUESTS_PER_S) * 1000;
         let every = |ms: u64| self.options.ticks(ms.max(least_ms));
         for (slot, (&id, guest)) in self.guests.iter_mut().enumerate() {
+            guest.is_incoming = self.cluster.expects(&guest.next.name);
             let phase = self.tick + slot as u64;
             let may_be_turned = phase.is_multiple_of(every(READBACK_TURNED_MS));
             let known = self.engine.host().guests.get(&id).filter(|_| may_be_turned);

@@ -35,13 +35,9 @@ impl QueryQueue {
 
     /// The guest's next query. One that is already in flight is repeated after its reply, which may be out of date.
     fn next(&self, id: GuestId, guest: &TrackedGuest) -> Option<GuestQuery> {
-        // The knobs of an incoming guest cannot be read until it has come, and its move's mark must not wait for that.
-        let first = guest.wanted.get(&GuestQuery::Metadata).filter(|_| !guest.is_known);
-        first
-            .into_iter()
-            .chain(&guest.wanted)
-            .find(|query| !self.in_flight.contains_key(&(id, **query)))
-            .copied()
+        // Reading the knobs of an incoming guest blocks until it has come. It would count as hung, and its move's mark go unread.
+        let may_ask = |query: &GuestQuery| !guest.is_incoming || *query == GuestQuery::Metadata;
+        guest.wanted.iter().copied().filter(may_ask).find(|query| !self.in_flight.contains_key(&(id, *query)))
     }
 
     /// Frees the query's slot. Returns false if the reply is stale.

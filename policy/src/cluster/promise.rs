@@ -200,6 +200,18 @@ impl Promises {
         Some(promise)
     }
 
+    /// Lets a promise expire again, because its migration has failed. The source either releases it or calls libvirt once more.
+    pub fn mark_failed(&mut self, now: MonoNs, id: MoveId) {
+        if let Some(promise) = self.held.get_mut(&id) {
+            promise.until = Some(expiry(now));
+        }
+    }
+
+    /// The name of the guest that is to arrive by migration.
+    pub fn expected(&self) -> Option<&str> {
+        self.held.values().find(|it| it.needs.copy).map(|it| it.needs.guest.name.as_str())
+    }
+
     /// Removes and returns the promise of a move that has ended.
     pub fn end(&mut self, id: MoveId) -> Option<Promise> {
         self.held.remove(&id)

@@ -47,7 +47,10 @@ impl ControlLoop {
             moves.failed.remove(&guest);
             match side {
                 Side::Source => moves.sent_away.insert(guest, now),
-                Side::Target => moves.sent_away.remove(&guest),
+                Side::Target => {
+                    moves.arrived = Some(mark.id);
+                    moves.sent_away.remove(&guest)
+                }
             };
         }
         view.seconds = Some(seconds);

@@ -11,11 +11,12 @@ use std::net::SocketAddr;
 use trimtab_policy::cluster::link::{LinkCommand, Origin, Report};
 use trimtab_policy::cluster::own::HostSnapshot;
 use trimtab_policy::cluster::peer::HostId;
-use trimtab_policy::cluster::plan::{Move, MovePlan};
-use trimtab_policy::cluster::promise::MoveId;
+use trimtab_policy::cluster::plan::{Guest, Move, MovePlan};
+use trimtab_policy::cluster::promise::{MoveId, Needs, Question};
 use trimtab_policy::cluster::room::Memory;
 use trimtab_policy::cluster::settle::Mark;
 use trimtab_policy::cluster::summary::Admission;
+use trimtab_policy::cluster::wire::Message;
 
 const A: usize = 0;
 const B: usize = 1;
@@ -284,6 +285,36 @@ fn a_late_read_of_the_mark_does_not_reopen_a_refused_move() {
     let again = rig.metadata(guest, Ok(read));
     assert!(!settles(&again));
     assert!(has(&again, |work| matches!(work, Work::QueryGuest(_, _, GuestQuery::Metadata))));
+}
+
+#[test]
+fn a_target_follows_a_move_through_all_attempts_and_no_further() {
+    let (mut world, _) = World::pair();
+    let memory = Some(Memory { total_mib: 4096, free_mib: 4096 });
+    let idle = HostSnapshot { cores: Some(4.0), memory, ..HostSnapshot::default() };
+    world.hosts[B].node.as_mut().unwrap().observe(MonoNs(0), idle);
+    world.wait(11);
+    let [host, to] = [A, B].map(|at| world.disks[at].as_ref().unwrap().host);
+    let mark = Mark { id: MoveId { host, boot: 1, count: 1 }, to, autostart: false };
+    let needs = Needs { copy: true, expected_s: 7.0, ..Needs::new_guest(Guest::new("a", 1.0, 128)) };
+    let mut work = Vec::new();
+    world.hosts[A].ask(to, Message::Ask(Question::Reserve(mark.id, needs)), oneshot::channel().0, &mut work);
+    world.follow(A, work);
+    let (mut rig, now, guest) = (Rig::new(), MonoNs(world.now), GuestId([1; 16]));
+    rig.control.cluster = world.hosts.remove(B);
+    rig.control.on_libvirt(now, LibvirtEvent::Connected);
+    let asked = rig.control.on_guests(Ok(vec![GuestRef { id: guest, name: "a".to_owned() }]));
+    // Any other query would block until the guest has come.
+    assert!(matches!(asked[..], [Work::QueryGuest(_, _, GuestQuery::Metadata)]));
+    for outcome in [Outcome::Gone, Outcome::Moved] {
+        rig.control.on_mark(now, UnixMs(1), guest, mark);
+        assert_eq!(rig.control.cluster.moves.view()[0].expected_s, Some(7.0), "{outcome:?}");
+        rig.control.on_move(now, UnixMs(1), MoveEvent::Ended(guest, outcome));
+    }
+    rig.control.on_move(now, UnixMs(1), MoveEvent::Waiting(guest, mark));
+    assert!(!rig.control.cluster.moves.is_any_open());
+    rig.now = now.0;
+    assert!(has(&rig.tick(), |work| matches!(work, Work::QueryGuest(_, _, GuestQuery::Knobs))));
 }
 
 #[test]

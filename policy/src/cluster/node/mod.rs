@@ -364,6 +364,11 @@ impl Node {
         self.promises.mark_incoming(id)
     }
 
+    /// The name of the guest that is to arrive by migration.
+    pub fn expected(&self) -> Option<&str> {
+        self.promises.expected()
+    }
+
     /// Replaces the migration history that estimates are calibrated with.
     pub fn set_history(&mut self, history: BTreeMap<HostId, History>) {
         self.history = history;
@@ -371,8 +376,8 @@ impl Node {
 
     /// Ends an incoming move. `arrived` names the guest if it now runs here.
     pub fn end_incoming(&mut self, now: MonoNs, id: MoveId, arrived: Option<GuestId>) {
-        let promise = self.promises.end(id);
-        if let (Some(guest), Some(promise)) = (arrived, promise) {
+        let Some(guest) = arrived else { return self.promises.mark_failed(now, id) };
+        if let Some(promise) = self.promises.end(id) {
             self.own.arrive(now, guest, promise.needs.guest.cores, now.secs_since(promise.since));
         }
     }

@@ -146,7 +146,8 @@ config_section! {
         /// A move is given up after this time for each GiB of memory and copied disks; a smaller guest counts as 2 GiB.
         deadline_s_per_gib: u32 = Limits::default().deadline_s_per_gib, range 1..=86_400;
         /// qemu throttles a guest that changes its memory faster than the link carries it, in steps of 10 %. A move is
-        /// given up once that takes more than this share of the guest's time. With 0, guests are not throttled.
+        /// given up once that takes more than this share of the guest's time. With 0, guests are not throttled, and
+        /// their writes never wait for the target.
         max_throttle_percent: u32 = Limits::default().throttle_percent, range 0..=99;
         /// A move is given up once throttling has taken this much running time from its guest.
         max_throttle_s: u32 = Limits::default().throttle_s, range 1..=86_400;

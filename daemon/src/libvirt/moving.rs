@@ -53,6 +53,7 @@ const UNSAFE: u32 = 512;
 const ABORT_ON_IO_ERROR: u32 = 4096;
 const AUTO_CONVERGE: u32 = 8192;
 const ENCRYPTED: u32 = 1 << 16;
+const SYNCHRONOUS_WRITES: u32 = 1 << 18;
 
 /// `VIR_DOMAIN_XML_SECURE | VIR_DOMAIN_XML_MIGRATABLE`. The target gets only the XML passed to it (`qemuMigrationSrcBeginXML` in
 /// src/qemu/qemu_migration.c), so without `SECURE` the console would lose its password.
@@ -116,6 +117,8 @@ pub struct Migration {
     pub limits: Limits,
     /// Send memory and disks through TLS.
     pub encrypted: bool,
+    /// The guest's writes to copied disks wait for the target. They hang while the link is down, even after an abort.
+    pub synchronous_writes: bool,
 }
 
 impl Migration {
@@ -146,8 +149,8 @@ impl Migration {
     }
 
     fn flags(&self) -> u32 {
-        // Without synchronous writes: with them, the guest's own writes hang when the link dies.
-        let copied = if self.passage.copies.is_empty() { 0 } else { COPY_DISKS };
+        let writes = if self.synchronous_writes { SYNCHRONOUS_WRITES } else { 0 };
+        let copied = if self.passage.copies.is_empty() { 0 } else { COPY_DISKS | writes };
         let disks = copied | if self.passage.vouches { UNSAFE } else { 0 };
         let definition = if self.persistent { PERSIST_DEST | UNDEFINE_SOURCE } else { 0 };
         let throttle = self.limits.first_throttle_percent().map_or(0, |_| AUTO_CONVERGE);
@@ -208,6 +211,9 @@ pub(super) async fn domain_status(
             copied: job_stat("data_processed"),
             remaining: job_stat("data_remaining"),
             throttle_percent: job_stat("auto_converge_throttle"),
+            disks: job_stat("disk_processed")
+                .zip(job_stat("disk_total"))
+                .filter(|_| job_stat("memory_processed").is_none_or(|bytes| bytes == 0)),
         };
         let xml = domain.get_xml_desc(0).await?;
         Ok(Some(DomainStatus {

@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 use trimtab_policy::cluster::migration::NO_CERTIFICATE;
 use trimtab_policy::cluster::promise::Question;
-use trimtab_policy::cluster::transfer::{Overrun, Watch};
+use trimtab_policy::cluster::transfer::{Overrun, Race, Watch};
 use trimtab_policy::cluster::wire::Message;
 use trimtab_policy::units::GuestId;
 
@@ -23,6 +23,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(4);
 /// How long a missing certificate is remembered. The admin may have named another directory in qemu.conf, which trimtabd cannot read.
 const NO_CERTIFICATE_TTL: Duration = Duration::from_secs(600);
+
+const OUTRUNS: &str = "writes to its disks faster than the link carries it";
 
 /// The certificate that qemu last missed on the way to each target.
 ///
@@ -48,6 +50,23 @@ impl MissingCertificates {
     }
 }
 
+/// Why an attempt has ended without the guest on its target.
+enum Abort {
+    /// The move is over, with this outcome.
+    For(Outcome),
+    /// Only synchronous writes would let the copy of the disks end.
+    Outrun,
+}
+
+/// Synchronous writes slow a guest, and stop it while the link is down. So they are for a guest that has to leave and could not otherwise.
+fn why_not_synchronous(spec: &MoveSpec) -> Option<&'static str> {
+    if spec.migration.limits.first_throttle_percent().is_none() {
+        Some("must not be slowed (cluster.max_throttle_percent)")
+    } else {
+        (!spec.needs.must).then_some("only an evacuation slows its writes")
+    }
+}
+
 impl From<Overrun> for Outcome {
     fn from(overrun: Overrun) -> Self {
         let why = format!("given up: {overrun}");
@@ -64,12 +83,43 @@ impl<H: Hypervisor> Mover<H> {
         signals: &Signals,
     ) -> Result<(), Outcome> {
         self.in_flight().insert(spec.guest);
+        let (began, mut migration) = (Instant::now(), migration.clone());
+        let result = loop {
+            match self.attempt(spec, &migration, signals, began).await {
+                Ok(()) => break Ok(()),
+                Err(Abort::For(outcome)) => break Err(outcome),
+                Err(Abort::Outrun) => {
+                    if let Some(why) = why_not_synchronous(spec) {
+                        break Err(Outcome::GivenUp(format!("given up: it {OUTRUNS}, and {why}")));
+                    }
+                    let name = &spec.needs.guest.name;
+                    self.emit(MoveEvent::Note(format!(
+                        "{name} {OUTRUNS}: the copy begins again, and its writes wait for the target (move {})",
+                        spec.mark.id
+                    )));
+                    migration.synchronous_writes = true;
+                }
+            }
+        };
+        self.in_flight().remove(&spec.guest);
+        result
+    }
+
+    /// Runs the migration once. `began` is when its first attempt did.
+    async fn attempt(
+        &self,
+        spec: &MoveSpec,
+        migration: &Migration,
+        signals: &Signals,
+        began: Instant,
+    ) -> Result<(), Abort> {
         self.emit(MoveEvent::Stage(spec.guest, Stage::Copying(None)));
         let call = self.copy(spec, migration);
         tokio::pin!(call);
-        let result = tokio::select! {
-            result = &mut call => result.map_err(Outcome::Stayed),
-            outcome = self.watch(spec, migration, signals) => {
+        tokio::select! {
+            result = &mut call => result.map_err(|why| Abort::For(Outcome::Stayed(why))),
+            why = self.watch(spec, migration, signals, began) => {
+                self.emit(MoveEvent::Stage(spec.guest, Stage::Aborting));
                 // libvirt forgets an abort that comes before its job. One that comes too late fails, and the guest moves.
                 let abort = async {
                     loop {
@@ -78,13 +128,11 @@ impl<H: Hypervisor> Mover<H> {
                     }
                 };
                 tokio::select! {
-                    result = &mut call => result.map_err(|_| outcome),
+                    result = &mut call => result.map_err(|_| why),
                     never = abort => never,
                 }
             }
-        };
-        self.in_flight().remove(&spec.guest);
-        result
+        }
     }
 
     /// Calls libvirt: with encryption, and without if qemu has no certificates.
@@ -109,14 +157,20 @@ impl<H: Hypervisor> Mover<H> {
     }
 
     /// Reports the progress, and returns when the transfer has to be aborted.
-    async fn watch(&self, spec: &MoveSpec, migration: &Migration, signals: &Signals) -> Outcome {
+    async fn watch(
+        &self,
+        spec: &MoveSpec,
+        migration: &Migration,
+        signals: &Signals,
+        began: Instant,
+    ) -> Abort {
         let size_mib = spec.needs.guest.memory_mib.saturating_add(migration.passage.copied_mib());
         let mut watch = Watch::new(spec.migration.limits, size_mib);
-        let began = Instant::now();
+        let mut race = (!migration.synchronous_writes).then(Race::default);
         let mut renewed = began;
         loop {
             if let Some(stop) = signals.stopped() {
-                return stop.outcome();
+                return Abort::For(stop.outcome());
             }
             if timeout(PROGRESS_INTERVAL, signals.wake.notified()).await.is_ok()
                 && signals.stopped().is_some()
@@ -126,11 +180,15 @@ impl<H: Hypervisor> Mover<H> {
             let found = self.hypervisor.domain_status(spec.guest).await.ok().flatten();
             // The target would resume a guest that the admin has paused.
             if found.as_ref().is_some_and(|found| found.activity == Activity::PausedByUser) {
-                return Outcome::Stayed("given up: it was paused".to_owned());
+                return Abort::For(Outcome::Stayed("given up: it was paused".to_owned()));
             }
             let progress = found.map(|found| found.progress).unwrap_or_default();
-            if let Some(overrun) = watch.observe(began.elapsed().as_secs_f64(), &progress) {
-                return overrun.into();
+            let at_s = began.elapsed().as_secs_f64();
+            if let Some(overrun) = watch.observe(at_s, &progress) {
+                return Abort::For(overrun.into());
+            }
+            if race.as_mut().is_some_and(|race| race.is_lost(at_s, &progress)) {
+                return Abort::Outrun;
             }
             // libvirt reports 0 remaining until the first pass has started.
             let left = progress.remaining.filter(|bytes| *bytes > 0).map(|bytes| bytes >> 20);

@@ -11,6 +11,11 @@ const MIN_SIZE_MIB: u64 = 2 << 10;
 /// A transfer that has begun and then sends nothing for this long is given up.
 const STALL_S: f64 = 40.0;
 
+/// The copy of the disks is compared with the guest's writes over periods of at least this length.
+const LAP_S: f64 = 10.0;
+/// A guest outruns the copy if it changes this share of what is sent, and does so in this many periods in a row.
+const OUTRUNS: (f64, u32) = (0.9, 2);
+
 /// What a migration may cost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
@@ -59,6 +64,9 @@ pub struct Progress {
     pub remaining: Option<u64>,
     /// The share of the guest's running time that qemu takes from it.
     pub throttle_percent: Option<u64>,
+    /// Bytes of disks that have been sent, and that there are to send in all. The latter grows when the guest writes. `None` once
+    /// the disks are in step and memory is being sent.
+    pub disks: Option<(u64, u64)>,
 }
 
 /// Why a migration is given up.
@@ -135,9 +143,48 @@ impl Watch {
     }
 }
 
+/// Notices a guest that writes to its disks as fast as they are copied, so that the copy never ends.
+#[derive(Clone, Debug, Default)]
+pub struct Race {
+    /// When the current period began, with [`Progress::disks`] then.
+    start: Option<(f64, (u64, u64))>,
+    lost: u32,
+}
+
+impl Race {
+    /// Takes the statistics at `at_s` seconds into the migration, and says whether the guest outruns the copy.
+    pub fn is_lost(&mut self, at_s: f64, progress: &Progress) -> bool {
+        let Some((sent, total)) = progress.disks.filter(|(sent, _)| *sent > 0) else { return false };
+        let (since_s, (sent_before, total_before)) = *self.start.get_or_insert((at_s, (sent, total)));
+        // Under a limit on the bandwidth, qemu sends up to 16 MiB at once and then sleeps.
+        if at_s - since_s >= LAP_S && sent > sent_before {
+            let is_outrun =
+                total.saturating_sub(total_before) as f64 >= OUTRUNS.0 * (sent - sent_before) as f64;
+            self.lost = if is_outrun { self.lost + 1 } else { 0 };
+            self.start = Some((at_s, (sent, total)));
+        }
+        self.lost >= OUTRUNS.1
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_guest_that_keeps_writing_as_fast_as_the_link_outruns_the_copy() {
+        let lost_at = |course: fn(u64) -> (u64, u64)| {
+            let mut race = Race::default();
+            (0..500).find(|s| {
+                race.is_lost(*s as f64, &Progress { disks: Some(course(*s)), ..Progress::default() })
+            })
+        };
+        assert_eq!(lost_at(|s| (s * 100, 1_000 + s * 100)), Some(21));
+        assert_eq!(lost_at(|s| (s / 16 * 100, s / 16 * 100)), Some(48), "in bursts");
+        assert_eq!(lost_at(|s| (s * 100, 90_000 + s * 80)), None, "the copy gains");
+        assert_eq!(lost_at(|s| (s * 100, if s < 5 { 1_000 } else { 90_000 })), None, "a second disk joins");
+        assert_eq!(lost_at(|s| (100, 1_000 + s * 100)), None, "that is a stall");
+    }
 
     /// The second in which a guest of 1 GiB is given up, given the bytes sent and the throttle in each.
     fn end(limits: Limits, course: impl Fn(u64) -> (u64, u64)) -> (u64, Overrun) {

@@ -38,7 +38,7 @@ fn copy_begins(hosts: &Hosts, work: Work) -> Vec<Vec<u8>> {
     hosts.sh(0, "head -c 16M /dev/urandom > $LOCAL/log.raw").unwrap();
     let before = start(hosts, &Scribe::new("log", work, &hosts.disks(&[format!("{LOCAL}/log.raw")])));
     let is_copied =
-        || hosts.last_move(0).unwrap().is_some_and(|it| it.guest == "log" && it.state.contains("MiB left"));
+        || hosts.host(0).virsh(&["domjobinfo log"]).is_ok_and(|job| job.contains("File processed"));
     evacuate_until(hosts, "the copy", is_copied);
     before
 }
@@ -108,16 +108,27 @@ fn live_a_throttled_move_is_stopped_on_either_host_and_by_uncordon() {
 }
 
 #[test]
-fn live_a_disk_that_is_written_faster_than_the_link_carries_is_given_up_and_cleared_away() {
+fn live_a_disk_that_is_written_faster_than_the_link_carries_moves_only_if_its_guest_may_be_slowed() {
     with_hosts("copied", |hosts| {
         hosts.configure("copied", "bandwidth_mib_per_s = 2").unwrap();
         let before = copy_begins(hosts, Work::Flood);
         hosts.ctl(0, &["moves", "--cancel"]).unwrap();
         hosts.goes_on("log").unwrap();
         is_cleared_away(hosts);
-        hosts.configure("copied", "bandwidth_mib_per_s = 1\ndeadline_s_per_gib = 1").unwrap();
-        has_stayed(hosts, &hosts.evacuate(0).unwrap(), "log", "cluster.deadline_s_per_gib");
+        hosts.configure("copied", "bandwidth_mib_per_s = 2\nmax_throttle_percent = 0").unwrap();
+        has_stayed(
+            hosts,
+            &hosts.evacuate(0).unwrap(),
+            "log",
+            "faster than the link carries it, and must not be slowed",
+        );
         is_cleared_away(hosts);
+        hosts.configure("copied", "bandwidth_mib_per_s = 2").unwrap();
+        leave(hosts, 0, &["log"]);
+        assert!(hosts.ctl(0, &["notes"]).unwrap().contains("its writes wait for the target"));
+        let [here, there] = [0, 1].map(|host| hosts.last_move(host).unwrap().unwrap());
+        println!("{here:?}");
+        assert_eq!(here.expected_s, there.expected_s, "the promise outlasts the first attempt");
         assert_eq!(hosts.lost_bytes("log", &before).unwrap(), 0);
     });
 }

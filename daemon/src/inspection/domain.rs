@@ -188,6 +188,16 @@ impl Reader {
 
     /// Whether a character device has nothing at its other end that stays behind. Clients of its sockets connect again.
     fn is_free_stream(&mut self, node: Node<'_, '_>) -> bool {
+        let output = child(node, "source").filter(|_| node.attribute("type") == Some("file"));
+        // libvirt truncates them when it starts qemu (`qemuProcessPrepareHostBackendChardevFileHelper`).
+        for log in
+            output.into_iter().chain(child(node, "log")).filter(|it| it.attribute("append") != Some("on"))
+        {
+            let path = log.attribute("path").or(log.attribute("file")).unwrap_or_default();
+            if !self.is_node && path != "/dev/null" {
+                self.tie("log", &format!("it would empty any {path} on another host: set append='on'"));
+            }
+        }
         match node.attribute("type").unwrap_or_default() {
             "file" => {
                 self.file(attribute(node, "source", "path").and_then(|path| Some(path.rsplit_once('/')?.0)));

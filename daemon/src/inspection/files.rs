@@ -52,7 +52,12 @@ pub(super) async fn look(path: &str) -> Result<(Mount, Found), String> {
         // NFS asks the server only when a file is opened (close-to-open in nfs(5)), or when it is told to.
         let fresh = rustix::fs::AtFlags::STATX_FORCE_SYNC;
         let _ = rustix::fs::statx(rustix::fs::CWD, path, fresh, rustix::fs::StatxFlags::BASIC_STATS);
-        let found = match fs::metadata(path) {
+        // A symbolic link that leads nowhere still takes the name.
+        let file = fs::metadata(path).or_else(|error| match error.kind() {
+            ErrorKind::NotFound => fs::symlink_metadata(path),
+            _ => Err(error),
+        });
+        let found = match file {
             Ok(file) => Found::File(stamp(&file)),
             Err(error) if error.kind() == ErrorKind::NotFound && !is_private(path) => Found::Nothing,
             Err(_) => Found::Hidden,

@@ -46,10 +46,19 @@ pub(super) enum State {
     Leaving(MoveId),
     /// It is an old copy.
     Left,
+    /// It was being written for a move that failed.
+    Spoilt,
     /// It was created for this incoming move.
     Made(MoveId),
     /// It was an old copy, and this incoming move writes to it.
     Reused(MoveId),
+}
+
+impl State {
+    /// Whether no move has the file now.
+    pub(super) fn is_at_rest(self) -> bool {
+        matches!(self, Self::Left | Self::Spoilt)
+    }
 }
 
 /// An outgoing move that its target was asked to prepare.
@@ -93,8 +102,9 @@ impl Entry {
         let under = self.backing.as_ref().map(|path| format!(", an overlay of {path}")).unwrap_or_default();
         match self.state {
             State::Leaving(_) | State::Left => format!("an old copy of {what} of {name} is in {path}{under}"),
+            State::Spoilt => format!("an unfinished and unusable copy of {what} of {name} is in {path}"),
             State::Made(id) | State::Reused(id) => {
-                format!("a copy of {what} of {name}, from move {id}, is in {path}")
+                format!("a copy of {what} of {name}, which move {id} may not have finished, is in {path}")
             }
         }
     }

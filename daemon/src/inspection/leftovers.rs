@@ -72,7 +72,7 @@ impl<L: Lookups> Inspector<L> {
         ledger.files.retain(|it| match it.state {
             State::Leaving(of) => of != id || ending != Ending::Stayed,
             State::Made(of) | State::Reused(of) => of != id || ending != Ending::Moved,
-            State::Left => true,
+            State::Left | State::Spoilt => true,
         });
         for entry in
             ledger.files.iter_mut().filter(|it| it.state == State::Leaving(id) && ending == Ending::Moved)
@@ -132,7 +132,7 @@ impl<L: Lookups> Inspector<L> {
             };
             if !is_used {
                 lines.push(entry.describe());
-            } else if entry.state == State::Left {
+            } else if entry.state.is_at_rest() {
                 spent.push(entry.clone());
             }
         }

@@ -106,7 +106,9 @@ impl<L: Lookups> Inspector<L> {
             let now = self.stamp(&path).await?;
             let ours = now.filter(|now| entry.stamp.is_some_and(|before| now.may_be(&before)));
             match (ours, entry.state) {
-                (Some(_), State::Reused(_)) => ledger.put(Entry { stamp: now, state: State::Left, ..entry }),
+                (Some(_), State::Reused(_)) => {
+                    ledger.put(Entry { stamp: now, state: State::Spoilt, ..entry });
+                }
                 (Some(stamp), _) if !self.is_among(&path, stamp, &claimed).await? => {
                     self.libvirt.delete_volume(&path).await.map_err(explain)?;
                     ledger.files.retain(|it| it.copy.path != path);
@@ -137,8 +139,7 @@ impl<L: Lookups> Inspector<L> {
     }
 
     fn left_by(&self, guest: &Inventory, ledger: &Ledger) -> Vec<Entry> {
-        let is_left =
-            |it: &&Entry| it.guest == guest.guest && it.state == State::Left && it.backing.is_none();
+        let is_left = |it: &&Entry| it.guest == guest.guest && it.state.is_at_rest() && it.backing.is_none();
         ledger.files.iter().filter(is_left).cloned().collect()
     }
 
@@ -221,7 +222,7 @@ impl<L: Lookups> Inspector<L> {
 pub async fn nearly_full(copies: &[DiskCopy]) -> Option<&str> {
     for (dir, _) in copies.iter().filter_map(|copy| copy.path.rsplit_once('/')) {
         if let Ok(Some((size_bytes, free_bytes))) = files::space(dir).await
-            && free_bytes < (size_bytes / 10).min(1 << 30) / 2
+            && free_bytes < safety::reserve_bytes(size_bytes) / 2
         {
             return Some(dir);
         }

@@ -67,6 +67,8 @@ fn what_is_tied_to_a_host_or_unknown_keeps_a_guest_until_it_is_allowed() {
         (device("<interface type='user'/>"), "network:user"),
         (device("<interface type='vhostuser'/>"), "interface:vhostuser"),
         (device("<serial type='dev'/>"), "serial"),
+        (device("<serial type='file'><source path='/log/web'/></serial>"), "log"),
+        (device("<serial type='pty'><log file='/log/web' append='off'/></serial>"), "log"),
         (device("<channel type='unix'><source mode='connect'/></channel>"), "channel"),
         (device("<input type='evdev'/>"), "input"),
         (device("<graphics type='spice'><gl enable='yes'/></graphics>"), "graphics"),
@@ -197,8 +199,9 @@ async fn a_file_is_not_deleted_once_it_may_be_somebodys() {
 #[tokio::test]
 async fn an_old_copy_is_named_reused_and_never_deleted() {
     let (host, guest) = Host::with_old_copy().await;
-    for count in [2, 3] {
-        assert_eq!(host.daemon().leftovers().await.unwrap().len(), 1);
+    for (count, called) in [(2, "an old copy"), (3, "an unfinished and unusable copy")] {
+        let named = host.daemon().leftovers().await.unwrap();
+        assert_eq!(named, [format!("{called} of disk vda of g is in {}", host.path("a.raw"))]);
         assert_eq!(target(&host.daemon().prepare(id(count), &guest).await.unwrap()), ("a.raw", false));
         fs::write(host.path("a.raw"), "half of the new").unwrap();
         host.daemon().abandon(id(count)).await.unwrap();

@@ -33,10 +33,10 @@ pub(super) fn relocated(xml: &str, passage: &Passage) -> Option<String> {
     if let Some((nvram, path)) =
         child(domain, "os").and_then(|os| child(os, "nvram")).zip(passage.nvram.as_deref())
     {
-        // The target either keeps the path or takes the one that is named after the guest.
-        let name = child(domain, "name").and_then(|name| name.text()).unwrap_or_default();
+        // The target either keeps the path or takes the one with the guest's UUID.
+        let uuid = child(domain, "uuid").and_then(|uuid| uuid.text()).unwrap_or_default();
         match child(nvram, "source") {
-            _ if path != own_nvram(name, path) => {}
+            _ if path != own_nvram(uuid, path) => {}
             Some(source) => changes.extend(set(source, "file", path)),
             None => changes.extend(
                 nvram.first_child().filter(|it| it.text() != Some(path)).map(|it| (it.range(), escape(path))),
@@ -94,9 +94,9 @@ mod tests {
     }
 
     #[test]
-    fn uefi_variables_can_get_the_guests_name() {
+    fn uefi_variables_can_get_a_file_of_their_own() {
         let xml = |path: &str| {
-            format!("<domain><name>g</name><os><nvram template='t'>{path}</nvram></os><devices/></domain>")
+            format!("<domain><uuid>g</uuid><os><nvram template='t'>{path}</nvram></os><devices/></domain>")
         };
         let to = |path: &str| Passage { nvram: Some(path.into()), ..Passage::default() };
         assert_eq!(relocated(&xml("/n/old_VARS.fd"), &to("/n/g_VARS.fd")), Some(xml("/n/g_VARS.fd")));

@@ -89,6 +89,7 @@ fn storage_is_the_same_only_where_that_is_shown() {
         ("not mounted", nfs("a"), nothing(), Distinct),
         ("a LUN", device("a", Some("naa.1")), device("b", Some("naa.1")), Same),
         ("local volumes", device("a", Some("naa.1")), device("b", Some("naa.2")), Distinct),
+        ("not activated", device("a", Some("naa.1")), Sight::Absent, Unknown),
         ("nameless", device("a", None), device("b", None), Unknown),
         ("served by the source", server("10.0.0.1", true), server("10.0.0.1", false), Same),
         ("each its own address", server("10.0.0.1", true), server("10.0.0.1", true), Unknown),
@@ -121,8 +122,8 @@ fn a_guest_stays_with_its_reason() {
         (|g, t| g.tpm = Some(add(t, "/tpm", nfs("a"), nfs("b"))), "TPM state"),
         (
             |g, t| {
-                (g.nvram, t.claimed) =
-                    (Some(add(t, "/g_VARS.fd", local("a"), local("b"))), ["/g_VARS.fd".into()].into());
+                g.nvram = Some(add(t, "/g_VARS.fd", local("a"), local("b")));
+                t.claimed = [format!("/{}_VARS.fd", g.guest)].into();
             },
             "UEFI",
         ),
@@ -154,10 +155,23 @@ fn a_guest_stays_with_its_reason() {
 }
 
 #[test]
-fn variables_that_would_meet_another_file_get_the_guests_name() {
-    let (mut guest, mut there) = pair();
-    guest.nvram = Some(add(&mut there, "/n/debian12_VARS.fd", local("a"), local("b")));
-    assert_eq!(judge(&guest, Some(&there)).unwrap().nvram.as_deref(), Some("/n/g_VARS.fd"));
+fn variables_never_meet_a_file_that_may_be_another_guests() {
+    let hidden = |sight: Sight| Sight::Path(sight.mount().unwrap().clone(), Found::Hidden);
+    let own = format!("/n/{}_VARS.fd", pair().0.guest);
+    for (case, here, other, expected) in [
+        ("vacant", local("a"), nothing(), Ok(Some("/n/g_VARS.fd"))),
+        ("left by a namesake", local("a"), local("b"), Ok(Some(own.as_str()))),
+        ("closed", hidden(local("a")), hidden(local("b")), Ok(Some(own.as_str()))),
+        ("closed and shared", hidden(nfs("a")), hidden(nfs("b")), Ok(None)),
+        ("closed, perhaps shared", hidden(local("a")), hidden(nfs("b")), Err(true)),
+    ] {
+        let (mut guest, mut there) = pair();
+        there.vacant.extend((other == nothing()).then(|| "/n/g_VARS.fd".to_owned()));
+        guest.nvram = Some(add(&mut there, "/n/g_VARS.fd", here, other));
+        let verdict = judge(&guest, Some(&there));
+        let found = verdict.as_ref().map(|it| it.nvram.as_deref()).map_err(|why| why.contains("UEFI"));
+        assert_eq!(found, expected, "{case}");
+    }
 }
 
 #[test]

@@ -143,6 +143,17 @@ fn live_uefi_variables_of_another_guest_with_the_same_path_are_spared() {
         let host = hosts.place("web").unwrap();
         assert_eq!([secrets(hosts, host, "web"), secrets(hosts, 1, "accounts")], before, "{told:?}");
         assert_eq!(told.reason("web").is_some(), host == 0, "{told:?}");
+
+        // A namesake was removed there with --keep-nvram.
+        let file = "/var/lib/libvirt/qemu/nvram/mail_VARS.fd";
+        hosts.sh(1, &format!("echo kept > {file}")).unwrap();
+        hosts.start(0, &uefi(hosts, "mail", file, "")).unwrap();
+        let before = secrets(hosts, 0, "mail");
+        leave(hosts, 0, &["mail"]);
+        assert_eq!(
+            [secrets(hosts, 1, "mail"), hosts.sh(1, &format!("cat {file}")).unwrap()],
+            [&*before, "kept\n"]
+        );
     });
 }
 

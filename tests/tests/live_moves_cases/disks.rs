@@ -53,8 +53,7 @@ fn live_a_copy_spares_files_that_the_target_knows_by_other_names() {
         let before = start(hosts, &Scribe::new("web", Work::Write, &disks));
         hosts.sh(0, "image $LOCAL/dangling.raw raw 1").unwrap();
         hosts.start(0, &local(hosts, "other", Work::Idle, "dangling.raw")).unwrap();
-        let told = leave(hosts, 0, &["web"]);
-        assert_eq!(told.reason("other").is_some(), hosts.place("other").unwrap() == 0, "{told:?}");
+        leave(hosts, 0, &["web", "other"]);
         assert_eq!(hosts.lost_bytes("web", &before).unwrap(), 0);
         is_untouched(hosts, 1, &files);
         hosts
@@ -144,10 +143,30 @@ fn live_an_old_copy_is_named_and_reused_only_while_it_is_nobody_elses() {
         let mut files = hosts.files().unwrap();
         files.0.retain(|(_, file), _| !file.ends_with("plain.qcow2"));
         leave(hosts, 1, &guests);
+        let is_reused = |name| hosts.sources(0, name).unwrap()[0].0 == format!("{LOCAL}/{name}.qcow2");
+        assert_eq!(guests.map(is_reused), [true, false, false]);
         for (name, before) in guests.iter().zip(&before) {
             assert_eq!(hosts.lost_bytes(name, before).unwrap(), 0, "{name}");
         }
         is_untouched(hosts, 0, &files);
+    });
+}
+
+#[test]
+fn live_a_volume_and_a_disk_that_was_plugged_in_are_copied() {
+    with_hosts("copied", |hosts| {
+        let script =
+            "cd $LOCAL; image volume.raw raw 1; image plugged.raw raw 2; virsh -q pool-refresh images";
+        hosts.sh(0, script).unwrap();
+        hosts.sh(1, "image $LOCAL/plugged.raw raw 3").unwrap();
+        let volume = "<disk type='volume'><driver type='raw'/><source pool='images' volume='volume.raw'/>\
+                      <target dev='vda' bus='virtio'/></disk>";
+        start(hosts, &Scribe::new("web", Work::Idle, volume));
+        hosts.sh(0, "virsh -q attach-disk web $LOCAL/plugged.raw vdb --subdriver raw --persistent").unwrap();
+        let (files, before) = (hosts.files().unwrap(), hosts.contents(0, "web").unwrap());
+        leave(hosts, 0, &["web"]);
+        assert!(before.len() == 2 && hosts.contents(1, "web").unwrap() == before);
+        is_untouched(hosts, 1, &files);
     });
 }
 

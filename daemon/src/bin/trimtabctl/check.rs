@@ -141,7 +141,9 @@ fn print(found: &[Report], output: &Output) -> Result<(), Failure> {
     output.print(
         &json!({ "hosts": found.len(), "missing": missing, "unencrypted": open, "disks": disks }),
         |_| {
-            let hint = "For each guest's own devices, see: trimtabctl plan".to_owned();
+            let hint =
+                "For block devices, network disks and each guest's other devices, see: trimtabctl plan"
+                    .to_owned();
             found.iter().map(Report::text).chain([hint]).collect::<Vec<_>>().join("\n")
         },
     )
@@ -221,7 +223,13 @@ fn round_trip(there: &Route, back: &Route) -> Result<Unencrypted, String> {
 fn try_disk(dir: &str, there: &Route, setting: &str) -> Result<&'static str, String> {
     let (name, uri) = (test_name(), Some(there.libvirt_uri.as_str()));
     let path = format!("{dir}/{name}.raw");
-    let file = std::fs::File::create_new(&path).map_err(|error| format!("{path}: {error}"))?;
+    let file = match std::fs::File::create_new(&path) {
+        // NFS with root_squash.
+        Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {
+            return Ok("not tried, since root may not create a file there");
+        }
+        file => file.map_err(|error| format!("{path}: {error}"))?,
+    };
     let attempt = || {
         file.set_len(DISK_BYTES)
             .and_then(|()| file.sync_all())

@@ -8,14 +8,17 @@ use std::collections::BTreeMap;
 
 /// Names that are tried for a copy, besides the disk's own.
 const OTHER_NAMES: usize = 9;
-/// A tenth of a pool stays free for the guests that are there, but no more than this.
-const MAX_RESERVE_BYTES: u64 = 1 << 30;
 /// Backing files are often compressed cloud images, and the copy is not.
 const BACKING_GROWTH: u64 = 3;
 /// From this version on, libvirt's `shared_filesystems` can make it recognise any directory.
 const CONFIGURABLE_SHARING: u64 = 10_009_000;
 /// The first libvirt with `migrate_disks_detect_zeroes`.
 const DETECTS_ZEROES: u64 = 10_009_000;
+
+/// What stays free in a pool of this size, for the guests that are there: a tenth, but no more than 1 GiB.
+pub fn reserve_bytes(size_bytes: u64) -> u64 {
+    (size_bytes / 10).min(1 << 30)
+}
 
 /// Returns the copies, and whether libvirt has to be told that the other disks are shared.
 pub(super) fn judge(there: Option<&Findings>, reasons: &mut Reasons<'_>) -> (Vec<DiskCopy>, bool) {
@@ -37,7 +40,7 @@ pub(super) fn judge(there: Option<&Findings>, reasons: &mut Reasons<'_>) -> (Vec
         }
     }
     for (pool, bytes) in needed.into_values() {
-        let reserve = (pool.size_bytes / 10).min(MAX_RESERVE_BYTES);
+        let reserve = reserve_bytes(pool.size_bytes);
         if bytes > pool.free_bytes.saturating_sub(reserve) {
             let [bytes, free, reserve] = [bytes, pool.free_bytes, reserve].map(|it| it.div_ceil(1 << 20));
             reasons.add(format!(
@@ -92,6 +95,7 @@ fn is_shared(disk: &Disk, there: Option<&Findings>, reasons: &mut Reasons<'_>) -
                     Some(other) if is_hidden(other) || is_hidden(&layer.sight) => {
                         "trimtabd cannot see it: make its directory a storage pool on both hosts"
                     }
+                    Some(Sight::Absent) => "no such device is active there",
                     Some(Sight::Servers(_)) => "that server may be another one there",
                     Some(_) => "the hosts do not identify it alike",
                 };

@@ -10,7 +10,7 @@ mod sight;
 mod state;
 
 pub use cpu::Cpu;
-pub use disks::file_names;
+pub use disks::{file_names, reserve_bytes};
 pub use report::{
     Disk, DiskCopy, Findings, Inventory, Layer, Need, OldCopy, Passage, Pool, Presence, Request, Response,
     Role, Source, Tie, Twin,

@@ -113,7 +113,7 @@ impl Mount {
     }
 
     /// Whether both name one server. A Gluster volume is the same on each of its servers, so there `localhost` will do.
-    fn has_origin_of(&self, other: &Self) -> bool {
+    pub(super) fn has_origin_of(&self, other: &Self) -> bool {
         let server = self.origin.trim_start_matches('/');
         let is_loopback = ["localhost", "127.", "[::1]"].iter().any(|name| server.starts_with(name));
         self.is_networked() && self.origin == other.origin && (!is_loopback || self.kind == "fuse.glusterfs")
@@ -137,6 +137,8 @@ impl Sight {
     /// Compares it with what another host finds.
     pub fn likeness(&self, other: &Self) -> Likeness {
         match (self, other) {
+            // A hook of libvirt may activate a shared volume when the guest comes.
+            (Self::Device { .. }, Self::Absent) => Likeness::Unknown,
             (_, Self::Absent) | (Self::Path(_, Found::File(_)), Self::Path(_, Found::Nothing)) => {
                 Likeness::Distinct
             }

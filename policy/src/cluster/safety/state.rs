@@ -2,14 +2,14 @@
 
 use super::disks::likeness;
 use super::report::{Findings, Source};
-use super::sight::{Likeness, Mount};
+use super::sight::{Likeness, Mount, Sight};
 use super::{Reasons, TOO_OLD};
 
 /// libvirt 9.0 deletes a shared TPM state when a move fails, on any file system (`qemuMigrationDstFinishActive`). This version
 /// keeps it on those that it recognises.
 const KEEPS_SHARED_TPM: u64 = 11_003_000;
 
-/// The path, beside `path`, that libvirt gives to the UEFI variables of a guest with this name.
+/// The path, beside `path`, that can only be for the UEFI variables of the guest with this UUID.
 pub fn own_nvram(guest: &str, path: &str) -> String {
     let dir = path.rsplit_once('/').map_or("", |(dir, _)| dir);
     format!("{dir}/{guest}_VARS.{}", if path.ends_with(".qcow2") { "qcow2" } else { "fd" })
@@ -19,20 +19,23 @@ pub fn own_nvram(guest: &str, path: &str) -> String {
 pub(super) fn judge_nvram(there: Option<&Findings>, reasons: &mut Reasons<'_>) -> Option<String> {
     let guest = reasons.guest;
     let layer = guest.nvram.as_ref().filter(|it| likeness(it, there) != Likeness::Same)?;
-    let Source::File(path) = &layer.source else {
-        let why =
-            format!("its UEFI variables ({}) cannot be shown to be the same storage there", layer.source);
+    let source = &layer.source;
+    let Some(there) = there else {
+        let why = format!("its UEFI variables would overwrite any {source} there, and {TOO_OLD}");
         reasons.unless_allowed("nvram", &why);
         return None;
     };
-    let own = own_nvram(&guest.name, path);
-    let Some(there) = there else {
-        let why = format!("its UEFI variables would overwrite any {path} there, and {TOO_OLD}");
-        reasons.unless_allowed("nvram", &why);
+    let (Source::File(path), Likeness::Distinct) = (source, likeness(layer, Some(there))) else {
+        // libvirt's directory is closed to the daemon, but the mount table still shows a shared one.
+        let mounts = layer.sight.mount().zip(there.sights.get(source).and_then(Sight::mount));
+        if !mounts.is_some_and(|(a, b)| a.has_origin_of(b) && a.inner == b.inner) {
+            let why = format!("its UEFI variables ({source}) cannot be shown to be the same storage there");
+            reasons.unless_allowed("nvram", &why);
+        }
         return None;
     };
     let is_free = there.vacant.contains(path) || there.old_copies.iter().any(|old| old.path == *path);
-    // libvirt's directory is closed to the daemon. A file with the guest's name that no other guest claims is the guest's.
+    let own = own_nvram(&guest.guest.to_string(), path);
     let found =
         [is_free.then_some(path), Some(&own)].into_iter().flatten().find(|it| !there.claimed.contains(*it));
     if found.is_none() {

@@ -18,7 +18,7 @@ use std::time::Duration;
 /// Pairs in one evacuation.
 const AT_ONCE: u64 = 4;
 /// Testbeds that work at the same time. Each waits for the next plan for much of its time.
-const TESTBEDS: u64 = 4;
+const TESTBEDS: u64 = 2;
 /// `cluster.disks` of successive evacuations.
 const ALLOWED: [&str; 5] = ["copied", "assume-shared", "copied", "shared", "copied"];
 

@@ -102,7 +102,7 @@ serde_as_text!(Name);
 pub enum KnobValue {
     /// Host CPUs.
     Cpus(CpuSet),
-    /// A number in the knob's own unit. Journals of version 0.1 call it `shares` or `nice`.
+    /// A number in the knob's own unit. Older journals call it `shares` or `nice`.
     #[serde(alias = "shares", alias = "nice")]
     Number(i64),
 }

@@ -19,7 +19,7 @@ config_section! {
         /// "observe" only measures, "advise" also reports what it would do, "enforce" does it.
         mode: Mode = Mode::Observe;
         /// What `systemctl stop` does with the knobs that Trimtab holds: "restore" puts them back, "keep" leaves them. A
-        /// restart or an upgrade always keeps them.
+        /// restart or an upgrade keeps those that are meant to last (USE.md).
         on_stop: OnStop = OnStop::Restore;
         /// Try gathering idle guests on few cores, and keep that if the CPUs' energy counter shows a saving (POWER.md).
         soft_scaling: bool = false;
@@ -98,8 +98,8 @@ config_section! {
         /// A guest counts as waiting for CPUs when it loses more than this percentage of its speed.
         // The same tolerance as the floor's.
         contention_pct: f64 = 10.0, range 1.0..=100.0;
-        /// A guest counts as idle when its own work wants less than this percentage of one CPU. qemu's main thread does not
-        /// count, and under KVM neither does the time that vCPUs spend outside the guest.
+        /// A guest counts as idle when its own work wants less than this percentage of one CPU, until it wants half as much
+        /// again. qemu's main thread does not count, and under KVM neither does the time that vCPUs spend outside the guest.
         // The timer ticks and daemons of an idle Linux guest stay below it, even under TCG.
         idle_cpu_pct: f64 = 5.0, range 0.1..=100.0;
         /// A guest counts as doing I/O at this many disk requests per second.

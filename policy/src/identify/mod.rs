@@ -102,10 +102,9 @@ impl fmt::Display for Bottleneck {
     }
 }
 
-/// Classifies a guest. For hysteresis, the thresholds that led to its previous role `was` are halved.
+/// Classifies a guest. For hysteresis, the thresholds move by half in favour of its previous role `was`.
 pub fn role(features: &Features, was: GuestRole, config: &IdentifyConfig) -> GuestRole {
-    let ease = |active: bool| if active { 0.5 } else { 1.0 };
-    let io_ease = ease(was.does_io());
+    let io_ease = if was.does_io() { 0.5 } else { 1.0 };
     let unseen = features.ops_per_s.is_none() && features.disk_bps.is_none() && features.net_bps.is_none();
     let enough_bytes = config.io_min_kib_per_s * 1024.0 * io_ease;
     let does_io = (unseen && was.does_io())
@@ -115,7 +114,9 @@ pub fn role(features: &Features, was: GuestRole, config: &IdentifyConfig) -> Gue
     // A vCPU that is always runnable does not wait for its I/O. With hysteresis around 0.9, since a contended writer's
     // vCPU comes close to it.
     let saturated = features.busiest_vcpu() >= if was == GuestRole::Io { 0.97 } else { 0.90 };
-    let is_idle = features.own_demand() < config.idle_cpu_pct / 100.0 * ease(was.is_active());
+    // Every guest is busy while it boots, so a lower threshold on the way down would keep one with a costly idle loop busy for ever.
+    let idle_ease = if was == GuestRole::Idle { 1.5 } else { 1.0 };
+    let is_idle = features.own_demand() < config.idle_cpu_pct / 100.0 * idle_ease;
     // Without request counters, assume that a guest that is neither idle nor saturated waits for I/O.
     let does_io = does_io || (features.uncounted_disk && !saturated && !is_idle);
     match (does_io, saturated) {

@@ -18,12 +18,13 @@ fn a_threshold_once_crossed_is_left_at_half_its_height() {
     let unseen = features(&[(0.5, 0.0)], (0.0, 0.0), None);
     let bytes = |kib| Features { disk_bps: Some(kib * 1024.0), ..writes(0.3, 0.0) };
     let table = [
-        // Idle below 5 % of a CPU, once active below 2.5 %.
+        // Idle below 5 % of a CPU, once idle up to 7.5 %.
         (vcpu(0.04), Unknown, Idle),
-        (vcpu(0.04), Idle, Idle),
-        (vcpu(0.06), Idle, Cpu),
-        (vcpu(0.04), Cpu, Cpu),
-        (vcpu(0.02), Cpu, Idle),
+        (vcpu(0.06), Unknown, Cpu),
+        (vcpu(0.07), Idle, Idle),
+        (vcpu(0.08), Idle, Cpu),
+        (vcpu(0.06), Cpu, Cpu),
+        (vcpu(0.04), Cpu, Idle),
         // I/O from 20 requests a second on, once seen from 10.
         (writes(0.3, 19.0), Cpu, Cpu),
         (writes(0.3, 20.0), Cpu, Io),
@@ -65,7 +66,7 @@ fn waiting_alone_is_no_wish_for_cpu() {
         (guest((0.0, 0.0), (0.01, 1.2)), GuestRole::Idle),
         // Every vCPU has its timer.
         (features(&[(0.003, 0.0); 64], (0.0, 0.0), Some(0.0)), GuestRole::Idle),
-        (features(&[(0.03, 0.0); 4], (0.0, 0.0), Some(0.0)), GuestRole::Cpu),
+        (features(&[(0.04, 0.0); 4], (0.0, 0.0), Some(0.0)), GuestRole::Cpu),
         // The vCPU of an idle guest is mostly in the hypervisor, for its timer or polling.
         (Features { in_guest: Some(0.02), ..guest((0.4, 0.0), (0.0, 0.0)) }, GuestRole::Idle),
         (Features { in_guest: Some(0.2), ..guest((0.4, 0.0), (0.0, 0.0)) }, GuestRole::Cpu),

@@ -49,7 +49,9 @@ fn live_a_job_survives_parking_preemption_a_lost_terminal_and_an_evacuation() {
     // The first host takes no nodes now, so both come back on the second.
     assert!(site.vc(0, &["park", "job"]).unwrap().contains("ends if it is still parked in "));
     assert_eq!(site.guests(), [0, 0]);
-    let files = Command::new("find").arg(&parked).args(["-type", "f", "-printf", "%m %u,"]).output().unwrap();
+    // The memory is secret; the note on its CPU is not.
+    let memories = ["-type", "f", "!", "-name", "*.cpu", "-printf", "%m %u,"];
+    let files = Command::new("find").arg(&parked).args(memories).output().unwrap();
     assert_eq!(String::from_utf8_lossy(&files.stdout), "600 root,600 root,");
     // Long enough for the nodes' clocks to be wrong.
     std::thread::sleep(Duration::from_secs(4));

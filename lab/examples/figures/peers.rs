@@ -72,7 +72,7 @@ pub(crate) fn small_jobs(reframe: Option<&Path>, jube: Option<&Path>) -> Vec<Row
     }
     let median = |values: &[f64]| trimtab_stats::sample::median(values);
     let mine = median(&labs).unwrap_or(f64::NAN);
-    let mut rows = vec![Row::reported("100 small jobs over ssh, stored", mine, "s").figure("lab.small-jobs")];
+    let mut rows = vec![Row::reported("100 small jobs over ssh, stored", mine, "s")];
     let peers = [("ReFrame", &frames, 1.0 / 25.0), ("JUBE", &jubes, 1.0 / 5.0)];
     for (name, seconds, bound) in peers {
         let Some(theirs) = median(seconds) else {

@@ -305,7 +305,6 @@ pub fn bench(first_seed: u64, json: Option<&Path>) -> Result<bool> {
     let progress = Progress::new(Duration::from_secs(240));
     let mut sheet = Sheet::default()
         .with(LOST, Bound::AtMost(0.0), "")
-        .figure("move.lost-bytes", LOST)
         .with(MOVED, Bound::AtLeast(90.0), "%")
         .figure("move.safe-moved", MOVED)
         .with(FAULTS, Bound::AtMost(0.0), "");

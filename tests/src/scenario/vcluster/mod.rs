@@ -164,7 +164,6 @@ fn guests_rows(sheet: Sheet) -> Sheet {
         .with(SIZE, Bound::AtMost(30.0), "MB")
         .with(MEMORY, Bound::AtMost(26.0), "MB")
         .with(OUTPUT, Bound::Reported, "s")
-        .figure("vc.run", OUTPUT)
         .with(GONE, Bound::Reported, "s")
         .with(SLURM[0], Bound::Reported, "s")
         .with(SLURM[1], Bound::Reported, "s")

@@ -200,6 +200,7 @@ impl Engine {
             self.yield_to_admin(guest, &change);
         }
         self.yield_to_tuners();
+        self.yield_to_exclusions();
     }
 
     fn on_guest_event(&mut self, id: GuestId, event: GuestEvent) {

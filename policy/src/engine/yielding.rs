@@ -59,6 +59,32 @@ impl Engine {
         }
     }
 
+    /// Puts back the knobs that a guest's metadata has come to exclude. They would no longer follow the load.
+    pub(super) fn yield_to_exclusions(&mut self) {
+        let families = self.families;
+        let is_excluded = |guest: &Guest, knob: Knob| {
+            let is_named =
+                families.of(knob).is_some_and(|of| guest.meta.excluded_knobs.contains(&of.spec().name));
+            (guest.meta.excluded || is_named) && is_tuned(guest, knob)
+        };
+        let excluded = |guest: &Guest| -> Option<(GuestId, Vec<Knob>)> {
+            let held = guest.knobs.all_held().map(|(knob, _)| *knob);
+            let knobs: Vec<Knob> = held.filter(|knob| is_excluded(guest, *knob)).collect();
+            (!knobs.is_empty()).then_some((guest.id, knobs))
+        };
+        let why = "its metadata excludes that";
+        for (id, knobs) in self.host.present().filter_map(excluded).collect::<Vec<_>>() {
+            let ends = |knob| knobs.iter().any(|it| *it == knob || families.are_coupled(*it, knob));
+            let turns =
+                |trial: &Trial| trial.decision.changes.iter().any(|it| it.guest == id && ends(it.knob));
+            self.end_trials(turns, &End::interrupted("a guest's metadata excludes it".to_owned()));
+            let steps = self
+                .ledger
+                .restore(&mut self.host, Some(id), |guest, knob| ends(knob) && is_tuned(guest, knob));
+            self.note_yielded(&steps, why);
+        }
+    }
+
     /// Ends the turns of a guest whose metadata no longer marks it as a gang.
     pub(super) fn end_turns(&mut self, id: GuestId, name: &str) {
         let why = format!("{name} is no longer marked as a gang");

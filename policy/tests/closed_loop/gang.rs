@@ -5,7 +5,7 @@ use super::world::{PRIORITY, Priorities, QUOTA, SHARES, World};
 use trimtab_policy::decision::{Decision, Mode, Verdict};
 use trimtab_policy::family::gang::NO_LIMIT;
 use trimtab_policy::identify::Bottleneck;
-use trimtab_policy::knob::KnobValue;
+use trimtab_policy::knob::{KnobValue, Name};
 use trimtab_policy::sample::GuestMeta;
 use trimtab_policy::tuners::Tuner;
 use trimtab_policy::units::GuestId;
@@ -186,10 +186,16 @@ fn turns_that_only_help_the_neighbour_are_taken_back() {
 
 #[test]
 fn a_limit_ends_with_what_it_needs() {
-    let ends: [fn(&mut World, GuestId); 3] = [
+    fn mark(w: &mut World, guest: GuestId, meta: GuestMeta) {
+        w.host.guests.get_mut(&guest).unwrap().meta = meta.into();
+    }
+    let ends: [fn(&mut World, GuestId); 6] = [
         |w, _| w.host.tuners = vec![Tuner::Scheduler("lavd".to_owned())],
         |w, _| w.host.domain = Priorities::Nice,
-        |w, job| w.host.guests.get_mut(&job).unwrap().meta = GuestMeta::default().into(),
+        |w, it| mark(w, it, GuestMeta::default()),
+        |w, it| mark(w, it, GuestMeta { excluded: true, ..job() }),
+        |w, it| mark(w, it, GuestMeta { excluded_knobs: [PRIORITY].into(), ..job() }),
+        |w, it| mark(w, it, GuestMeta { excluded_knobs: [Name::new("gang")].into(), ..job() }),
     ];
     for (n, end) in ends.into_iter().enumerate() {
         let (mut w, job, _) = beside(Load::Burner, 2, job());

@@ -47,6 +47,18 @@ fn excluded_guests_and_families_are_never_turned() {
 }
 
 #[test]
+fn guests_that_are_excluded_later_get_their_knobs_back() {
+    let (mut w, ..) = World::neighbours(2048, Mode::Enforce, 1);
+    w.seconds(35);
+    assert!(!w.at_originals());
+    for guest in w.host.guests.values_mut() {
+        guest.meta = GuestMeta { excluded: true, ..GuestMeta::clone(&guest.meta) }.into();
+    }
+    w.seconds(5);
+    assert!(w.at_originals() && w.holds_nothing(), "{}\n{}", w.differences(), w.story());
+}
+
+#[test]
 fn when_the_writer_stops_the_burners_get_their_cpus_back() {
     let (mut w, writer, a, b) = World::neighbours(2048, Mode::Enforce, 1);
     w.seconds(35);

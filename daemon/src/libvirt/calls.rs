@@ -28,6 +28,11 @@ use zbus::Connection;
 const JOB_WAIT: Duration = Duration::from_secs(25);
 /// Delay before the first nudge. A healthy call takes 5 to 20 ms.
 const NUDGE_AFTER: Duration = Duration::from_millis(50);
+/// The first libvirt without the stall.
+const NEVER_STALLS: u64 = 10_002_000;
+/// The delay from that version on. There a call is late because the host is busy, and nudges only add to its load; but libvirt-dbus may
+/// still have the library from before an upgrade.
+const NUDGE_LATE: Duration = Duration::from_secs(1);
 /// Minimum delay between nudges. It grows to the elapsed time divided by `NUDGE_DIVISOR`.
 const NUDGE_EVERY: Duration = Duration::from_millis(25);
 const NUDGE_DIVISOR: u32 = 8;
@@ -133,7 +138,7 @@ impl Link {
     ) -> Result<Result<T, JoinError>, Elapsed> {
         let started = Instant::now();
         let deadline = started + limit;
-        let mut pause = NUDGE_AFTER;
+        let mut pause = if self.version() < NEVER_STALLS { NUDGE_AFTER } else { NUDGE_LATE };
         loop {
             let next = deadline.min(Instant::now() + pause);
             match timeout_at(next, &mut *task).await {

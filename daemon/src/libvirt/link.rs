@@ -49,6 +49,8 @@ struct State {
     failure: Option<String>,
     /// When the owner of libvirt-dbus's bus name last changed.
     owner_lost: Option<Instant>,
+    /// libvirt's version at the last probe, or 0.
+    version: u64,
 }
 
 impl Link {
@@ -61,6 +63,7 @@ impl Link {
             last_answer: Instant::now(),
             failure: None,
             owner_lost: None,
+            version: 0,
         });
         Self {
             config,
@@ -76,6 +79,11 @@ impl Link {
     pub(super) fn calls(&self) -> Result<Connection, LibvirtError> {
         let state = self.lock();
         state.calls.clone().ok_or_else(|| LibvirtError::Away(state.why.clone()))
+    }
+
+    /// libvirt's version, or 0 before it has answered.
+    pub(super) fn version(&self) -> u64 {
+        self.lock().version
     }
 
     /// Records that libvirt has replied.
@@ -267,7 +275,7 @@ impl Link {
                 connect_proxy(&bus, path).await?.lib_version().await
             });
         let silence = || self.lock().last_answer.elapsed().as_secs();
-        version.await.map(drop).map_err(|error| match error {
+        version.await.map(|version| self.lock().version = version).map_err(|error| match error {
             LibvirtError::Away(why) if self.limits.all_stuck() => format!("libvirt does not answer: {why}"),
             // `NoSlot` means that calls with longer timeouts hold all slots, so libvirt is unresponsive then too.
             LibvirtError::Timeout { .. } | LibvirtError::NoSlot { .. } => {

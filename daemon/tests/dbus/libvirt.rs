@@ -36,6 +36,8 @@ pub(crate) struct Desk {
     /// Nudges and probes that came in and are not answered, and the most of them.
     versions: AtomicUsize,
     most_versions: AtomicUsize,
+    /// libvirt is 11.3, not 9.0.
+    is_recent: AtomicBool,
     /// Hung guests that some statistics wait for.
     held: Mutex<BTreeSet<u8>>,
     go_on: Notify,
@@ -143,7 +145,7 @@ impl Connect {
         self.0.most_versions.fetch_max(out, SeqCst);
         self.0.work().await;
         self.0.versions.fetch_sub(1, SeqCst);
-        9_000_000
+        if self.0.is_recent.load(SeqCst) { 11_003_000 } else { 9_000_000 }
     }
     #[zbus(signal)]
     async fn domain_event(
@@ -350,6 +352,20 @@ async fn three_hung_guests_leave_the_others_their_calls() {
     tokio::time::timeout(IN_TIME, all).await.expect("asked again once they answer");
     let stats = libvirt.bulk_stats().await.unwrap();
     assert!(stats.iter().all(|guest| guest.blocks.is_some()), "{stats:?}");
+}
+
+#[tokio::test]
+async fn only_a_libvirt_that_can_stall_is_nudged_for_a_slow_call() {
+    for is_recent in [false, true] {
+        let bus = PrivateBus::start();
+        let (_service, desk) = stand_in(&bus, 0).await;
+        desk.is_recent.store(is_recent, SeqCst);
+        let libvirt = client(&bus, 3).await;
+        desk.hung.store(1, SeqCst);
+        desk.most_versions.store(0, SeqCst);
+        let _ = tokio::time::timeout(Duration::from_millis(400), libvirt.job_active(id(0))).await;
+        assert_eq!(desk.most_versions.load(SeqCst), usize::from(!is_recent));
+    }
 }
 
 #[tokio::test]

@@ -14,6 +14,11 @@ pub(super) const COMMAND_S: u64 = 90;
 /// Every command takes CPU time from the guests, so it is not repeated sooner.
 const POLL: Duration = Duration::from_secs(5);
 
+/// The emulator can hang when one CPU patches kernel code that the other is running. The kernel does that for the first and the last
+/// KVM machine, disabled APIC and CPU quota (static keys). This machine never runs, and has one of each.
+const ANCHOR: &str = "systemctl is-active --quiet anchor || { systemd-run --quiet --unit anchor --slice anchor \
+    -p CPUQuota=100% qemu-system-x86_64 -S -accel kvm -m 16 -nodefaults -display none; sleep 8; systemctl is-active anchor; }";
+
 /// A booted host.
 pub(super) struct Host {
     pub machine: Machine,
@@ -40,8 +45,9 @@ impl Host {
         guest::ALL.iter().try_for_each(|guest| guest.define(&self.machine))
     }
 
-    /// Starts those that are shut off, one after the other: the emulated host has crashed while two were in their firmware.
+    /// Starts those that are shut off, one after the other.
     pub(super) fn start_guests(&self, guests: &[Guest]) -> Result<()> {
+        self.run(ANCHOR)?;
         let off = self.run("virsh list --inactive --name")?;
         for guest in guests.iter().filter(|guest| off.lines().any(|name| name == guest.name)) {
             self.run(&format!("virsh start {}", guest.name))?;

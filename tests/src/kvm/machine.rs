@@ -10,6 +10,7 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
+use tempfile::NamedTempFile;
 
 /// After this the emulator ends, even one that was kept.
 const LIFETIME: &str = "3h";
@@ -140,12 +141,16 @@ impl Machine {
         command.args(["--foreground", &(limit_s + SSH_GRACE_S).to_string(), "ssh"]).args(ssh.get_args());
         command
             .arg(format!("exec timeout --kill-after=5 {limit_s} bash -euo pipefail -c {}", quoted(script)));
-        let output = command.stdin(input).output().context("cannot run ssh")?;
-        let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
-        match output.status.code() {
-            Some(0) => Ok(output.stdout),
+        // Pipes would stay open when the machine hangs, because the process that holds the connection has them too.
+        let (out, err) = (NamedTempFile::new_in(&self.dir)?, NamedTempFile::new_in(&self.dir)?);
+        command.stdin(input).stdout(out.reopen()?).stderr(err.reopen()?);
+        let status = command.status().context("cannot run ssh")?;
+        let (out, err) = (fs::read(out)?, fs::read(err)?);
+        let said = String::from_utf8_lossy(&out) + String::from_utf8_lossy(&err);
+        match status.code() {
+            Some(0) => Ok(out),
             Some(TIMED_OUT) => bail!("`{script}` did not end within {limit_s} s: {}", said.trim()),
-            _ => bail!("`{script}`: {}: {}", output.status, said.trim()),
+            _ => bail!("`{script}`: {status}: {}", said.trim()),
         }
     }
 

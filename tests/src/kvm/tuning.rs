@@ -6,13 +6,15 @@ use super::guest::{BURN, BURNER, Counter, Guest, JOB, RANKS, WRITE, WRITER};
 use super::host::{Host, sleep_s};
 use super::recording::Recording;
 use crate::scenario::bench::Bound;
-use anyhow::{Context, Result};
+use anyhow::{Result, bail};
 use std::time::Instant;
 use trimtab_stats::sample::{mean, paired_ratio};
 
 const ROUNDS: usize = 3;
 /// Length of one measurement.
-const WINDOW_S: u64 = 10;
+const WINDOW_S: u64 = 15;
+/// The pause before it, in which the daemon forgets the load of the commands before.
+const SETTLE_S: u64 = 5;
 /// Longest wait for a kept decision. It allows for a failed trial and the back-off after it.
 const PATIENCE_S: u64 = 240;
 /// The share of the static setting's gain that is enough.
@@ -96,6 +98,8 @@ fn compare(host: &Host, case: &Case) -> Result<()> {
         Bound::Reported,
         "1",
     );
+    let services: Vec<f64> = tuned.iter().map(|rates| rates.services).collect();
+    figure("the host's services under Trimtab", mean(&services), Bound::Reported, "CPUs");
     Ok(())
 }
 
@@ -105,23 +109,24 @@ struct Rates {
     work: f64,
     /// The CPUs that the burner gets.
     burner: f64,
+    /// The CPUs that trimtabd, libvirt, the bus and the other services take.
+    services: f64,
 }
 
 fn measure(host: &Host, case: &Case) -> Result<Rates> {
-    let burner = || {
+    let used = || {
         let said = host.run(
-            "read _ used < /sys/fs/cgroup/machine.slice/*burner.scope/cpu.stat; read now _ < /proc/uptime; \
-             echo $now $used",
+            "cd /sys/fs/cgroup; read _ burner < machine.slice/*burner.scope/cpu.stat; \
+             read _ services < system.slice/cpu.stat; read now _ < /proc/uptime; echo $now ${burner}e-6 ${services}e-6",
         )?;
-        let numbers = said.split_once(' ').and_then(|(t, n)| Some((t.parse().ok()?, n.parse::<f64>().ok()?)));
-        numbers.map(|(now, used_us)| (now, used_us / 1e6)).with_context(|| format!("CPU time: {said:?}"))
+        let numbers: Vec<f64> = said.split(' ').map_while(|word| word.parse().ok()).collect();
+        let [now, burner, services] = numbers[..] else { bail!("CPU time: {said:?}") };
+        Ok([(now, burner), (now, services)])
     };
     let rate = |from: (f64, f64), to: (f64, f64)| (to.1 - from.1) / (to.0 - from.0);
-    sleep_s(1);
-    let from = (burner()?, case.guest.count(&host.machine, case.counter)?);
+    sleep_s(SETTLE_S);
+    let (from, counted) = (used()?, case.guest.count(&host.machine, case.counter)?);
     sleep_s(WINDOW_S);
-    Ok(Rates {
-        work: rate(from.1, case.guest.count(&host.machine, case.counter)?),
-        burner: rate(from.0, burner()?),
-    })
+    let (work, to) = (rate(counted, case.guest.count(&host.machine, case.counter)?), used()?);
+    Ok(Rates { work, burner: rate(from[0], to[0]), services: rate(from[1], to[1]) })
 }

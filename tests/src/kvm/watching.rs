@@ -4,7 +4,7 @@ use super::guest::{self, BURN, BURNER, HALF, JOB, WRITER};
 use super::host::{Host, sleep_s};
 use super::recording::{Recording, Tick, share_pct};
 use crate::scenario::bench::Bound;
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use serde_json::{Map, Value};
 use trimtab_stats::sample::mean;
 
@@ -48,6 +48,16 @@ pub(super) fn idle(host: &Host) -> Result<()> {
     Ok(())
 }
 
+/// The host's clock and the time for which KVM has polled, in seconds.
+fn polled(host: &Host) -> Result<(f64, f64)> {
+    let said = host.run(
+        "cd /sys/kernel/debug/kvm; read a < halt_poll_success_ns; read b < halt_poll_fail_ns; \
+         read now _ < /proc/uptime; echo $now $((a + b))e-9",
+    )?;
+    let numbers = said.split_once(' ').and_then(|(now, polled)| now.parse().ok().zip(polled.parse().ok()));
+    numbers.with_context(|| format!("halt polling: {said:?}"))
+}
+
 /// A guest works half of the time, and KVM polls through the other half.
 pub(super) fn polling(host: &Host) -> Result<()> {
     WRITER.work(&host.machine, &[HALF])?;
@@ -58,21 +68,26 @@ pub(super) fn polling(host: &Host) -> Result<()> {
     ))?;
     sleep_s(FORGOTTEN_S);
     let recorded = Recording::start(host, "polling", 30).and_then(Recording::finish);
+    let from = polled(host);
     let seen: Result<Vec<Value>> = (0..8)
         .map(|_| {
             sleep_s(1);
             host.ctl(&format!("guest {}", WRITER.name))
         })
         .collect();
+    let to = polled(host);
     host.run(&format!("echo {before} > {HALT_POLL_NS}"))?;
-    let (seen, _) = (seen?, recorded?);
+    let (seen, from, to, _) = (seen?, from?, to?, recorded?);
+    // KVM stops polling whenever another task wants the CPU, so it polls for less than the other half.
+    let by_kernel = (to.1 - from.1) / (to.0 - from.0);
+    host.figure("polling: by the kernel's count", Some(by_kernel), Bound::AtLeast(0.1), "CPUs");
     let cpus = |field| {
         let values: Option<Vec<f64>> = seen.iter().map(|guest| guest.pointer(field)?.as_f64()).collect();
         mean(&values?)
     };
     for (what, field, bound) in [
         ("in the guest", "/counters/cpu_guest_cores", Bound::AtLeast(0.35)),
-        ("polling", "/counters/cpu_polling_cores", Bound::AtLeast(0.25)),
+        ("polling", "/counters/cpu_polling_cores", Bound::AtLeast(0.6 * by_kernel)),
         ("counted as its load", "/cpu_cores", Bound::AtMost(0.75)),
     ] {
         host.figure(&format!("polling: CPU time {what}"), cpus(field), bound, "CPUs");
@@ -91,6 +106,7 @@ pub(super) fn status(host: &Host) -> Result<()> {
         let guests: Vec<_> = guests.iter().map(|guest| (guest["not_tuned"].clone(), knobs(guest))).collect();
         Ok((Value::from(status), guests))
     };
+    sleep_s(FORGOTTEN_S);
     let at_boot = known()?;
     println!("{}", host.run("trimtabctl status")?);
     host.run("systemctl restart trimtabd")?;

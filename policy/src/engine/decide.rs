@@ -108,8 +108,15 @@ impl Engine {
         let after_ticks = (trial.after_max_ms / host.tick_ms()) as usize;
         let confidence = trial.confidence_pct / 100.0;
         let [samples, _] = adjust_for_transients(&before.ticks, &[]);
+        // Its own guest has to gain, too. A busy libvirt reports that guest's I/O only every few ticks.
+        let id = proposal.plan.beneficiary;
+        let speeds = proposal.prediction.score.term(id).zip(host.score.term(id));
+        let own_gain = speeds.map_or(0.0, |(then, now)| then.speed / now.speed - 1.0).max(proposal.expected);
+        let own = before.own_work(&self.assessment, id, host.now, host.now);
+        let own_ticks = |own: &[f64]| after_ticks * own.len() / samples.len();
         let detectable = host.now.ms_since(start) >= trial.before_max_ms
-            || can_detect(&samples, proposal.expected, after_ticks, confidence);
+            || (can_detect(&samples, proposal.expected, after_ticks, confidence)
+                && own.is_none_or(|[own, _]| can_detect(&own, own_gain, own_ticks(&own), confidence)));
         if !restores_floors && !undoes && !detectable {
             return Err("waits until its gain could be told from the noise");
         }

@@ -21,6 +21,21 @@ fn heavier_writer_gets_better_within_30_s() {
 }
 
 #[test]
+fn a_writer_whose_statistics_are_rare_is_measured_long_enough() {
+    for seed in 1..=4 {
+        let (mut w, ..) = World::neighbours(2048, Mode::Enforce, seed);
+        w.sensing = |tick, sample| {
+            for guest in sample.guests.values_mut().filter(|_| !tick.is_multiple_of(3)) {
+                guest.stats_at = None;
+            }
+        };
+        w.seconds(70);
+        let first = w.decisions().find(|d| d.verdict != Verdict::Pending);
+        assert!(first.is_some_and(|d| d.verdict == Verdict::Kept), "{seed}: {}", w.story());
+    }
+}
+
+#[test]
 fn equal_weights_keep_the_floor() {
     let (mut w, writer, a, b) = World::neighbours(1024, Mode::Enforce, 1);
     w.seconds(120);

@@ -18,7 +18,7 @@ use trimtab_policy::family::placement;
 use trimtab_policy::family::priority;
 use trimtab_policy::knob::{FamilyName, Knob, KnobValue};
 use trimtab_policy::rules::Rules;
-use trimtab_policy::sample::GuestMeta;
+use trimtab_policy::sample::{GuestMeta, Sample};
 use trimtab_policy::units::{GuestId, MonoNs, UnixMs};
 
 pub(crate) use host::Priorities;
@@ -41,6 +41,8 @@ pub(crate) struct World {
     pub(crate) lessons: BTreeMap<(String, String), Lesson>,
     pub(crate) notes: Vec<String>,
     pub(crate) last: Tick,
+    /// Changes each sample before the engine sees it. It is given the number of the tick.
+    pub(crate) sensing: fn(u64, &mut Sample),
     /// Knobs whose steps are refused.
     pub(crate) refuse: BTreeSet<(GuestId, Knob)>,
     /// Guests whose metadata cannot be written.
@@ -97,6 +99,7 @@ impl World {
             die_after: None,
             crashed: false,
             watts_per_cpu: None,
+            sensing: |_, _| (),
             joules: 0.0,
             replay: None,
             large: None,
@@ -213,6 +216,7 @@ impl World {
             self.joules += 100.0 + watts * awake.len() as f64 + 4.0 * self.host.random();
             sample.host.cpu_joules = Some(self.joules);
         }
+        (self.sensing)(self.ticks, &mut sample);
         let at = sample.at;
         for (id, guest) in &mut sample.guests {
             guest.together = guest.together.filter(|_| self.engine.wanted(*id, at).together);

@@ -18,6 +18,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// The weight of the newest second in a CPU's smoothed load, which averages over about three seconds.
 const BUSY_SMOOTHING: f64 = 0.3;
+/// The time over which the usual capacity is averaged.
+const USUAL_MS: u64 = 30_000;
 /// The ticks needed to assess a guest, since a single one may be an outlier.
 const POINTS_MIN: usize = 2;
 
@@ -193,6 +195,7 @@ impl Assessment {
         }
         let start = host.now.before_ms(host.config.identify.window_ms).max(stable_since(host));
         let capacity = self.capacity_since(host, start);
+        host.usual_capacity = Some(self.capacity_since(host, host.now.before_ms(USUAL_MS)));
         host.score =
             score(host.present().filter_map(Guest::term).collect(), capacity, host.config.arbiter.floor_pct);
     }

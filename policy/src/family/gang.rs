@@ -168,7 +168,9 @@ fn turn_steps(host: &Host, guest: &Guest) -> Vec<Step> {
     let vcpus = f64::from(guest.vcpus.unwrap_or(1)).min(host.cpus().len() as f64);
     let fair = fair_shares(host).get(&guest.id).copied().unwrap_or(vcpus);
     let alone = fair >= vcpus * (1.0 - REFIT_TOLERANCE);
-    let cpus = if alone { f64::from(guest.vcpus.unwrap_or(1)) + 1.0 } else { QUOTA_FRACTION * fair };
+    // A refit keeps libvirt busy, so a quota that followed every burst of other processes would chase its own.
+    let usual = host.usual_capacity.map_or(fair, |usual| fair * usual / host.capacity().max(1e-9));
+    let cpus = if alone { f64::from(guest.vcpus.unwrap_or(1)) + 1.0 } else { QUOTA_FRACTION * usual };
     let quota = (cpus * 100.0).round() as i64 * (PERIOD_US / 100);
     let now = guest.knobs.number(QUOTA).unwrap_or(NO_LIMIT);
     let fits = is_held(guest) && (quota as f64 / now as f64 - 1.0).abs() <= REFIT_TOLERANCE;

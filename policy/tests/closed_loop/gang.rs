@@ -50,6 +50,22 @@ fn ranks_take_turns_with_a_burner() {
 }
 
 #[test]
+fn a_limit_does_not_follow_bursts_of_other_processes() {
+    let (mut w, job, _) = beside(Load::Burner, 2, job());
+    let process = w.guest("process", Load::Idle, 1, 1024);
+    w.sensing = |_, sample| sample.guests.retain(|_, guest| guest.name != "process");
+    w.seconds(45);
+    let mut quotas = Vec::new();
+    for second in 0..120 {
+        w.host.set_load(process, if second % 12 < 4 { Load::Burner } else { Load::Idle });
+        w.tick();
+        quotas.push(w.host.guests[&job].knobs[&QUOTA].clone());
+    }
+    quotas.dedup();
+    assert!(is_limited(&w, job) && quotas.len() <= 3, "{quotas:?}\n{}", w.story());
+}
+
+#[test]
 fn the_reason_is_named() {
     let (mut w, job, _) = beside(Load::Burner, 2, job());
     w.config.mode = Mode::Advise;

@@ -74,7 +74,10 @@ impl Guest {
     /// The host's script that runs a command in the guest.
     fn script(self, command: &str) -> String {
         let command = quoted(&format!("{command}; exit"));
-        format!("{{ echo {command} >&3; cat <&3; }} 3<> /dev/tcp/192.168.122.{}/7", self.number)
+        format!(
+            "{{ echo {command} >&3; while read -r line <&3; do echo \"$line\"; done; }} 3<> /dev/tcp/192.168.122.{}/7",
+            self.number
+        )
     }
 
     /// Runs a command in the guest, and returns its output.
@@ -94,15 +97,17 @@ impl Guest {
         self.run(machine, &command).map(drop)
     }
 
-    /// The guest's clock in seconds, and the counter.
-    pub(super) fn count(self, machine: &Machine, counter: Counter) -> Result<(f64, f64)> {
-        let (read, scale) = match counter {
-            Counter::Rounds => ("read n < /tmp/ranks", 1.0),
-            Counter::Written => ("read _ _ _ _ _ _ n _ < /sys/block/vda/stat", 512e-6),
+    /// Whether it answers, and [`Self::work`] has been called since its boot.
+    pub(super) fn has_been_given_work(self, machine: &Machine) -> bool {
+        self.run(machine, "echo /tmp/load?").is_ok_and(|found| found == "/tmp/loads")
+    }
+
+    /// The host's script that prints the guest's clock in seconds, and the counter.
+    pub(super) fn counting(self, counter: Counter) -> String {
+        let read = match counter {
+            Counter::Rounds => "read n < /tmp/ranks",
+            Counter::Written => "read _ _ _ _ _ _ n _ < /sys/block/vda/stat; n=$((n / 2 * 1024))e-6",
         };
-        let said = self.run(machine, &format!("{read}; read t _ < /proc/uptime; echo $t $n"))?;
-        let numbers = said.split_once(' ').and_then(|(t, n)| Some((t.parse().ok()?, n.parse::<f64>().ok()?)));
-        let (time, count) = numbers.with_context(|| format!("{}: {counter:?} are {said:?}", self.name))?;
-        Ok((time, count * scale))
+        self.script(&format!("{read}; read t _ < /proc/uptime; echo $t $n"))
     }
 }

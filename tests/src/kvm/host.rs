@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 /// Time limit of a command that takes a second on a real host.
 pub(super) const COMMAND_S: u64 = 90;
 /// Every command takes CPU time from the guests, so it is not repeated sooner.
-const POLL: Duration = Duration::from_secs(5);
+const POLL: Duration = Duration::from_secs(10);
 
 /// The emulator can hang when one CPU patches kernel code that the other is running. The kernel does that for the first and the last
 /// KVM machine, disabled APIC and CPU quota (static keys). This machine never runs, and has one of each.
@@ -65,6 +65,17 @@ impl Host {
         let running = self.run("virsh list --name")?;
         let running = guest::ALL.iter().filter(|guest| running.lines().any(|name| name == guest.name));
         running.into_iter().try_for_each(|guest| guest.work(&self.machine, &[]))
+    }
+
+    /// What is wrong with the machine or a guest of it, if anything. The emulator now and then resets a guest, which loses its load.
+    pub(super) fn fault(&self) -> Option<String> {
+        self.machine.fault().or_else(|| {
+            let running = self.run("virsh list --state-running --name").ok()?;
+            let mut running =
+                guest::ALL.iter().filter(|guest| running.lines().any(|name| name == guest.name));
+            let idle = running.find(|guest| !guest.has_been_given_work(&self.machine))?;
+            Some(format!("{} has crashed", idle.name))
+        })
     }
 
     /// Replaces a guest's settings for Trimtab, as the manual says.

@@ -163,7 +163,8 @@ fn test(host: &Host, options: &Options) -> Option<Fault> {
     first
 }
 
-/// Starts the guests that a test needs, and runs it. A host that has crashed or hangs is reset, and gets a second chance.
+/// Starts the guests that a test needs, and runs it. A host that has crashed or hangs is reset. After that, or the crash
+/// of a guest, the test gets a second chance.
 fn steadily(host: &Host, test: Test) -> Result<(), Fault> {
     let run = || {
         host.reset()?;
@@ -181,6 +182,7 @@ fn steadily(host: &Host, test: Test) -> Result<(), Fault> {
             step(host, "resetting the host", Fault::Ground, || host.machine.reset())?;
             attempt()
         }
+        Err(Fault::Ground) if host.fault().is_some() => attempt(),
         result => result,
     }
 }
@@ -197,7 +199,7 @@ fn step(host: &Host, name: &str, suspect: Fault, work: impl FnOnce() -> Result<(
     };
     let waited = waited_s.and_then(|before| Ok((host.machine.waited_s()? - before) / took_s)).ok();
     let starved = |share| format!("its threads waited for {share:.1} CPUs: it needs two to itself");
-    let ground = host.machine.fault().or(waited.filter(|share| *share > STARVED).map(starved));
+    let ground = host.fault().or(waited.filter(|share| *share > STARVED).map(starved));
     let fault = if ground.is_some() { Fault::Ground } else { suspect };
     let verdict = if fault == Fault::Ground { "FAULT OF THE GROUND in" } else { "FAILED" };
     let why = ground.map_or_else(String::new, |why| format!("{why}; then "));

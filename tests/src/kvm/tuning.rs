@@ -7,14 +7,15 @@ use super::host::{Host, sleep_s};
 use super::recording::Recording;
 use crate::scenario::bench::Bound;
 use anyhow::{Result, bail};
-use std::time::Instant;
 use trimtab_stats::sample::{mean, paired_ratio};
 
 const ROUNDS: usize = 3;
 /// Length of one measurement.
 const WINDOW_S: u64 = 15;
 /// The pause before it, in which the daemon forgets the load of the commands before.
-const SETTLE_S: u64 = 5;
+const SETTLE_S: u64 = 10;
+/// Time for a trial, in which the tests ask nothing: a command takes a CPU for a second, and the trial would measure that.
+const TRIAL_S: u64 = 35;
 /// Longest wait for a kept decision. It allows for a failed trial and the back-off after it.
 const PATIENCE_S: u64 = 240;
 /// The share of the static setting's gain that is enough.
@@ -59,7 +60,8 @@ pub(super) fn writer(host: &Host) -> Result<()> {
 
 fn compare(host: &Host, case: &Case) -> Result<()> {
     let name = case.guest.name;
-    let recording = Recording::start(host, name, 80)?;
+    sleep_s(SETTLE_S);
+    Recording::start(host, name, 25)?.finish()?;
     let (mut untouched, mut by_virsh, mut tuned) = (Vec::new(), Vec::new(), Vec::new());
     for round in 1..=ROUNDS {
         // As the manual says for benchmarks: the daemon does not take these changes for an admin's.
@@ -68,17 +70,17 @@ fn compare(host: &Host, case: &Case) -> Result<()> {
         by_virsh.push(measure(host, case)?);
         host.run(case.by_virsh[1])?;
         untouched.push(measure(host, case)?);
-        let (last, start) = (host.last_decision()?, Instant::now());
+        let last = host.last_decision()?;
         host.run("trimtabctl resume; trimtabctl mode enforce")?;
+        sleep_s(TRIAL_S);
         let kept = host.wait_for(&format!("a decision for {name} is kept"), PATIENCE_S, || {
             Ok(host.decisions_after(last)?.into_iter().find(|it| it.guest == name && it.verdict == "kept"))
         })?;
-        println!("  after {:.0?}, {} is kept: {}", start.elapsed(), kept.knob, kept.outcome);
+        println!("  {} is kept: {}", kept.knob, kept.outcome);
         tuned.push(measure(host, case)?);
         let [a, b, c] = [&untouched, &by_virsh, &tuned].map(|arm| arm[round - 1].work);
         println!("  round {round}: untouched {a:.1}, static {b:.1}, Trimtab {c:.1} {}", case.unit);
     }
-    recording.finish()?;
     let gain = |arm: &[Rates], of: fn(&Rates) -> f64| {
         let pairs: Vec<(f64, f64)> = arm.iter().zip(&untouched).map(|(a, b)| (of(a), of(b))).collect();
         paired_ratio(&pairs).map(|ratio| ratio.value)
@@ -113,20 +115,16 @@ struct Rates {
     services: f64,
 }
 
+/// One script reads all counters, with the shell's builtins: the daemon would fit its limits to the load of further commands.
 fn measure(host: &Host, case: &Case) -> Result<Rates> {
-    let used = || {
-        let said = host.run(
-            "cd /sys/fs/cgroup; read _ burner < machine.slice/*burner.scope/cpu.stat; \
-             read _ services < system.slice/cpu.stat; read now _ < /proc/uptime; echo $now ${burner}e-6 ${services}e-6",
-        )?;
-        let numbers: Vec<f64> = said.split(' ').map_while(|word| word.parse().ok()).collect();
-        let [now, burner, services] = numbers[..] else { bail!("CPU time: {said:?}") };
-        Ok([(now, burner), (now, services)])
-    };
-    let rate = |from: (f64, f64), to: (f64, f64)| (to.1 - from.1) / (to.0 - from.0);
-    sleep_s(SETTLE_S);
-    let (from, counted) = (used()?, case.guest.count(&host.machine, case.counter)?);
-    sleep_s(WINDOW_S);
-    let (work, to) = (rate(counted, case.guest.count(&host.machine, case.counter)?), used()?);
-    Ok(Rates { work, burner: rate(from[0], to[0]), services: rate(from[1], to[1]) })
+    let said = host.run(&format!(
+        "cd /sys/fs/cgroup; for pause in {SETTLE_S} {WINDOW_S}; do sleep $pause; {}; \
+         read _ burner < machine.slice/*burner.scope/cpu.stat; read _ services < system.slice/cpu.stat; \
+         read now _ < /proc/uptime; echo $now ${{burner}}e-6 ${{services}}e-6; done",
+        case.guest.counting(case.counter)
+    ))?;
+    let numbers: Vec<f64> = said.split_whitespace().map_while(|word| word.parse().ok()).collect();
+    let ([from, to], []) = numbers.as_chunks::<5>() else { bail!("the counters are {said:?}") };
+    let [guest_s, work, host_s, burner, services] = std::array::from_fn(|at| to[at] - from[at]);
+    Ok(Rates { work: work / guest_s, burner: burner / host_s, services: services / host_s })
 }

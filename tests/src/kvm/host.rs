@@ -52,6 +52,7 @@ impl Host {
         for guest in guests.iter().filter(|guest| off.lines().any(|name| name == guest.name)) {
             self.run(&format!("virsh start {}", guest.name))?;
             guest.await_boot(&self.machine)?;
+            guest.work(&self.machine, &[])?;
         }
         Ok(())
     }
@@ -67,15 +68,11 @@ impl Host {
         running.into_iter().try_for_each(|guest| guest.work(&self.machine, &[]))
     }
 
-    /// What is wrong with the machine or a guest of it, if anything. The emulator now and then resets a guest, which loses its load.
-    pub(super) fn fault(&self) -> Option<String> {
-        self.machine.fault().or_else(|| {
-            let running = self.run("virsh list --state-running --name").ok()?;
-            let mut running =
-                guest::ALL.iter().filter(|guest| running.lines().any(|name| name == guest.name));
-            let idle = running.find(|guest| !guest.has_been_given_work(&self.machine))?;
-            Some(format!("{} has crashed", idle.name))
-        })
+    /// A running guest that has lost its load, and so has been reset.
+    pub(super) fn crashed_guest(&self) -> Option<&'static str> {
+        let running = self.run("virsh list --state-running --name").ok()?;
+        let mut running = guest::ALL.iter().filter(|guest| running.lines().any(|name| name == guest.name));
+        running.find(|guest| !guest.has_been_given_work(&self.machine)).map(|guest| guest.name)
     }
 
     /// Replaces a guest's settings for Trimtab, as the manual says.

@@ -167,22 +167,32 @@ fn test(host: &Host, options: &Options) -> Option<Fault> {
 /// of a guest, the test gets a second chance.
 fn steadily(host: &Host, test: Test) -> Result<(), Fault> {
     let run = || {
-        host.reset()?;
         let missed = host.missed();
         test.run(host)?;
         anyhow::ensure!(host.missed() == missed, "a bound is missed");
         packages::no_complaints(host)
     };
     let attempt = || {
+        step(host, "undoing the test before", Fault::Trimtab, || host.reset())?;
         step(host, "starting guests", Fault::Ground, || host.start_guests(test.guests()))?;
         step(host, &format!("{test:?}").to_lowercase(), Fault::Trimtab, run)
     };
     match attempt() {
         Err(Fault::Ground) if host.machine.fault().is_some() => {
-            step(host, "resetting the host", Fault::Ground, || host.machine.reset())?;
+            let reset = || host.machine.reset().and_then(|()| packages::forget_complaints(host));
+            step(host, "resetting the host", Fault::Ground, reset)?;
             attempt()
         }
-        Err(Fault::Ground) if host.fault().is_some() => attempt(),
+        // The emulator resets a guest about once in hours. Twice in one test, Trimtab is suspected.
+        Err(Fault::Ground) if host.crashed_guest().is_some() => {
+            attempt().map_err(|fault| match host.crashed_guest().filter(|_| host.machine.fault().is_none()) {
+                Some(name) => {
+                    println!("FAILED: a guest has crashed in both attempts, now {name}");
+                    Fault::Trimtab
+                }
+                None => fault,
+            })
+        }
         result => result,
     }
 }
@@ -199,7 +209,8 @@ fn step(host: &Host, name: &str, suspect: Fault, work: impl FnOnce() -> Result<(
     };
     let waited = waited_s.and_then(|before| Ok((host.machine.waited_s()? - before) / took_s)).ok();
     let starved = |share| format!("its threads waited for {share:.1} CPUs: it needs two to itself");
-    let ground = host.fault().or(waited.filter(|share| *share > STARVED).map(starved));
+    let crash = || host.crashed_guest().map(|name| format!("{name} has crashed"));
+    let ground = host.machine.fault().or_else(crash).or(waited.filter(|share| *share > STARVED).map(starved));
     let fault = if ground.is_some() { Fault::Ground } else { suspect };
     let verdict = if fault == Fault::Ground { "FAULT OF THE GROUND in" } else { "FAILED" };
     let why = ground.map_or_else(String::new, |why| format!("{why}; then "));

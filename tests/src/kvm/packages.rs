@@ -34,6 +34,11 @@ pub(super) fn no_complaints(host: &Host) -> Result<()> {
     Ok(())
 }
 
+/// Skips the journal so far: while the host hung, its services missed their deadlines.
+pub(super) fn forget_complaints(host: &Host) -> Result<()> {
+    host.run("journalctl --cursor-file /root/cursor > /dev/null").map(drop)
+}
+
 /// Sets virtual clusters up as the manual says, and runs an MPI program on two nodes as an ordinary user.
 pub(super) fn cluster(host: &Host) -> Result<()> {
     let hello = host.machine.dir().join("hello");

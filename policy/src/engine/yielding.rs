@@ -72,12 +72,15 @@ impl Engine {
             let knobs: Vec<Knob> = held.filter(|knob| is_excluded(guest, *knob)).collect();
             (!knobs.is_empty()).then_some((guest.id, knobs))
         };
-        let why = "its metadata excludes that";
+        let why = "its metadata excludes that, or cannot be read";
         for (id, knobs) in self.host.present().filter_map(excluded).collect::<Vec<_>>() {
             let ends = |knob| knobs.iter().any(|it| *it == knob || families.are_coupled(*it, knob));
             let turns =
                 |trial: &Trial| trial.decision.changes.iter().any(|it| it.guest == id && ends(it.knob));
-            self.end_trials(turns, &End::interrupted("a guest's metadata excludes it".to_owned()));
+            self.end_trials(
+                turns,
+                &End::interrupted("a guest's metadata excludes it, or cannot be read".to_owned()),
+            );
             let steps = self
                 .ledger
                 .restore(&mut self.host, Some(id), |guest, knob| ends(knob) && is_tuned(guest, knob));

@@ -25,7 +25,7 @@ pub(crate) fn has_cpu_limit(text: &str) -> bool {
     first.and_then(cpu_quota).is_some()
 }
 
-/// Parses a sysfs number such as `physical_package_id` or `numa_node`, which is -1 if the firmware does not provide it.
+/// Parses a sysfs number such as `numa_node`, which is -1 if the firmware does not provide it.
 pub(crate) fn sysfs_number(text: &str) -> Option<u32> {
     text.parse().ok()
 }

@@ -1,8 +1,8 @@
 //! The command line of `trimtabd`.
 
-use crate::bus::Bus;
 use clap::Parser;
 use std::path::PathBuf;
+use trimtab_client::bus::Bus;
 use trimtab_policy::decision::Mode;
 
 /// Finds where guests of this host lose time, changes one setting, measures, and keeps or reverts the change.

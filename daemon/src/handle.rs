@@ -1,11 +1,11 @@
 //! The interface between the control loop and the D-Bus server: a snapshot to read and a queue for requests.
 
-use crate::records::{GuestRecord, ManagerRecord, NoteRecord, SpeedRecord};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
+use trimtab_client::records::{GuestRecord, ManagerRecord, NoteRecord, SpeedRecord};
 use trimtab_policy::advice::Advice;
 use trimtab_policy::cluster::peer::HostId;
 use trimtab_policy::cluster::plan::{Guest, MovePlan};

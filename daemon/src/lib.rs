@@ -4,7 +4,6 @@
 
 mod absent;
 pub mod actuators;
-pub mod bus;
 pub mod check;
 pub mod cli;
 pub mod cluster;
@@ -19,9 +18,9 @@ mod local_time;
 pub mod machine;
 pub mod moves;
 pub mod recording;
-pub mod records;
 pub mod restore;
 pub mod run;
 pub mod sensors;
 pub mod setup;
-pub mod systemd;
+
+pub use trimtab_client::{bus, records, systemd};

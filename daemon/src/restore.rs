@@ -5,11 +5,9 @@
 //! Guests are restored concurrently, so a hung one delays no other.
 
 use crate::actuators::Actuator;
-use crate::bus::Bus;
 use crate::cli::{Cli, RestoreScope};
 use crate::config::Config;
 use crate::control_loop::legacy::Legacy;
-use crate::dbus::proxy::NAME;
 use crate::libvirt::{GuestRef, Hypervisor, LibvirtDbus, LibvirtEvent};
 use crate::run::Clock;
 use crate::sensors::cpu_groups;
@@ -18,6 +16,8 @@ use anyhow::{Context as _, bail, ensure};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
+use trimtab_client::bus::Bus;
+use trimtab_client::proxy::NAME;
 use trimtab_policy::decision::{Holdings, Step, Turn};
 use trimtab_policy::family::{Families, Undo};
 use trimtab_policy::knob::{Knob, KnobValue};

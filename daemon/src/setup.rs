@@ -1,7 +1,6 @@
 //! Builds the daemon from its components and starts it.
 
 use crate::actuators::Actuator;
-use crate::bus::Bus;
 use crate::cli::Cli;
 use crate::cluster::addresses;
 use crate::cluster::member::{Host, Member, real_hostname};
@@ -25,6 +24,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
+use trimtab_client::bus::Bus;
 use trimtab_policy::decision::Decision;
 use trimtab_policy::engine::{Engine, Start};
 use trimtab_policy::family::{FAMILIES, Families};

@@ -1,4 +1,4 @@
-//! The host's CPU, cache and NUMA topology. The daemon's `sensors/topology.rs` reads it from /sys.
+//! The host's CPU, cache and NUMA topology. `client/src/host/topology.rs` reads it from /sys.
 
 pub use crate::cpu_set::{BadCpuList, CpuSet, MAX_CPU};
 

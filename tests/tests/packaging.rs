@@ -75,7 +75,7 @@ fn policy_is_that_of(client: &str, policies: &[&str], known: &str) {
 
 #[test]
 fn polkit_knows_every_action_and_lets_the_daemon_ask() {
-    let code = text("daemon/src/dbus/auth.rs");
+    let code = text("client/src/auth.rs");
     let asked: BTreeSet<_> = between(&code, "\"org.trimtab1.", "\"").into_iter().collect();
     let policy = text("systemd/org.trimtab1.policy");
     let known: BTreeSet<_> = between(&policy, "<action id=\"org.trimtab1.", "\"").into_iter().collect();

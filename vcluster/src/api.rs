@@ -1,6 +1,6 @@
 //! Client side of the D-Bus API. Records are passed as JSON, in the format that `--json` prints.
 
-use trimtabd::dbus::proxy::Error;
+use trimtab_client::proxy::Error;
 
 /// The service's bus name, which is also the polkit action for starting a cluster.
 pub const NAME: &str = "org.trimtab1.vcluster";

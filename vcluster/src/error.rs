@@ -5,7 +5,7 @@ use crate::place::Capacity;
 use std::fmt::Display;
 use std::io;
 use std::path::PathBuf;
-use trimtabd::dbus::proxy::Error as BusError;
+use trimtab_client::proxy::Error as BusError;
 
 /// A result that defaults to this crate's [`enum@Error`].
 pub type Result<T, E = Error> = std::result::Result<T, E>;

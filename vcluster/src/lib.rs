@@ -36,5 +36,5 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 
 /// `N` random bytes.
 fn random<const N: usize>() -> Result<[u8; N]> {
-    trimtabd::cluster::member::random().context("cannot read random numbers")
+    trimtab_client::host::random().context("cannot read random numbers")
 }

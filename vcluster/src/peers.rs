@@ -14,7 +14,10 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use trimtabd::dbus::proxy::{Bus, Client, ClusterProxy, Error as BusError, OrdersProxy, PeerRecord};
+use trimtab_client::Client;
+use trimtab_client::bus::Bus;
+use trimtab_client::proxy::{ClusterProxy, Error as BusError, OrdersProxy};
+use trimtab_client::records::PeerRecord;
 use zbus::Connection;
 use zbus::proxy::CacheProperties;
 

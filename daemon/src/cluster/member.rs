@@ -3,12 +3,14 @@
 //! `cluster.key` is the same on all hosts: the current key and, during a rotation, the next one, as one line of hex each.
 //! `cluster.toml` is specific to this host. Both are replaced atomically.
 
+pub use trimtab_client::host::random;
+
 use super::addresses::nearest;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write as _};
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read as _, Write as _};
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write as _};
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
@@ -225,16 +227,6 @@ pub(crate) fn replace(file: &Path, text: &str) -> Result<(), String> {
         fs::rename(&new, file)
     };
     write().map_err(|error| format!("{}: {error}", file.display()))
-}
-
-/// Random bytes from the kernel.
-///
-/// # Errors
-/// /dev/urandom cannot be read.
-pub fn random<const N: usize>() -> io::Result<[u8; N]> {
-    let mut bytes = [0; N];
-    File::open("/dev/urandom")?.read_exact(&mut bytes)?;
-    Ok(bytes)
 }
 
 #[cfg(test)]

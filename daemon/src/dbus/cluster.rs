@@ -3,17 +3,16 @@
 //! Must not: change anything without asking `auth` first.
 
 use super::Shared;
-use super::auth::Action;
 use super::doc::ExportedInterface;
 use super::orders::make_room;
-use super::proxy::{
-    CUT_OFF, Error, EvacuationRecord, MAX_DECISIONS, MigrationRecord, PlanRecord, USE_NEXT_KEY,
-};
 use super::request::{LONG, QUICK, ask};
 use crate::handle::{ClusterCommand, ClusterView, EvacuationView, Filter, KeyStep, PowerCommand, Request};
 use futures_util::future::join_all;
 use std::collections::HashMap;
 use std::net::SocketAddr;
+use trimtab_client::auth::Action;
+use trimtab_client::proxy::{CUT_OFF, Error, MAX_DECISIONS, USE_NEXT_KEY};
+use trimtab_client::records::{EvacuationRecord, MigrationRecord, PlanRecord};
 use trimtab_policy::cluster::board::MAX_REASON;
 use trimtab_policy::cluster::plan::Guest;
 use trimtab_policy::cluster::room_search::MAX_ASKED;

@@ -3,10 +3,10 @@
 //! zbus writes doc comments as XML comments; here they become the `org.gtk.GDBus.DocString` annotations that d-feet and gdbus-codegen
 //! read. Child objects only list their interface names, or a host with 200 guests would send the same text 200 times.
 
-use super::proxy::Error;
-use crate::records::Property;
 use std::collections::HashMap;
 use std::fmt::Write;
+use trimtab_client::proxy::Error;
+use trimtab_client::records::Property;
 use zbus::message::{Header, Message};
 use zbus::names::{InterfaceName, MemberName};
 use zbus::object_server::{DispatchResult, Interface, SignalEmitter};

@@ -1,10 +1,10 @@
 //! `org.trimtab1.Guest`. Its properties are the fields of [`GuestRecord`].
 
 use super::doc::{ExportedInterface, Values, to_values};
-use super::proxy::Error;
 use super::request::{QUICK, ask};
 use crate::handle::{Handle, Request};
-use crate::records::{GuestRecord, Property};
+use trimtab_client::proxy::Error;
+use trimtab_client::records::{GuestRecord, Property};
 use trimtab_policy::units::GuestId;
 use zbus::interface;
 use zbus::message::Header;

@@ -2,19 +2,19 @@
 //!
 //! Every method that changes state must authorize the caller first.
 
-use super::Shared;
-use super::auth::Action;
 use super::doc::{ExportedInterface, Values, to_values};
-use super::proxy::{
-    CpuLoadRecord, DecisionRecord, Error, MAX_DECISIONS, MAX_POINTS, NoteRecord, SpeedRecord,
-};
-use super::record::{cpu_load, find_guest, guest_path, parse_mode, share};
-use super::recording;
+use super::record::{cpu_load, find_guest, guest_path, parse_mode};
 use super::request::{LONG, QUICK, ask};
+use super::{Shared, recording};
 use crate::handle::{Filter, Request, View};
-use crate::records::{GuestRecord, ManagerRecord, Property};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use trimtab_client::auth::Action;
+use trimtab_client::proxy::{Error, MAX_DECISIONS, MAX_POINTS};
+use trimtab_client::records::round::share;
+use trimtab_client::records::{
+    CpuLoadRecord, DecisionRecord, GuestRecord, ManagerRecord, NoteRecord, Property, SpeedRecord,
+};
 use trimtab_policy::identify::Finding;
 use trimtab_policy::metrics::Metric;
 use trimtab_policy::units::GuestId;

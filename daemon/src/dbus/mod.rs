@@ -6,7 +6,6 @@
 //! ```
 //! The control loop never waits for the bus: it publishes views and answers requests, and this task follows at its own pace.
 
-mod auth;
 mod cluster;
 mod doc;
 mod guest;
@@ -19,14 +18,15 @@ mod record;
 mod recording;
 mod request;
 
-pub use auth::{Action, AuthConfig, Authorizer};
-pub use proxy::{BadBus, Bus};
+pub use trimtab_client::auth::{Action, AuthConfig, Authorizer};
+pub use trimtab_client::bus::{BadBus, Bus};
 
 use crate::handle::{Handle, View};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
+use trimtab_client::proxy::{CLUSTER_PATH, NAME, PATH};
 use zbus::Connection;
 use zbus::fdo::RequestNameFlags;
 
@@ -45,7 +45,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
     /// Somebody else, most likely another trimtabd, owns the name.
-    #[error("{} has an owner of the name {} already; is another trimtabd running?", .bus.described(), proxy::NAME)]
+    #[error("{} has an owner of the name {} already; is another trimtabd running?", .bus.described(), NAME)]
     NameTaken {
         /// Which bus.
         bus: Bus,
@@ -135,7 +135,7 @@ async fn run(
     loop {
         match attempt {
             Ok((connection, view)) => {
-                tracing::info!(%bus, "serving {}", proxy::NAME);
+                tracing::info!(%bus, "serving {}", NAME);
                 report.send_replace(BusState::Serving);
                 backoff = BACKOFF_FIRST;
                 tokio::select! {
@@ -173,14 +173,14 @@ async fn connect(bus: &Bus, shared: &Shared) -> zbus::Result<Exported> {
     let connecting = async {
         let connection = bus
             .builder()
-            .serve_at(proxy::PATH, zbus::fdo::ObjectManager)
-            .serve_at(proxy::PATH, doc::Documented(manager::Manager::new(shared.clone())))
-            .serve_at(proxy::CLUSTER_PATH, doc::Documented(cluster::Cluster::new(shared.clone())))
-            .serve_at(proxy::CLUSTER_PATH, doc::Documented(orders::Orders::new(shared.clone())))
+            .serve_at(PATH, zbus::fdo::ObjectManager)
+            .serve_at(PATH, doc::Documented(manager::Manager::new(shared.clone())))
+            .serve_at(CLUSTER_PATH, doc::Documented(cluster::Cluster::new(shared.clone())))
+            .serve_at(CLUSTER_PATH, doc::Documented(orders::Orders::new(shared.clone())))
             .build()
             .await?;
         let view = publish::export(&connection, shared).await?;
-        connection.request_name_with_flags(proxy::NAME, RequestNameFlags::DO_NOT_QUEUE).await?;
+        connection.request_name_with_flags(NAME, RequestNameFlags::DO_NOT_QUEUE).await?;
         Ok((connection, view))
     };
     tokio::time::timeout(CONNECT_TIMEOUT, connecting).await.unwrap_or_else(|_| {
@@ -195,7 +195,7 @@ async fn stop_asked(stopped: &mut watch::Receiver<bool>) {
 }
 
 async fn release(connection: Connection) {
-    if let Err(error) = connection.release_name(proxy::NAME).await {
+    if let Err(error) = connection.release_name(NAME).await {
         tracing::debug!(%error, "name not released");
     }
     let _ = connection.close().await;

@@ -3,12 +3,12 @@
 //! Must not: change anything without asking `auth` first.
 
 use super::Shared;
-use super::auth::Action;
 use super::doc::ExportedInterface;
-use super::proxy::Error;
 use super::request::{LONG, QUICK, ask, ask_host};
 use crate::handle::{Handle, OrderRequest, Request};
 use tokio::sync::oneshot;
+use trimtab_client::auth::Action;
+use trimtab_client::proxy::Error;
 use trimtab_policy::cluster::peer::HostId;
 use trimtab_policy::cluster::plan::Guest;
 use trimtab_policy::cluster::promise::Answer;

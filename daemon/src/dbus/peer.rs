@@ -1,10 +1,10 @@
 //! `org.trimtab1.Peer`. The doc comments of the members are the API's documentation: they appear in the introspection.
 
 use super::doc::ExportedInterface;
-use super::proxy::Error;
-use super::record::cpus;
 use super::request::ask_host;
 use crate::handle::{Handle, PeerView};
+use trimtab_client::proxy::Error;
+use trimtab_client::records::round::cpus;
 use trimtab_policy::cluster::peer::HostId;
 use trimtab_policy::cluster::summary::Summary;
 use trimtab_policy::cluster::version::Version;

@@ -1,18 +1,13 @@
 //! Converts the control loop's types to D-Bus records, and method arguments to the loop's types.
-//!
-//! Fractions are rounded to 0.001, CPUs to 0.01 and rates to whole bytes. Otherwise noise would change every property at every tick, even
-//! for idle guests.
 
-use super::proxy::{
-    CLUSTER_PATH, ChangeRecord, CpuLoadRecord, DecisionRecord, DemandRecord, Error, GUEST_PATH, GuestRecord,
-    GuestSpeedRecord, ManagerRecord, MigrationRecord, MoveRecord, PlanRecord,
-};
 use crate::handle::{CONNECTED, Filter, MoveView, View};
 use std::collections::HashMap;
 use std::sync::Arc;
+use trimtab_client::proxy::{CLUSTER_PATH, Error, GUEST_PATH};
+use trimtab_client::records::round::{cpus, share};
+use trimtab_client::records::{CpuLoadRecord, DemandRecord, GuestRecord, MigrationRecord};
 use trimtab_policy::cluster::peer::HostId;
-use trimtab_policy::cluster::plan::{Move, MovePlan};
-use trimtab_policy::decision::{Decision, GuestSpeed, Mode, Step};
+use trimtab_policy::decision::{Decision, Mode};
 use trimtab_policy::model::CpuUse;
 use trimtab_policy::units::GuestId;
 use zbus::OwnedVariant;
@@ -25,47 +20,6 @@ pub(super) fn guest_path(id: GuestId) -> String {
 /// Object path of another host.
 pub(super) fn peer_path(id: HostId) -> String {
     format!("{CLUSTER_PATH}/{id}")
-}
-
-/// Rounded to 0.001.
-pub(super) fn share(value: f64) -> f64 {
-    rounded(value, 1000.0)
-}
-
-/// Rounded to 0.01.
-pub(super) fn cpus(value: f64) -> f64 {
-    rounded(value, 100.0)
-}
-
-fn rounded(value: f64, steps: f64) -> f64 {
-    // Adding 0.0 turns the -0.0 of an empty sum into 0.0.
-    (value * steps).round() / steps + 0.0
-}
-
-impl GuestRecord {
-    /// The record as clients see it.
-    pub(super) fn rounded(&self) -> Self {
-        Self {
-            cpu_cores: self.cpu_cores.map(cpus),
-            run_delay: self.run_delay.map(share),
-            read_bytes_per_s: self.read_bytes_per_s.map(f64::round),
-            write_bytes_per_s: self.write_bytes_per_s.map(f64::round),
-            speed: self.speed.map(share),
-            ..self.clone()
-        }
-    }
-}
-
-impl ManagerRecord {
-    /// The record as clients see it.
-    pub(super) fn rounded(&self) -> Self {
-        Self {
-            host_busy: self.host_busy.map(share),
-            host_pressure: self.host_pressure.map(share),
-            objective: self.objective.map(share),
-            ..self.clone()
-        }
-    }
 }
 
 /// Whether a client would see a difference.
@@ -83,52 +37,6 @@ pub(super) fn parse_mode(text: &str) -> Result<Mode, Error> {
     }
 }
 
-impl From<&Step> for ChangeRecord {
-    fn from(change: &Step) -> Self {
-        Self {
-            guest: change.guest.to_string(),
-            guest_name: change.guest_name.clone(),
-            knob: change.knob.to_string(),
-            from: change.from.to_string(),
-            to: change.to.to_string(),
-        }
-    }
-}
-
-impl From<&GuestSpeed> for GuestSpeedRecord {
-    fn from(speed: &GuestSpeed) -> Self {
-        Self {
-            guest: speed.guest.to_string(),
-            guest_name: speed.name.clone(),
-            before: share(speed.before),
-            expected: share(speed.expected),
-            after: speed.after.map(share),
-        }
-    }
-}
-
-impl From<&Decision> for DecisionRecord {
-    fn from(decision: &Decision) -> Self {
-        Self {
-            id: decision.id,
-            time: decision.time.0,
-            guest: decision.guest.to_string(),
-            guest_name: decision.guest_name.clone(),
-            knob: decision.knob.to_string(),
-            changes: decision.changes.iter().map(ChangeRecord::from).collect(),
-            why: decision.why.clone(),
-            guests: decision.guests.iter().map(GuestSpeedRecord::from).collect(),
-            profile: decision.profile.clone(),
-            expected: decision.expected,
-            before: decision.before,
-            after: decision.after,
-            verdict: decision.verdict.as_str().to_owned(),
-            outcome: decision.outcome.clone(),
-            closed: decision.closed.map(|at| at.0),
-        }
-    }
-}
-
 /// The record for one CPU, with guest names looked up in `view`.
 pub(super) fn cpu_load(CpuUse { load, guests }: &CpuUse, view: &View) -> CpuLoadRecord {
     let demand = |(id, demand): &(GuestId, f64)| DemandRecord {
@@ -143,25 +51,6 @@ pub(super) fn cpu_load(CpuUse { load, guests }: &CpuUse, view: &View) -> CpuLoad
         over_committed: load.is_over_committed(),
         has_room: load.is_idle(),
         guests: guests.iter().map(demand).collect(),
-    }
-}
-
-impl From<&MovePlan> for PlanRecord {
-    fn from(plan: &MovePlan) -> Self {
-        let record = |it: &Move| MoveRecord {
-            guest: it.guest.clone(),
-            from: it.from.clone(),
-            to: it.to.clone(),
-            why: it.why.clone(),
-            gain_cores: it.gain_cores,
-            predicted_s: it.predicted_s,
-            predicted_downtime_ms: it.predicted_downtime_ms,
-        };
-        Self {
-            moves: plan.moves.iter().map(record).collect(),
-            stays: plan.rejected.iter().map(|it| (it.guest.clone(), it.why.clone())).collect(),
-            why: plan.why.clone(),
-        }
     }
 }
 

@@ -1,9 +1,9 @@
 //! Sends requests to the control loop with a timeout, so that a stuck loop yields an error instead of a hung client.
 
-use super::proxy::Error;
 use crate::handle::{Handle, OrderRequest, Reply, Request, RequestError};
 use std::time::Duration;
 use tokio::sync::oneshot;
+use trimtab_client::proxy::Error;
 use trimtab_policy::cluster::peer::HostId;
 use trimtab_policy::cluster::wire::Message;
 

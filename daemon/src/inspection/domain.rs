@@ -1,5 +1,7 @@
 //! Reads from a domain's XML everything that ties it to a host. What the host finds for each item is left for `source` to fill in.
 
+pub use trimtab_client::metadata::NODE_NAMESPACE;
+
 use super::elements::unjudged;
 use crate::libvirt::lookups::Definitions;
 use crate::libvirt::{child, metadata};
@@ -7,9 +9,6 @@ use roxmltree::{Document, Node};
 use std::collections::BTreeSet;
 use trimtab_policy::cluster::safety::{Disk, Inventory, Layer, Need, Presence, Role, Sight, Source, Tie};
 
-/// Marks the nodes of virtual clusters. trimtab-vcd gives the target their image, boot files, console and shared directories
-/// before it lets them move.
-pub const NODE_NAMESPACE: &str = "urn:trimtab:vcluster:1";
 /// Where libvirt keeps the state of emulated TPMs (`swtpmStorageDir` in src/qemu/qemu_conf.c).
 const TPM_DIR: &str = "/var/lib/libvirt/swtpm";
 

@@ -18,7 +18,7 @@ mod tests;
 pub use leftovers::Ending;
 pub use source::Conditions;
 pub use target::nearly_full;
-pub use trimtab_policy::cluster::safety::Cpu;
+pub use trimtab_client::host::{Cpu, host_cpu};
 
 use crate::libvirt::LibvirtError;
 use crate::libvirt::lookups::Lookups;
@@ -36,11 +36,6 @@ type Result<T> = std::result::Result<T, String>;
 
 /// libvirt's limit on a chain of images (`QEMU_DOMAIN_STORAGE_SOURCE_CHAIN_MAX_DEPTH`).
 const MAX_CHAIN: usize = 200;
-
-/// This host's CPU.
-pub fn host_cpu() -> Cpu {
-    Cpu::parse(&std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default())
-}
 
 /// Inspects one host, as the source and as the target of moves.
 pub struct Inspector<L> {

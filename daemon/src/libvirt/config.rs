@@ -1,8 +1,8 @@
 //! Connection settings and timeouts for libvirt.
 
-use crate::bus::Bus;
 use std::path::PathBuf;
 use std::time::Duration;
+use trimtab_client::bus::Bus;
 
 /// Four times the slowest healthy reply observed: 0.51 s for the statistics of three guests booting under TCG on two cores.
 pub const READ_TIMEOUT: Duration = Duration::from_millis(2000);

@@ -1,8 +1,8 @@
 //! Switches the machine off through systemd-logind (org.freedesktop.login1(5)).
 
-use crate::bus::Bus;
 use std::time::Duration;
 use tokio::time::timeout;
+use trimtab_client::bus::Bus;
 use zbus::fdo;
 
 const TIMEOUT: Duration = Duration::from_secs(10);

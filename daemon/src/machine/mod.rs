@@ -9,12 +9,12 @@ pub mod saved;
 mod udisks;
 pub mod wake;
 
-use crate::bus::Bus;
 use futures_util::FutureExt as _;
 use saved::Saved;
 use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use trimtab_client::bus::Bus;
 use trimtab_policy::health::Reading;
 
 /// Work for the background task.

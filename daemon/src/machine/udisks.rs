@@ -3,7 +3,6 @@
 //! Must not: start udisks2, or ask it to touch a disk. trimtabd.service wants it, so an admin can stop or mask it.
 
 use super::MachineEvent;
-use crate::bus::Bus;
 use futures_util::StreamExt as _;
 use futures_util::stream::SelectAll;
 use std::collections::HashMap;
@@ -11,6 +10,7 @@ use std::num::NonZero;
 use std::time::Duration;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::{sleep, timeout};
+use trimtab_client::bus::Bus;
 use trimtab_policy::health::{Kind, Reading};
 use zbus::{MessageStream, OwnedObjectPath, OwnedVariant};
 

@@ -6,11 +6,12 @@
 //! a guest's pins.
 
 use super::SensorsConfig;
-use super::cgroup::{Hierarchies, cpu_list};
+use super::cgroup::Hierarchies;
 use super::files::HostFile;
 use super::topology;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use trimtab_client::host::parse::cpu_list;
 use trimtab_policy::topology::{CpuSet, Topology};
 
 /// libvirt's partition for guests: under systemd, and without.

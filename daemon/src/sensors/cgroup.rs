@@ -9,7 +9,6 @@ use crate::absent::has_cpu_limit;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use trimtab_policy::sample::{CpuGroups, PsiSet};
-use trimtab_policy::topology::CpuSet;
 
 /// The cgroup file systems below one root, laid out as systemd does it: v2 at the root itself, or v1 controllers by
 /// name with v2 in `unified`.
@@ -188,12 +187,6 @@ pub(super) fn numa_stat(text: &str) -> BTreeMap<u32, u64> {
         }
     }
     nodes
-}
-
-/// Parses a kernel CPU list. `None` if it is invalid or empty, as in a cpuset that was never set.
-pub(super) fn cpu_list(text: &[u8]) -> Option<CpuSet> {
-    let set: CpuSet = std::str::from_utf8(text).ok()?.parse().ok()?;
-    (!set.is_empty()).then_some(set)
 }
 
 /// The cgroup directory of process `pid` under `root`, or `root` itself if it is unknown.

@@ -18,12 +18,12 @@ mod status;
 mod tests;
 mod thread;
 mod together;
-pub mod topology;
 mod tuners;
 mod vhost;
 
 pub use energy::Energy;
 pub use hardware::Hardware;
+pub use trimtab_client::host::topology;
 
 use allowed::TopologySensor;
 use cgroup::{GuestGroup, Hierarchies};

@@ -3,7 +3,8 @@
 use crate::bus::PrivateBus;
 use crate::fake::{BURNER, FakeLoop, NOON, WRITER};
 use std::collections::HashMap;
-use trimtabd::dbus::proxy::{Client, GUEST, HistoryQuery, MANAGER, NAME, PATH};
+use trimtab_client::proxy::{GUEST, MANAGER, NAME, PATH};
+use trimtab_client::{Client, HistoryQuery};
 use trimtabd::dbus::{AuthConfig, ServeError, Server, serve};
 use zbus::message::Body;
 use zbus::{OwnedVariant, Variant};

@@ -6,7 +6,8 @@ use crate::fake::FakeLoop;
 use crate::polkit::{Polkit, missing};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use trimtabd::dbus::proxy::{Client, Error};
+use trimtab_client::Client;
+use trimtab_client::proxy::Error;
 use trimtabd::dbus::{AuthConfig, serve};
 
 /// The policy file that is installed.

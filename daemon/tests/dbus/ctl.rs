@@ -6,7 +6,7 @@ use crate::golden;
 use std::process::{Output, Stdio};
 use std::sync::Arc;
 use tokio::io::AsyncWriteExt;
-use trimtabd::dbus::proxy::NAME;
+use trimtab_client::proxy::NAME;
 
 /// Runs trimtabctl on this bus, in UTC and English, with nothing else in the environment.
 async fn ctl(address: &str, args: &[&str]) -> Output {

@@ -5,7 +5,7 @@ use crate::libvirt::{GUESTS, stand_in};
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
-use trimtabd::dbus::proxy::{Client, ClientError, HistoryQuery};
+use trimtab_client::{Client, ClientError, HistoryQuery};
 
 /// trimtabd with nothing of this machine's: its directories are below `dir`.
 pub(crate) fn trimtabd(dir: &Path, arguments: &[&str]) -> Command {

@@ -5,7 +5,8 @@ use crate::bus::PrivateBus;
 use crate::fake::{FakeLoop, WRITER, id};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
-use trimtabd::dbus::proxy::{Client, ClientError, Error};
+use trimtab_client::proxy::Error;
+use trimtab_client::{Client, ClientError};
 use trimtabd::dbus::{AuthConfig, BusState, serve};
 use trimtabd::handle::Handle;
 

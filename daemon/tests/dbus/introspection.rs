@@ -3,7 +3,7 @@
 use crate::api::{path_of, world};
 use crate::fake::WRITER;
 use crate::golden;
-use trimtabd::dbus::proxy::{CLUSTER, CLUSTER_PATH, GUEST, MANAGER, PATH, PEER};
+use trimtab_client::proxy::{CLUSTER, CLUSTER_PATH, GUEST, MANAGER, PATH, PEER};
 
 /// The XML of one interface of an object, and the whole document.
 async fn introspect(path: &str, interface: &str) -> (String, String) {

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 use tokio::process::{Child, Command};
-use trimtabd::dbus::proxy::Client;
+use trimtab_client::Client;
 
 /// Waits until the daemon has made this many more ticks with all its guests.
 async fn ticks(bus: &PrivateBus, more: u64) {

@@ -8,13 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
+use trimtab_client::auth::{AuthConfig, Authorizer};
+use trimtab_client::bus::Bus;
+use trimtab_client::systemd::is_restarting;
 use trimtab_vc::config::{self, Config};
 use trimtab_vc::host::{Dirs, Host};
 use trimtab_vc::image::{self, Store};
 use trimtab_vc::peers::Peers;
 use trimtab_vc::service::{Service, serve};
-use trimtabd::dbus::{AuthConfig, Authorizer, Bus};
-use trimtabd::systemd::is_restarting;
 
 /// The service's systemd unit.
 const UNIT: &str = "trimtab-vcd.service";

@@ -5,7 +5,7 @@ use crate::record::Shape;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::path::Path;
-use trimtabd::sensors::topology;
+use trimtab_client::host::topology;
 
 /// The host's NUMA nodes, and the guests confined to each.
 #[derive(Debug)]

@@ -148,7 +148,7 @@ impl Libvirt {
 
     /// Replaces the settings that trimtabd reads from a domain's metadata.
     pub(super) async fn set_settings(&self, uuid: &str, xml: &str) -> Result<()> {
-        let uri = trimtabd::libvirt::metadata::NAMESPACE;
+        let uri = trimtab_client::metadata::NAMESPACE;
         self.short(async {
             self.domain(&path(uuid)).await?.set_metadata(METADATA_ELEMENT, xml, "trimtab", uri, LIVE).await
         })

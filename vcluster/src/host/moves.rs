@@ -9,7 +9,7 @@ use crate::order::{Allocation, Arrival, HostState};
 use crate::record::NodeState;
 use std::fs;
 use std::sync::Arc;
-use trimtabd::inspection::host_cpu;
+use trimtab_client::host::host_cpu;
 
 /// The first libvirt that we know to migrate virtiofs (`qemuMigrationSrcIsAllowed`); 9.0 refuses.
 const MIGRATES_VIRTIOFS: u64 = 11;

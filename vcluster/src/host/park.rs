@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-use trimtabd::inspection::{Cpu, host_cpu};
+use trimtab_client::host::{Cpu, host_cpu};
 
 /// What a saved node takes besides its memory: libvirt's header and the state of devices.
 const OVERHEAD_MIB: u64 = 8;

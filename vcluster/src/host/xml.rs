@@ -12,7 +12,7 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 /// XML namespace of the metadata that marks a domain as one of our nodes.
-pub(super) const NAMESPACE: &str = trimtabd::inspection::domain::NODE_NAMESPACE;
+pub(super) const NAMESPACE: &str = trimtab_client::metadata::NODE_NAMESPACE;
 
 /// Everything that a node's XML depends on.
 #[derive(Clone, Debug)]
@@ -158,7 +158,7 @@ mod tests {
     fn trimtabd_may_move_only_the_released_node() {
         let read = |leave: &Leave, index| {
             let rule = migration_rule(leave, index, &["c-1".to_owned(), "c-2".to_owned()]);
-            let (meta, errors) = trimtabd::libvirt::metadata::parse("c-1", &settings("c", &rule));
+            let (meta, errors) = trimtab_client::metadata::parse("c-1", &settings("c", &rule));
             assert!(errors.is_empty() && meta.job.as_deref() == Some("c"), "{errors:?}");
             (meta.rules.stay, meta.is_move_pending, meta.stays_because.unwrap_or(meta.rules.only.concat()))
         };

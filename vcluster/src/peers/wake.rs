@@ -4,7 +4,7 @@ use super::Peers;
 use crate::config::Config;
 use crate::record::Shape;
 use std::time::Duration;
-use trimtabd::dbus::proxy::ClusterProxy;
+use trimtab_client::proxy::ClusterProxy;
 
 /// Pause between requests. A trimtabd that has just started promises no room for this long, too.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);

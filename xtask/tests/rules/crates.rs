@@ -6,20 +6,39 @@ use std::io::Write;
 use std::process::Command;
 
 /// Crate and the crates of this workspace that it may depend on. A new crate needs a line here.
-const MAY_USE: [(&str, &[&str]); 12] = [
+const MAY_USE: &[(&str, &[&str])] = &[
     ("trimtab-policy", &[]),
     ("trimtab-store", &[]),
     ("trimtab-stats", &[]),
     ("trimtab-cli", &[]),
     ("trimtab-version", &[]),
-    ("trimtabd", &["trimtab-policy", "trimtab-store", "trimtab-stats", "trimtab-cli", "trimtab-version"]),
+    ("trimtab-client", &["trimtab-policy", "trimtab-cli"]),
+    (
+        "trimtabd",
+        &[
+            "trimtab-client",
+            "trimtab-policy",
+            "trimtab-store",
+            "trimtab-stats",
+            "trimtab-cli",
+            "trimtab-version",
+        ],
+    ),
     ("trimtab-link", &["trimtab-policy", "trimtab-version"]),
     ("trimtab-lab", &["trimtab-policy", "trimtab-stats", "trimtab-cli", "trimtab-version"]),
-    ("trimtab-vc", &["trimtabd", "trimtab-cli", "trimtab-version"]),
+    ("trimtab-vc", &["trimtab-client", "trimtab-cli", "trimtab-version"]),
     ("trimtab-bench", &["trimtab-store", "trimtab-stats", "trimtab-cli", "trimtab-version"]),
     (
         "trimtab-tests",
-        &["trimtab-policy", "trimtab-store", "trimtab-stats", "trimtabd", "trimtab-bench", "trimtab-vc"],
+        &[
+            "trimtab-policy",
+            "trimtab-store",
+            "trimtab-stats",
+            "trimtab-client",
+            "trimtabd",
+            "trimtab-bench",
+            "trimtab-vc",
+        ],
     ),
     ("xtask", &[]),
 ];

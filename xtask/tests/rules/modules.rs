@@ -4,41 +4,34 @@ use crate::{paths, tree};
 
 /// A top-level module of the daemon and the others it may name. `None`: the loop and what puts the parts together see everything.
 /// `libvirt` alone means the trait and its types; a module below it is named with it. A new module needs a line here.
-const MAY_SEE: [(&str, Option<&[&str]>); 24] = [
+const MAY_SEE: &[(&str, Option<&[&str]>)] = &[
     ("", None),
     ("setup", None),
     ("run", None),
     ("control_loop", None),
     ("restore", None),
-    ("systemd", Some(&[])),
     ("absent", Some(&[])),
     ("journal", Some(&["handle"])),
-    ("cli", Some(&["bus"])),
-    ("bus", Some(&[])),
+    ("cli", Some(&[])),
     ("config", Some(&[])),
     ("check", Some(&["config", "local_time"])),
     ("local_time", Some(&[])),
     ("cluster", Some(&[])),
-    ("machine", Some(&["bus", "cluster"])),
+    ("machine", Some(&["cluster"])),
     ("recording", Some(&["config"])),
-    ("records", Some(&[])),
-    ("handle", Some(&["records"])),
-    ("libvirt", Some(&["absent", "bus"])),
+    ("handle", Some(&[])),
+    ("libvirt", Some(&["absent"])),
     ("sensors", Some(&["absent", "libvirt"])),
     ("actuators", Some(&["libvirt", "libvirt::held"])),
     ("inspection", Some(&["cluster", "libvirt", "libvirt::disks", "libvirt::lookups", "libvirt::metadata"])),
     ("moves", Some(&["handle", "inspection", "libvirt", "libvirt::lookups", "libvirt::moving"])),
-    ("dbus", Some(&["handle", "records", "bus"])),
+    ("dbus", Some(&["handle"])),
 ];
 
-/// The parts of this workspace that trimtabctl may use: the daemon's D-Bus proxies, and the planner, the rule checker and
-/// recordings, which need no daemon.
-const CONTROL_PROGRAM: [&[&str]; 4] = [
-    &["trimtabd", "dbus", "proxy"],
-    &["trimtab_policy", "cluster", "plan"],
-    &["trimtabd", "check", "rules"],
-    &["trimtabd", "recording"],
-];
+/// The parts of this workspace that trimtabctl may use: besides trimtab-client, the planner, the rule checker and recordings,
+/// which need no daemon.
+const CONTROL_PROGRAM: [&[&str]; 3] =
+    [&["trimtab_policy", "cluster", "plan"], &["trimtabd", "check", "rules"], &["trimtabd", "recording"]];
 
 /// Lists the forbidden dependencies of one file. `below_libvirt` names the submodules of `libvirt`.
 fn check(file: &str, text: &str, below_libvirt: &[String]) -> Vec<String> {
@@ -125,7 +118,7 @@ fn a_forbidden_view_is_found() {
     assert!(names_charts("use trimtab_stats::page::Page;") && !names_charts("use crate::handle::View;"));
     assert_eq!(see("control_loop/mod.rs", "use crate::libvirt::client::Client;"), Vec::<String>::new());
     assert_eq!(
-        check_control_program("main.rs", "use trimtabd::dbus::proxy::ManagerProxy;"),
+        check_control_program("main.rs", "use trimtab_client::proxy::ManagerProxy;"),
         Vec::<String>::new()
     );
     assert_eq!(
@@ -159,7 +152,8 @@ fn families_named(text: &str) -> Vec<(usize, String)> {
 #[test]
 fn only_a_familys_own_files_name_it() {
     let mut findings = Vec::new();
-    for (path, text) in [tree::files("policy/src", "rs"), tree::files("daemon/src", "rs")].concat() {
+    for (path, text) in ["policy/src", "client/src", "daemon/src"].map(|dir| tree::files(dir, "rs")).concat()
+    {
         if !tree::is_test(&path) && !NAME_FAMILIES.iter().any(|own| path.starts_with(own)) {
             findings
                 .extend(families_named(&text).iter().map(|(line, what)| format!("{path}:{line}: {what}")));

@@ -4,7 +4,7 @@ use crate::cli::Mode;
 use crate::exit::Failure;
 use crate::output::Output;
 use serde_json::json;
-use trimtabd::dbus::proxy::Client;
+use trimtab_client::Client;
 
 /// Undoes one decision.
 pub(crate) async fn revert(client: &Client, output: &Output, id: u64) -> Result<(), Failure> {

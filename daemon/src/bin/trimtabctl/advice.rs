@@ -3,7 +3,7 @@
 use crate::exit::Failure;
 use crate::output::Output;
 use serde_json::json;
-use trimtabd::dbus::proxy::Client;
+use trimtab_client::Client;
 
 /// Prints recommended changes to a guest's XML.
 pub(crate) async fn show(client: &Client, output: &Output, guest: &str) -> Result<(), Failure> {

@@ -2,7 +2,7 @@
 
 use std::io::{IsTerminal, Read, stdin};
 use std::process::{Child, Command, Stdio};
-use trimtabd::dbus::proxy::Bus;
+use trimtab_client::bus::Bus;
 
 /// Runs `pkttyagent` for this process until dropped.
 pub(crate) struct PasswordAgent(Option<Child>);

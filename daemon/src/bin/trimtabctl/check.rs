@@ -12,7 +12,8 @@ use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{SystemTime, UNIX_EPOCH};
-use trimtabd::dbus::proxy::{Client, NO_CERTIFICATE, expand_uri};
+use trimtab_client::Client;
+use trimtab_client::proxy::{NO_CERTIFICATE, expand_uri};
 
 /// The D-Bus policy file that allows trimtabd to migrate guests.
 const POLICY_FILE: &str = "/etc/dbus-1/system.d/trimtab-moves.conf";

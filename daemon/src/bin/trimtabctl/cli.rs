@@ -8,7 +8,8 @@ use crate::replay::ReplayArgs;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use std::path::PathBuf;
 pub(crate) use trimtab_cli::output::ColorWhen;
-use trimtabd::dbus::proxy::{Bus, MAX_DECISIONS};
+use trimtab_client::bus::Bus;
+use trimtab_client::proxy::MAX_DECISIONS;
 
 /// Shown at the end of `--help` and in the man page.
 const AFTER_HELP: &str = "\

@@ -9,7 +9,9 @@ use serde_json::json;
 use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use trimtabd::dbus::proxy::{CLUSTER_PORT, CUT_OFF, Client, ClusterRecord, PeerRecord, USE_NEXT_KEY};
+use trimtab_client::Client;
+use trimtab_client::proxy::{CLUSTER_PORT, CUT_OFF, USE_NEXT_KEY};
+use trimtab_client::records::{ClusterRecord, PeerRecord};
 
 /// The subcommands of `trimtabctl cluster`.
 #[derive(Debug, Subcommand)]

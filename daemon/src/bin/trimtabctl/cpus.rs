@@ -4,7 +4,7 @@ use crate::output::Style;
 use crate::table::{Align, Cell, Table};
 use crate::text::{ABSENT, number, percent};
 use std::collections::{BTreeMap, BTreeSet};
-use trimtabd::dbus::proxy::{CpuLoadRecord, DemandRecord};
+use trimtab_client::records::{CpuLoadRecord, DemandRecord};
 
 /// Maximum number of guests listed in a row.
 const MAX_NAMES: usize = 4;

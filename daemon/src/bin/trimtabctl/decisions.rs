@@ -8,7 +8,8 @@ use crate::table::{Align, Cell, Table};
 use crate::text::{ABSENT, ago, gain, local_time, now, number, wrapped};
 use jiff::Timestamp;
 use std::fmt::Write;
-use trimtabd::dbus::proxy::{ChangeRecord, Client, DecisionRecord, HistoryQuery};
+use trimtab_client::records::{ChangeRecord, DecisionRecord};
+use trimtab_client::{Client, HistoryQuery};
 
 /// Line width when the output is not a terminal.
 const DEFAULT_WIDTH: usize = 100;
@@ -174,7 +175,7 @@ fn undo_hint(d: &DecisionRecord) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use trimtabd::dbus::proxy::GuestSpeedRecord;
+    use trimtab_client::records::GuestSpeedRecord;
 
     #[test]
     fn a_decision_on_500_guests_is_explained_by_its_extremes() {

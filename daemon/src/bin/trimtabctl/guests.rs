@@ -1,14 +1,14 @@
 //! `trimtabctl guests` and `trimtabctl guest`.
 
-use crate::decisions;
 use crate::exit::Failure;
-use crate::json;
 use crate::output::{Output, Style};
 use crate::table::{Align, Cell, Table};
 use crate::text::{figure, mb_per_s, number, or_absent, percent};
+use crate::{decisions, json};
 use std::collections::BTreeMap;
 use std::fmt::Write;
-use trimtabd::dbus::proxy::{Client, DecisionRecord, GuestRecord, HistoryQuery};
+use trimtab_client::records::{DecisionRecord, GuestRecord};
+use trimtab_client::{Client, HistoryQuery};
 
 /// How many decisions `guest` shows.
 const RECENT: u32 = 5;

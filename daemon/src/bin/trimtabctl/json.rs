@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use serde_json::json;
-use trimtabd::dbus::proxy::{ChangeRecord, DecisionRecord, GuestRecord, OriginalRecord};
+use trimtab_client::records::{ChangeRecord, DecisionRecord, GuestRecord, OriginalRecord};
 
 /// One JSON object with the fields of `record` followed by those of `extra`.
 pub(crate) fn merge(record: impl Serialize, extra: impl Serialize) -> impl Serialize {

@@ -34,7 +34,7 @@ use exit::Failure;
 use output::Output;
 use std::process::ExitCode;
 use trimtab_cli::{exit, output, table};
-use trimtabd::dbus::proxy::Client;
+use trimtab_client::Client;
 
 fn main() -> ExitCode {
     let cli: Cli = trimtab_cli::arguments::parse(trimtab_version::version!());

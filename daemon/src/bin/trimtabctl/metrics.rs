@@ -10,7 +10,8 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io::{BufRead, BufReader, Read, Write, stdin, stdout};
-use trimtabd::dbus::proxy::{Client, ClientError, GuestRecord, ManagerRecord};
+use trimtab_client::records::{GuestRecord, ManagerRecord};
+use trimtab_client::{Client, ClientError};
 
 /// Maximum size of the HTTP request headers.
 const HEAD_MAX: u64 = 16 << 10;
@@ -38,11 +39,7 @@ struct Families(BTreeMap<String, Family>);
 type Catalogue = [(String, String, String)];
 
 /// Prints the metrics, or with `http` answers one HTTP request on standard input.
-pub(crate) async fn show(
-    bus: &trimtabd::dbus::proxy::Bus,
-    output: &Output,
-    http: bool,
-) -> Result<(), Failure> {
+pub(crate) async fn show(bus: &trimtab_client::bus::Bus, output: &Output, http: bool) -> Result<(), Failure> {
     if !http {
         let all = collect(&Client::connect(bus).await?).await?;
         return output.print(&all, |_| all.to_string());

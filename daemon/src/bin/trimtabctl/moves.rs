@@ -9,7 +9,9 @@ use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
 use std::time::Duration;
 use tokio::time::Instant;
-use trimtabd::dbus::proxy::{Client, Error, EvacuationRecord, HistoryQuery, MOVED, MigrationRecord};
+use trimtab_client::proxy::{Error, MOVED};
+use trimtab_client::records::{EvacuationRecord, MigrationRecord};
+use trimtab_client::{Client, HistoryQuery};
 
 /// How often `evacuate --wait` asks for the progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

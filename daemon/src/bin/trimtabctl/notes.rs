@@ -4,7 +4,7 @@ use crate::cli::HistoryArgs;
 use crate::exit::Failure;
 use crate::output::Output;
 use crate::text::local_time;
-use trimtabd::dbus::proxy::{Client, HistoryQuery};
+use trimtab_client::{Client, HistoryQuery};
 
 /// Prints one line per note. Not a table, which would truncate long notes.
 pub(crate) async fn list(client: &Client, output: &Output, args: &HistoryArgs) -> Result<(), Failure> {

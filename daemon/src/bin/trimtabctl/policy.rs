@@ -6,8 +6,9 @@ use crate::output::Output;
 use crate::table::{Align, Table};
 use crate::text::{local_time, rfc3339};
 use serde_json::json;
+use trimtab_client::Client;
+use trimtab_client::bus::Bus;
 use trimtabd::check::rules;
-use trimtabd::dbus::proxy::{Bus, Client};
 
 /// Prints the effective configuration.
 pub(crate) async fn show(client: &Client, output: &Output) -> Result<(), Failure> {

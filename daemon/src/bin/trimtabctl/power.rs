@@ -7,7 +7,8 @@ use crate::text::local_time;
 use clap::Subcommand;
 use serde_json::json;
 use std::collections::BTreeMap;
-use trimtabd::dbus::proxy::{Client, ManagerRecord};
+use trimtab_client::Client;
+use trimtab_client::records::ManagerRecord;
 
 /// The subcommands of `trimtabctl power`.
 #[derive(Debug, Subcommand)]

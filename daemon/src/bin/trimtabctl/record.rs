@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use tempfile::NamedTempFile;
 use tokio::signal::unix::{SignalKind, signal};
-use trimtabd::dbus::proxy::Client;
+use trimtab_client::Client;
 use trimtabd::recording::{Reader, RecordingError, Writer};
 
 /// The longest recording.

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use std::fmt::Write as _;
 use std::fs::File;
 use std::path::PathBuf;
-use trimtabd::dbus::proxy::DecisionRecord;
+use trimtab_client::records::DecisionRecord;
 use trimtabd::recording::{
     self, Decision, Found, GuestReport, GuestTick, OtherConfig, RecordingError, Report,
 };

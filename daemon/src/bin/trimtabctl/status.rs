@@ -1,16 +1,15 @@
 //! `trimtabctl status`.
 
-use crate::cluster;
-use crate::cpus;
 use crate::exit::Failure;
-use crate::json;
 use crate::output::{Output, Style};
-use crate::power;
 use crate::text::{ago, local_time, now, number, percent};
+use crate::{cluster, cpus, json, power};
 use jiff::Timestamp;
 use std::collections::BTreeMap;
 use std::fmt::Write;
-use trimtabd::dbus::proxy::{Bus, Client, ClientError, CpuLoadRecord, ManagerRecord};
+use trimtab_client::bus::Bus;
+use trimtab_client::records::{CpuLoadRecord, ManagerRecord};
+use trimtab_client::{Client, ClientError};
 
 /// Prints the state of the daemon and its host.
 pub(crate) async fn show(client: &Client, output: &Output, bus: &Bus) -> Result<(), Failure> {

@@ -1,4 +1,4 @@
-//! `/proc/stat`, `/proc/meminfo` (and a NUMA node's), pressure files.
+//! `/proc/stat`, `/proc/cpuinfo`, the statistics of ZFS, pressure files.
 
 use super::{fields, lines, number, whole_number};
 use trimtab_policy::cluster::summary::hash;
@@ -34,39 +34,6 @@ fn cpu_line(rest: &[u8], tick_ns: u64) -> Option<(u32, CpuTimes)> {
         steal_ns,
     };
     Some((u32::try_from(cpu).ok()?, times))
-}
-
-/// Memory of the host or of a NUMA node, KiB.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct MemInfo {
-    /// `MemTotal`.
-    pub total_kib: Option<u64>,
-    /// `MemFree`.
-    pub free_kib: Option<u64>,
-    /// `MemAvailable` (not in a node's file).
-    pub available_kib: Option<u64>,
-    /// `Hugetlb`: huge pages, used or not (not in a node's file).
-    pub huge_kib: Option<u64>,
-}
-
-/// Parses `/proc/meminfo` or `/sys/devices/system/node/nodeN/meminfo` (whose lines begin with `Node N `).
-pub fn mem_info(text: &[u8]) -> MemInfo {
-    let mut info = MemInfo::default();
-    for line in lines(text) {
-        let mut words = fields(line).skip_while(|word| !word.ends_with(b":"));
-        let (Some(key), Some(value)) = (words.next(), words.next()) else { continue };
-        let slot = match key {
-            b"MemTotal:" => &mut info.total_kib,
-            b"MemFree:" => &mut info.free_kib,
-            b"MemAvailable:" => &mut info.available_kib,
-            b"Hugetlb:" => &mut info.huge_kib,
-            _ => continue,
-        };
-        if words.next() == Some(b"kB") {
-            *slot = whole_number(value);
-        }
-    }
-    info
 }
 
 /// Reclaimable bytes of the ZFS ARC: `size` minus `c_min` in `arcstats`, whose lines are `NAME TYPE VALUE`.

@@ -1,9 +1,10 @@
 //! Every parser: documented text, and never a panic on any bytes.
 
-use crate::sensors::cgroup::{cpu_list, machine_level};
+use crate::sensors::cgroup::machine_level;
 use crate::sensors::parse::*;
 use crate::sensors::perf::CpuModel;
 use proptest::prelude::*;
+use trimtab_client::host::parse::cpu_list;
 use trimtab_policy::sample::{CpuTimes, Psi, ThreadRole};
 
 #[test]

@@ -13,9 +13,9 @@ use clap::Parser as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
+use trimtab_client::{Client, HistoryQuery};
 use trimtab_policy::family::Families;
 use trimtabd::cli::Cli;
-use trimtabd::dbus::proxy::{Client, HistoryQuery};
 use trimtabd::setup::{Registry, read_config, run_daemon};
 
 /// Generous, because the contention must persist before a decision and the CPUs are saturated meanwhile.

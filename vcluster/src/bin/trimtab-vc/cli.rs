@@ -5,10 +5,10 @@ use crate::slurm::conf::HOOKS;
 use clap::{Args, Parser, Subcommand};
 use std::ffi::OsString;
 use std::path::PathBuf;
+use trimtab_client::bus::Bus;
 use trimtab_vc::error::ParseError;
 use trimtab_vc::image::{self, Selector};
 use trimtab_vc::record::{Request, Shape};
-use trimtabd::dbus::Bus;
 
 /// Shown at the end of `--help` and in the man page.
 const AFTER_HELP: &str = "\

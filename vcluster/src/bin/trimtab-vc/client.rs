@@ -5,11 +5,11 @@ use std::cell::Cell;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
+use trimtab_client::bus::Bus;
+use trimtab_client::proxy::Error;
 use trimtab_vc::api::VClusterProxy;
 use trimtab_vc::order::now_s;
 use trimtab_vc::record::{Record, Request, Stage};
-use trimtabd::dbus::Bus;
-use trimtabd::dbus::proxy::Error;
 use zbus::proxy::CacheProperties;
 
 /// How long to wait for trimtab-vcd to come back after a restart.

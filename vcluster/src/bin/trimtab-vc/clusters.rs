@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io::IsTerminal as _;
 use trimtab_cli::table::table;
+use trimtab_client::bus::Bus;
 use trimtab_vc::record::{Record, Stage};
-use trimtabd::dbus::Bus;
 
 pub(crate) async fn up(bus: &Bus, output: &Output, args: &UpArgs) -> Result<u8, Failure> {
     let client = Client::connect(bus).await?;

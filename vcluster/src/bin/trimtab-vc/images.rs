@@ -8,11 +8,11 @@ use crate::ssh::{AS_ROOT, Ssh};
 use std::path::Path;
 use std::process::Stdio;
 use trimtab_cli::table::table;
+use trimtab_client::bus::Bus;
 use trimtab_vc::error::Context as _;
 use trimtab_vc::image::build::{Source, build};
 use trimtab_vc::image::{Image, Store, Tag};
 use trimtab_vc::record::{Record, Request, Shape};
-use trimtabd::dbus::Bus;
 
 pub(crate) async fn run(
     bus: &Bus,

@@ -15,9 +15,9 @@ use std::process::Stdio;
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::signal::unix::{SignalKind, signal};
+use trimtab_client::bus::Bus;
 use trimtab_vc::error::Context as _;
 use trimtab_vc::record::{NodeRecord, Record, Request};
-use trimtabd::dbus::Bus;
 
 /// Signal number for the exit status after a broken pipe.
 const SIGPIPE: u8 = 13;

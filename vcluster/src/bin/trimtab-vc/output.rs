@@ -6,7 +6,7 @@ use std::io::{IsTerminal as _, stderr};
 use std::process::ExitCode;
 use std::time::Instant;
 use trimtab_cli::{exit, output};
-use trimtabd::dbus::proxy::Error;
+use trimtab_client::proxy::Error;
 
 /// Exit status when trimtab-vc itself fails rather than the job, as in `timeout` and `docker run`.
 pub(crate) const FAILED: u8 = 125;

@@ -11,8 +11,8 @@ use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::sleep;
+use trimtab_client::bus::Bus;
 use trimtab_vc::record::{NodeState, Record, Request, Stage};
-use trimtabd::dbus::Bus;
 
 /// How often Slurm's node states are compared with the running guests.
 const RECONCILE_INTERVAL: Duration = Duration::from_secs(2);

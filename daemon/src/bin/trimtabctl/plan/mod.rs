@@ -9,8 +9,10 @@ use crate::text::number;
 use clap::Args;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use trimtab_client::Client;
+use trimtab_client::bus::Bus;
+use trimtab_client::records::{MoveRecord, PlanRecord};
 use trimtab_policy::cluster::plan::{self, Guest, Move, MovePlan, Rejected};
-use trimtabd::dbus::proxy::{Bus, Client, MoveRecord, PlanRecord};
 
 /// Fixed, so that the same file always gives the same plan.
 const SEED: u64 = 0;

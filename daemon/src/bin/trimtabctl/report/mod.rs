@@ -4,20 +4,18 @@ mod page;
 
 use crate::cli::ReportArgs;
 use crate::exit::Failure;
-use crate::json;
 use crate::output::{Output, Style};
-use crate::power;
 use crate::table::{Align, Table};
 use crate::text::{gain, local_time, now, or_absent, percent, rfc3339, visible, wrapped};
+use crate::{json, power};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::io::Write as _;
+use trimtab_client::proxy::{BEFORE_THAT, MAX_DECISIONS};
+use trimtab_client::records::{DecisionRecord, GuestRecord, NoteRecord, SignRecord, SpeedRecord};
+use trimtab_client::{Client, HistoryQuery};
 use trimtab_stats::sample::median;
-use trimtabd::dbus::proxy::{
-    BEFORE_THAT, Client, DecisionRecord, GuestRecord, HistoryQuery, MAX_DECISIONS, NoteRecord, SignRecord,
-    SpeedRecord,
-};
 
 /// Points per guest in the chart, roughly its width in pixels.
 const POINTS: u32 = 500;

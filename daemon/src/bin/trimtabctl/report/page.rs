@@ -2,9 +2,9 @@
 
 use super::{MAX_CHANGES, MAX_GUESTS, Report, measured_gain};
 use crate::text::{gain, local_time, or_absent};
+use trimtab_client::records::{DecisionRecord, SpeedRecord};
 use trimtab_stats::chart::{Axis, Bar, Chart, Group, Line, Mark, Panel, Plot, Tone};
 use trimtab_stats::page::{Block, Page, Table};
-use trimtabd::dbus::proxy::{DecisionRecord, SpeedRecord};
 
 /// Maximum number of guests in the chart; more lines would be hard to tell apart.
 const LINES: usize = 6;

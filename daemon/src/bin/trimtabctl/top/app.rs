@@ -3,7 +3,7 @@
 use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use trimtabd::dbus::proxy::{DecisionRecord, GuestRecord, ManagerRecord, MigrationRecord};
+use trimtab_client::records::{DecisionRecord, GuestRecord, ManagerRecord, MigrationRecord};
 
 /// Number of snapshots kept for the sparklines.
 pub(super) const HISTORY: usize = 60;
@@ -202,7 +202,7 @@ pub(super) mod tests {
             objective: Some(0.7),
             guest_count: 0,
             ticks: 1,
-            signs: Some(vec![trimtabd::dbus::proxy::SignRecord {
+            signs: Some(vec![trimtab_client::records::SignRecord {
                 text: "port eno1: has lost its link".to_owned(),
                 ..Default::default()
             }]),

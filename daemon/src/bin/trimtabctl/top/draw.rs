@@ -11,7 +11,7 @@ use ratatui::style::{Color, Modifier, Style};
 use ratatui::text::{Line, Span, Text};
 use ratatui::widgets::{Block, Borders, Cell, Paragraph, Row, Table};
 use std::collections::VecDeque;
-use trimtabd::dbus::proxy::{DecisionRecord, GuestRecord, MigrationRecord};
+use trimtab_client::records::{DecisionRecord, GuestRecord, MigrationRecord};
 
 /// Width of a bar, in cells.
 const BAR: usize = 10;

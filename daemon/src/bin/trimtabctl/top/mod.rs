@@ -6,10 +6,9 @@ mod app;
 mod draw;
 
 use crate::cli::TopArgs;
-use crate::cluster;
 use crate::exit::{Failure, Kind};
-use crate::json;
 use crate::output::Output;
+use crate::{cluster, json};
 use app::{Action, App, Snapshot};
 use ratatui::crossterm::event::{self, Event, KeyEventKind};
 use std::io::IsTerminal;
@@ -17,7 +16,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::mpsc;
-use trimtabd::dbus::proxy::{Bus, Client, ClientError, HistoryQuery};
+use trimtab_client::bus::Bus;
+use trimtab_client::{Client, ClientError, HistoryQuery};
 
 /// Number of decisions to fetch, enough to fill a screen.
 const DECISIONS: u32 = 50;

@@ -1,6 +1,7 @@
 //! Maps the errors of a D-Bus call to the exit statuses of trimtabctl.
 
-use super::{ClientError, Error};
+use crate::ClientError;
+use crate::proxy::Error;
 use trimtab_cli::exit::{Failure, Kind};
 
 impl From<ClientError> for Failure {

@@ -8,7 +8,8 @@
 //!
 //! The caller's identity comes from the bus (GetConnectionCredentials), never from the message. Results are never cached.
 
-use super::proxy::{Bus, Error};
+use crate::bus::Bus;
+use crate::proxy::Error;
 use nix::unistd::{Gid, Group, Uid, User, getgrouplist};
 use std::collections::HashMap;
 use std::ffi::CString;
@@ -19,6 +20,8 @@ use zbus::message::{Flags, Header};
 use zbus::names::BusName;
 use zbus_polkit::policykit1::{AuthorityProxy, CheckAuthorizationFlags, Subject};
 
+/// Admins' log filters (`TRIMTAB_LOG`) name these messages by the daemon, not by this crate.
+const LOG_TARGET: &str = "trimtabd::dbus::auth";
 /// Timeout for a non-interactive polkit check.
 const POLKIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for a polkit check that may prompt for a password.
@@ -128,11 +131,11 @@ impl Authorizer {
             // Services pass orders every second.
             Ok(()) if action == Action::Orders => Ok(()),
             Ok(()) => {
-                tracing::info!(action = action.id(), uid, pid = caller.process_id(), "allowed");
+                tracing::info!(target: LOG_TARGET, action = action.id(), uid, pid = caller.process_id(), "allowed");
                 Ok(())
             }
             Err(why) => {
-                tracing::warn!(action = action.id(), uid, pid = caller.process_id(), why, "refused");
+                tracing::warn!(target: LOG_TARGET, action = action.id(), uid, pid = caller.process_id(), why, "refused");
                 Err(Error::NotAuthorized(format!("{} is not allowed: {why}", action.id())))
             }
         }

@@ -3,9 +3,7 @@
 //! Missing data gets conservative defaults: one CPU per core, package 0, one last-level cache per package, node 0. Cores and cache domains
 //! are identified by their lowest online CPU, which is unique across the host.
 
-use super::cgroup::cpu_list;
-use super::parse;
-use crate::absent::sysfs_number;
+use super::parse::{self, cpu_list};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use trimtab_policy::topology::{Cpu, CpuSet, Node, Topology};
@@ -22,7 +20,7 @@ const SAME_SPEED: u32 = 900;
 const E_CORE_SPEED: u32 = 600;
 
 /// The file that tells which CPUs are online, below the sysfs root.
-pub(super) const ONLINE: &str = "devices/system/cpu/online";
+pub const ONLINE: &str = "devices/system/cpu/online";
 
 /// Reads the topology, restricted to the `allowed` CPUs. Ignores `allowed` if all of those have gone offline.
 pub fn read(sys_root: &Path, allowed: Option<&CpuSet>) -> Topology {
@@ -153,6 +151,7 @@ fn read_list(file: &Path) -> Option<CpuSet> {
     cpu_list(&std::fs::read(file).ok()?)
 }
 
+/// `None` also for -1, which stands for a number that the firmware does not provide.
 fn read_number(file: &Path) -> Option<u32> {
-    sysfs_number(&read_text(file)?)
+    read_text(file)?.parse().ok()
 }

@@ -2,18 +2,13 @@
 //!
 //! Names, errors and records are shared with the server, so the two cannot drift apart.
 
-mod client;
-mod exit;
-mod records;
-
-pub use crate::bus::{BadBus, Bus};
-pub use crate::records::*;
-pub use client::{Client, ClientError, HistoryQuery, Objects};
-pub use records::{ClusterRecord, EvacuationRecord, MigrationRecord, MoveRecord, PeerRecord, PlanRecord};
 pub use trimtab_policy::cluster::link::PORT as CLUSTER_PORT;
 pub use trimtab_policy::cluster::migration::{MOVED, NO_CERTIFICATE, expand_uri};
 pub use trimtab_policy::decision::BEFORE_THAT;
 
+use crate::records::{
+    CpuLoadRecord, DecisionRecord, EvacuationRecord, MigrationRecord, NoteRecord, PlanRecord, SpeedRecord,
+};
 use std::collections::{BTreeMap, HashMap};
 use zbus::{OwnedObjectPath, Variant};
 
@@ -64,7 +59,7 @@ pub enum Error {
     NotAuthorized(String),
 }
 
-/// `org.trimtab1.Manager` at [`PATH`]. Properties: see [`ManagerRecord`].
+/// `org.trimtab1.Manager` at [`PATH`]. Properties: see [`ManagerRecord`](crate::records::ManagerRecord).
 #[zbus::proxy(
     interface = "org.trimtab1.Manager",
     default_service = "org.trimtab1",
@@ -144,7 +139,7 @@ pub trait Manager {
     fn decision_changed(&self, id: u64, decision: DecisionRecord) -> zbus::Result<()>;
 }
 
-/// `org.trimtab1.Cluster` at [`CLUSTER_PATH`]. Properties: see [`ClusterRecord`]. Texts are for people.
+/// `org.trimtab1.Cluster` at [`CLUSTER_PATH`]. Properties: see [`ClusterRecord`](crate::records::ClusterRecord). Texts are for people.
 #[zbus::proxy(
     interface = "org.trimtab1.Cluster",
     default_service = "org.trimtab1",

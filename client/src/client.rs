@@ -1,8 +1,10 @@
 //! A client for a running daemon, with a timeout on every call.
 
-use super::{
-    Bus, ClusterProxy, ClusterRecord, DecisionRecord, Error, GUEST, GuestRecord, MANAGER, ManagerProxy,
-    ManagerRecord, MigrationRecord, NAME, NoteRecord, PATH, PeerRecord, SpeedRecord,
+use crate::bus::Bus;
+use crate::proxy::{ClusterProxy, Error, GUEST, MANAGER, ManagerProxy, NAME, PATH};
+use crate::records::{
+    ClusterRecord, DecisionRecord, GuestRecord, ManagerRecord, MigrationRecord, NoteRecord, PeerRecord,
+    SpeedRecord,
 };
 use std::collections::HashMap;
 use std::time::Duration;
@@ -63,7 +65,7 @@ pub struct HistoryQuery<'a> {
     pub guest: Option<&'a str>,
     /// Only made at or after this time, milliseconds since the Unix epoch.
     pub since: Option<i64>,
-    /// Maximum number of entries, 1..=[`super::MAX_DECISIONS`].
+    /// Maximum number of entries, 1..=[`crate::proxy::MAX_DECISIONS`].
     pub limit: u32,
 }
 

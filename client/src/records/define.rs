@@ -9,15 +9,17 @@ pub struct Property {
     pub(crate) field: &'static str,
     /// Empty unless the field has `#[dbus(rename = ...)]`.
     pub(crate) rename: &'static str,
-    pub(crate) signature: &'static Signature,
+    /// Its D-Bus type.
+    pub signature: &'static Signature,
     /// Value of the `EmitsChangedSignal` annotation; empty for the default.
-    pub(crate) emits: &'static str,
-    pub(crate) doc: &'static str,
+    pub emits: &'static str,
+    /// The field's doc comment, as one line.
+    pub doc: &'static str,
 }
 
 impl Property {
     /// The name on D-Bus: the field's name in PascalCase, unless it is renamed.
-    pub(crate) fn name(&self) -> String {
+    pub fn name(&self) -> String {
         let capitalize = |word: &str| word[..1].to_uppercase() + &word[1..];
         if self.rename.is_empty() {
             self.field.split('_').map(capitalize).collect()

@@ -1,7 +1,7 @@
 //! The D-Bus dictionaries of the cluster interfaces. Unknown keys are ignored, so that an
 //! older `trimtabctl` reads a newer daemon; an absent value is a missing key.
 
-use crate::records::{as_rfc3339, record};
+use super::define::{as_rfc3339, record};
 use zbus::{DeserializeDict, SerializeDict, Type};
 
 /// Properties of the cluster (`org.trimtab1.Cluster`).

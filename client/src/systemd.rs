@@ -5,6 +5,8 @@
 use std::time::Duration;
 use zbus::{Connection, OwnedObjectPath};
 
+/// Admins' log filters (`TRIMTAB_LOG`) name these messages by the daemon, not by this crate.
+const LOG_TARGET: &str = "trimtabd::systemd";
 /// systemd normally replies within milliseconds, and shutdown must not hang if it does not.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -38,7 +40,7 @@ pub async fn is_restarting(unit: &str) -> bool {
     match tokio::time::timeout(TIMEOUT, job_type(unit)).await {
         Ok(Ok(job)) => job.contains("restart"),
         Ok(Err(error)) => {
-            tracing::debug!(%error, "systemd does not say why the service ends");
+            tracing::debug!(target: LOG_TARGET, %error, "systemd does not say why the service ends");
             false
         }
         Err(_) => false,

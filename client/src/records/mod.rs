@@ -3,11 +3,15 @@
 //! D-Bus and JSON names are released: fields may be added, but never removed or given another meaning. Unknown keys are ignored, so an
 //! older client can read a newer daemon. The doc comments of properties appear in the D-Bus introspection data.
 
+mod cluster;
+mod convert;
 mod define;
+pub mod round;
 
+pub use cluster::{ClusterRecord, EvacuationRecord, MigrationRecord, MoveRecord, PeerRecord, PlanRecord};
 pub use define::{Property, rfc3339};
-pub(crate) use define::{as_rfc3339, record};
 
+use define::{as_rfc3339, record};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;

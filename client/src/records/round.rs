@@ -1,0 +1,47 @@
+//! Rounds figures for clients.
+//!
+//! Fractions are rounded to 0.001, CPUs to 0.01 and rates to whole bytes. Otherwise noise would change every property at every tick, even
+//! for idle guests.
+
+use super::{GuestRecord, ManagerRecord};
+
+/// Rounded to 0.001.
+pub fn share(value: f64) -> f64 {
+    rounded(value, 1000.0)
+}
+
+/// Rounded to 0.01.
+pub fn cpus(value: f64) -> f64 {
+    rounded(value, 100.0)
+}
+
+fn rounded(value: f64, steps: f64) -> f64 {
+    // Adding 0.0 turns the -0.0 of an empty sum into 0.0.
+    (value * steps).round() / steps + 0.0
+}
+
+impl GuestRecord {
+    /// The record as clients see it.
+    pub fn rounded(&self) -> Self {
+        Self {
+            cpu_cores: self.cpu_cores.map(cpus),
+            run_delay: self.run_delay.map(share),
+            read_bytes_per_s: self.read_bytes_per_s.map(f64::round),
+            write_bytes_per_s: self.write_bytes_per_s.map(f64::round),
+            speed: self.speed.map(share),
+            ..self.clone()
+        }
+    }
+}
+
+impl ManagerRecord {
+    /// The record as clients see it.
+    pub fn rounded(&self) -> Self {
+        Self {
+            host_busy: self.host_busy.map(share),
+            host_pressure: self.host_pressure.map(share),
+            objective: self.objective.map(share),
+            ..self.clone()
+        }
+    }
+}

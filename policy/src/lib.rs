@@ -2,31 +2,24 @@
 //!
 //! It has no clock, I/O, async code or global state. Time and random seeds are arguments, and effects are returned for
 //! the daemon to perform. It depends on no other crate of the workspace.
+//!
+//! It has two halves that do not name each other: [`tuner`] decides on one host, [`cluster`] between hosts. The other modules
+//! hold what both need.
 
-pub mod advice;
 pub mod cluster;
-pub mod config;
+pub mod constraints;
 mod cpu_set;
-pub mod decision;
-pub mod engine;
-pub mod family;
 pub mod health;
-pub mod host;
-pub mod identify;
-pub mod knob;
-pub mod knobs;
-pub mod knowledge;
-pub mod metrics;
-pub mod model;
-pub mod objective;
+pub mod mode;
 pub mod power;
-pub mod propose;
-pub mod rates;
-mod reason;
-pub mod rules;
-pub mod sample;
+pub mod section;
 mod serde_text;
+mod sign_kind;
 pub mod topology;
-pub mod trial;
-pub mod tuners;
+pub mod tuner;
 pub mod units;
+
+pub use tuner::{
+    advice, config, decision, engine, family, host, identify, knob, knobs, knowledge, metrics, model,
+    objective, propose, rates, rules, sample, trial, tuners,
+};

@@ -5,6 +5,19 @@ pub use crate::cpu_set::{BadCpuList, CpuSet, MAX_CPU};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The CPU controller that guests are in.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum CpuGroups {
+    /// cgroup v1: `cpu.shares`, 2..=262144, default 1024.
+    V1,
+    /// cgroup v2: `cpu.weight`, 1..=10000, default 100.
+    V2,
+    /// No controller (session mode, or not mounted): each thread is scheduled on its own.
+    #[default]
+    None,
+}
+
 /// Where one logical CPU sits. Ids are the kernel's (`topology/core_id` made unique across packages by the sensor).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cpu {

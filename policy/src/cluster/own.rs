@@ -5,7 +5,7 @@ use super::plan::{Constraints, Guest, Hold};
 use super::room::{Cpu, MAX_WAIT_SHARE, Memory};
 use super::summary::{Admission, Summary};
 use super::version::Version;
-use crate::sample::CpuGroups;
+use crate::topology::CpuGroups;
 use crate::units::{GuestId, MonoNs};
 use std::collections::{BTreeMap, BTreeSet};
 

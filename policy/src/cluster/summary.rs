@@ -7,7 +7,7 @@ use super::peer::HostId;
 use super::plan::Guest;
 use super::room::{Cpu, MAX_WAIT_SHARE, Memory};
 use super::version::Version;
-use crate::sample::CpuGroups;
+use crate::topology::CpuGroups;
 use crate::units::MonoNs;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -4,10 +4,9 @@
 //! readings --> Signs: thresholds, expiry, silencing --> Response: cordon, wait for the turn, empty
 //! ```
 
-mod kind;
 mod response;
 mod signs;
 
-pub use kind::{Kind, Severity};
+pub use crate::sign_kind::{Kind, Severity};
 pub use response::{HealthNotice, Response, Stage};
 pub use signs::{Reading, Sign, Signs, Standing};

@@ -1,7 +1,7 @@
 //! Turns readings into signs. Only growth that was observed counts: a counter's first value may be years old.
 
-use super::kind::{Kind, Severity, Trigger};
 use crate::cluster::summary::hash;
+use crate::sign_kind::{Kind, Severity, Trigger};
 use crate::units::{MonoNs, UnixMs};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

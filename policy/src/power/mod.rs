@@ -14,7 +14,7 @@ pub use waker::Waker;
 
 use crate::cluster::peer::HostId;
 use crate::config_section;
-use crate::decision::Mode;
+use crate::mode::Mode;
 use crate::units::UnixMs;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

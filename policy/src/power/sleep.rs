@@ -9,7 +9,7 @@ use super::survey::MIN_HOSTS;
 use super::{Mac, PowerConfig, SHORT_S, Size, Sleeper, Stage, Survey};
 use crate::cluster::board::SPREAD_S;
 use crate::cluster::peer::HostId;
-use crate::decision::Mode;
+use crate::mode::Mode;
 use crate::units::{MonoNs, UnixMs};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;

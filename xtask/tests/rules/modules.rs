@@ -133,8 +133,8 @@ fn a_forbidden_view_is_found() {
 /// advice.
 const FAMILIES: [&str; 2] = ["placement", "priority"];
 const NAME_FAMILIES: [&str; 6] = [
-    "policy/src/advice.rs",
-    "policy/src/family/",
+    "policy/src/tuner/advice.rs",
+    "policy/src/tuner/family/",
     "daemon/src/libvirt/knobs/",
     "daemon/src/libvirt/fake.rs",
     "daemon/src/libvirt/held.rs",

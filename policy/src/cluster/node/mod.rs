@@ -20,7 +20,7 @@ use super::safety::Request;
 use super::settle::Instance;
 use super::summary::{PeerSummaries, Summary, hash};
 use super::wire::{Dropped, Frame, Keys, Message, Wire};
-use crate::sample::CpuGroups;
+use crate::topology::CpuGroups;
 use crate::units::{GuestId, MonoNs};
 use core::net::SocketAddr;
 use planning::BackOff;

@@ -22,8 +22,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::fmt;
 
+pub use crate::constraints::{Constraints, Obstacles};
 pub use new_guest::{make_room_for_new, slots, start, start_after_evacuation};
-pub use obstacles::Obstacles;
 pub use own::own;
 use refusal::Refusals;
 use target::Purpose;
@@ -84,38 +84,7 @@ impl Guest {
     }
 }
 
-/// Restrictions on where a guest may run.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Constraints {
-    /// The allowed hosts; empty allows all.
-    pub only: Vec<String>,
-    /// Anti-affinity: guests with this label must run on different hosts.
-    pub apart: Option<String>,
-    /// Affinity: guests with this label must run on the same host.
-    pub together: Option<String>,
-    /// Never moved, not even in an evacuation.
-    pub stay: bool,
-    /// The management stack that owns the guest, such as Nova. It would restart a guest that disappears, so the guest is never
-    /// moved. Not sent to peers.
-    #[serde(skip)]
-    pub manager: Option<&'static str>,
-    /// The guest has a named CPU model, so it may migrate to different hardware if libvirt there accepts it. Not sent to peers.
-    #[serde(skip)]
-    pub has_named_cpu: bool,
-    /// Host CPU models ([`Summary::cpu_model`]) on which libvirt has refused to run the guest. Not sent to peers.
-    #[serde(skip)]
-    pub incompatible_cpus: BTreeSet<u32>,
-    /// Where it cannot move safely. Not sent to peers.
-    #[serde(skip)]
-    pub obstacles: Obstacles,
-}
-
 impl Constraints {
-    /// Whether the guest cannot leave its host, whatever the target.
-    pub fn is_fixed(&self) -> bool {
-        self.stay || self.manager.is_some() || self.obstacles.everywhere.is_some()
-    }
-
     /// The hashed `apart` and `together` labels.
     pub fn labels(&self) -> impl Iterator<Item = Label> {
         let apart = self.apart.as_deref().map(Label::apart);

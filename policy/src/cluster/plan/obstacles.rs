@@ -1,19 +1,11 @@
 //! What `safety` has found against moving a guest, as the planner obeys and reports it.
 
 use super::{Guest, MovePlan};
+use crate::constraints::Obstacles;
 use std::collections::BTreeMap;
 
 /// The most hosts listed by name for one reason; beyond that only their number is given.
 const MAX_NAMED: usize = 3;
-
-/// Why a guest cannot move safely. A host that is not listed may still be found out before the move.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Obstacles {
-    /// Why no host can take it.
-    pub everywhere: Option<String>,
-    /// Why single hosts cannot, by their names.
-    pub at: BTreeMap<String, String>,
-}
 
 /// Names hosts, or counts them if they are many.
 pub(super) fn list(names: &[&str]) -> String {

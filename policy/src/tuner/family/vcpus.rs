@@ -1,0 +1,122 @@
+//! vCPUs: hot-plugs a vCPU into a saturated guest while the host has idle CPUs (docs/internals/algorithms/vcpus.md).
+//!
+//! | recipe | change |
+//! |---|---|
+//! | `plug-vcpu` | one more vCPU, live, up to what metadata and definition allow |
+//!
+//! A vCPU cannot always be unplugged, so a revert also sets a quota equal to the previous vCPU count. Guests must opt
+//! in through their metadata.
+
+use super::gang::{self, NO_LIMIT, PERIOD_US, QUOTA};
+use super::{Family, Fitted, Kind, Monitor, Plan, Spec, Tried, Undo, step};
+use crate::topology::CpuSet;
+use crate::tuner::advice::{could_use_more_vcpus, idle_cpus};
+use crate::tuner::decision::Step;
+use crate::tuner::host::{Guest, Host};
+use crate::tuner::identify::Bottleneck;
+use crate::tuner::knob::{Knob, KnobValue, Name};
+use crate::units::GuestId;
+use std::collections::BTreeSet;
+
+/// Static description of the vcpus family.
+pub static SPEC: Spec = Spec {
+    fitted: Some(&Vcpus),
+    monitor: Some(&Vcpus),
+    settle_ms: 3_000,
+    changes_profile: true,
+    ..Spec::new("vcpus", "vcpus", Undo::AtFinalStop, Kind::Tried(&Vcpus))
+};
+
+/// Number of vCPUs that the guest has.
+pub const KNOB: Knob = Name::new("vcpus.online");
+
+/// The idle capacity needed to add a vCPU: one CPU, less an allowance for the host's own work.
+const MIN_IDLE_CPUS: f64 = 0.75;
+
+/// The vcpus family.
+#[derive(Clone, Copy, Debug)]
+pub struct Vcpus;
+
+impl Family for Vcpus {
+    fn spec(&self) -> &'static Spec {
+        &SPEC
+    }
+
+    fn addresses(&self, guest: &Guest) -> bool {
+        guest.finding.bottleneck == Bottleneck::Vcpus
+    }
+
+    fn owns(&self, knob: Knob) -> bool {
+        knob == KNOB
+    }
+
+    /// Extra vCPUs are accepted, because one that cannot be unplugged stays until the guest restarts.
+    fn is_reached(&self, wanted: &KnobValue, found: &KnobValue, _usable: &CpuSet) -> bool {
+        wanted.number().zip(found.number()).is_some_and(|(wanted, found)| found >= wanted)
+    }
+}
+
+impl Tried for Vcpus {
+    fn plans(&self, host: &Host) -> Vec<Plan> {
+        let plan = |(guest, vcpus): (&Guest, i64)| {
+            let steps = vec![step(guest, KNOB, KnobValue::Number(vcpus + 1))?];
+            Some(Plan::new(&SPEC, "plug-vcpu", guest.id, steps, format!("it gets one more than its {vcpus}")))
+        };
+        candidates(host).filter_map(plan).collect()
+    }
+
+    /// The CPU model does not apply. Assume that the guest scales linearly.
+    fn expected_gain(&self, host: &Host, plan: &Plan, _modelled: f64) -> f64 {
+        let vcpus = host.guests.get(&plan.beneficiary).and_then(|guest| guest.vcpus);
+        vcpus.map_or(0.0, |vcpus| 1.0 / f64::from(vcpus.max(1)))
+    }
+
+    fn affected_guests(&self, _host: &Host, plan: &Plan) -> BTreeSet<GuestId> {
+        [plan.beneficiary].into()
+    }
+}
+
+impl Fitted for Vcpus {
+    /// Limits the guest to its previous vCPU count. Gangs are skipped, since the gang family manages their quota.
+    fn revert_fallback(&self, host: &Host, undone: &Step) -> Option<Step> {
+        let guest = host.guests.get(&undone.guest).filter(|guest| !guest.meta.gang)?;
+        let before = undone.from.number().filter(|before| undone.to.number() > Some(*before))?;
+        let is_free = guest.admin_value(QUOTA) == Some(&KnobValue::Number(NO_LIMIT));
+        (is_free && host.may_tune(guest, gang::SPEC.name))
+            .then(|| step(guest, QUOTA, KnobValue::Number(before * PERIOD_US)))?
+    }
+
+    /// Lifts the fallback quota once the vCPU is unplugged or the guest becomes idle.
+    fn fit(&self, host: &Host) -> Vec<Step> {
+        let ends = |guest: &&Guest| {
+            let fits = |max| guest.vcpus.is_some_and(|vcpus| i64::from(vcpus) <= max);
+            limited_to(guest).is_some_and(|max| fits(max) || !guest.finding.role.is_active())
+        };
+        let limited = host.present().filter(ends);
+        limited.filter_map(|guest| step(guest, QUOTA, KnobValue::Number(NO_LIMIT))).collect()
+    }
+}
+
+impl Monitor for Vcpus {
+    fn bottlenecks(&self, host: &Host) -> Vec<(GuestId, Bottleneck)> {
+        candidates(host).map(|(guest, _)| (guest.id, Bottleneck::Vcpus)).collect()
+    }
+}
+
+/// The fallback quota in CPUs, if the guest has one.
+fn limited_to(guest: &Guest) -> Option<i64> {
+    let is_ours = !guest.meta.gang && !guest.from_rules.knobs.contains_key(&QUOTA);
+    let held = guest.knobs.held(QUOTA).filter(|_| is_ours)?;
+    Some(held.set.number()? / PERIOD_US)
+}
+
+/// The guests that could use another vCPU and may have one, with their current count.
+fn candidates(host: &Host) -> impl Iterator<Item = (&Guest, i64)> {
+    let idle = idle_cpus(host) >= MIN_IDLE_CPUS;
+    host.present().filter(move |guest| idle && host.may_tune(guest, SPEC.name)).filter_map(|guest| {
+        let now = guest.knobs.number(KNOB)?;
+        let max = guest.meta.vcpus_max?.min(guest.definition.as_ref()?.vcpus?);
+        let wants = now < i64::from(max) && limited_to(guest).is_none() && could_use_more_vcpus(guest);
+        wants.then_some((guest, now))
+    })
+}

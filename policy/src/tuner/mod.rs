@@ -1,0 +1,28 @@
+//! The half of the policy that tunes one host: samples in, turns of knobs out.
+//!
+//! ```text
+//! sample -> rates -> identify -> host -> family -> model -> propose -> engine -> decision
+//! ```
+//!
+//! Must not: name `cluster`, the other half.
+
+pub mod advice;
+pub mod config;
+pub mod decision;
+pub mod engine;
+pub mod family;
+pub mod host;
+pub mod identify;
+pub mod knob;
+pub mod knobs;
+pub mod knowledge;
+pub mod metrics;
+pub mod model;
+pub mod objective;
+pub mod propose;
+pub mod rates;
+mod reason;
+pub mod rules;
+pub mod sample;
+pub mod trial;
+pub mod tuners;

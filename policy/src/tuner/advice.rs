@@ -1,15 +1,11 @@
 //! Suggests changes to a guest's definition, which need a restart. Trimtab never applies them itself.
 
 use crate::topology::CpuSet;
-use crate::tuner::family::{priority, seats};
+use crate::tuner::family::placement::seats;
+use crate::tuner::family::priority;
+use crate::tuner::family::vcpus::{could_use_more_vcpus, idle_cpus};
 use crate::tuner::host::{Guest, Host};
 use crate::tuner::sample::Definition;
-
-/// vCPUs that run at least this fraction of the time are saturated. Half of the remainder is halts between pieces of
-/// work.
-const MIN_RUN: f64 = 0.9;
-/// If vCPUs wait for more than this fraction of the time, additional ones would only wait too.
-const MAX_WAIT: f64 = 0.1;
 
 /// One piece of advice.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,17 +29,6 @@ pub fn of(host: &Host, guest: &Guest) -> Vec<Advice> {
         .chain(layout)
         .flatten()
         .collect()
-}
-
-/// Whether all vCPUs of a guest work all the time, and none waits for a CPU.
-pub(crate) fn could_use_more_vcpus(guest: &Guest) -> bool {
-    let (run, wait) = guest.finding.features.vcpu();
-    guest.vcpus.is_some_and(|n| run >= MIN_RUN * f64::from(n) && wait <= MAX_WAIT * f64::from(n))
-}
-
-/// The host's idle capacity, in CPUs.
-pub(crate) fn idle_cpus(host: &Host) -> f64 {
-    host.busy.values().map(|busy| 1.0 - busy).sum()
 }
 
 fn balloon(definition: &Definition) -> Option<Advice> {

@@ -5,7 +5,8 @@
 
 use crate::topology::{CpuGroups, CpuSet, Topology};
 use crate::tuner::config::PolicyConfig;
-use crate::tuner::decision::{HeldKnob, Step};
+use crate::tuner::decision::Step;
+use crate::tuner::holdings::HeldKnob;
 use crate::tuner::identify::disks::Disks;
 use crate::tuner::identify::habits::{Anomaly, CurrentHabit};
 use crate::tuner::identify::memory::MemoryUse;
@@ -125,6 +126,11 @@ impl Guest {
             None if self.memory.is_empty() => 1.0,
             None => self.memory.get(&node).copied().unwrap_or(0.0),
         }
+    }
+
+    /// The vCPU count, or 1 if it is unknown.
+    pub(crate) fn known_vcpus(&self) -> u32 {
+        self.vcpus.map_or(1, |vcpus| vcpus.max(1))
     }
 
     /// Whether it runs ranks of an MPI job.

@@ -14,7 +14,8 @@
 //! Held knobs are recorded in the guest's metadata before each change. The record is valid whenever the daemon dies,
 //! because a knob always has either its `set` or its `restore_to` value.
 
-use crate::tuner::decision::{HeldKnob, Holdings, Outcome, Override, Step};
+use crate::tuner::decision::{Outcome, Step};
+use crate::tuner::holdings::{HeldKnob, Holdings, Override};
 use crate::tuner::knob::{FamilyName, Knob, KnobValue};
 use crate::units::UnixMs;
 use serde::{Deserialize, Serialize};

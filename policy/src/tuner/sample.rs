@@ -8,7 +8,7 @@ pub use crate::topology::CpuGroups;
 use crate::constraints::Constraints;
 use crate::sign_kind::Kind;
 use crate::topology::Topology;
-use crate::tuner::decision::Holdings;
+use crate::tuner::holdings::Holdings;
 use crate::tuner::knob::{FamilyName, Knob, KnobValue, Name};
 use crate::tuner::tuners::Tuner;
 use crate::units::{GuestId, MonoNs, UnixMs};

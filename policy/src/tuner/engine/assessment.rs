@@ -1,6 +1,5 @@
 //! Turns samples into a finding for each guest, and into the host's CPU load, score and workload profile.
 
-use super::trials::WATCH_WINDOW_MS;
 use crate::topology::CpuSet;
 use crate::tuner::family::{Families, original_weight};
 use crate::tuner::host::{Guest, Host};
@@ -20,6 +19,8 @@ use std::collections::{BTreeMap, VecDeque};
 const BUSY_SMOOTHING: f64 = 0.3;
 /// The time over which the usual capacity is averaged.
 const USUAL_MS: u64 = 30_000;
+/// The window over which a kept decision is watched. It is longer than a trial's, so it detects smaller harm.
+pub(super) const WATCH_WINDOW_MS: u64 = 15_000;
 /// The ticks needed to assess a guest, since a single one may be an outlier.
 const POINTS_MIN: usize = 2;
 

@@ -8,7 +8,9 @@ use super::trials::{Blame, End};
 use crate::mode::Mode;
 use crate::topology::CpuSet;
 use crate::tuner::decision::{BEFORE_THAT, DecisionId, Effect, Step};
-use crate::tuner::family::{home_node, service_cores};
+use crate::tuner::family::{Families, home_node, service_cores};
+use crate::tuner::host::Host;
+use crate::tuner::model::Baseline;
 use crate::units::GuestId;
 use std::collections::BTreeSet;
 
@@ -62,14 +64,13 @@ impl Engine {
         let Some(decision) = self.trials.kept.get_mut(&id) else { return };
         let host = &self.host;
         // The trial's verdict holds for the load that it saw.
-        if host.profile != decision.profile
-            && service_cores::is_in_the_way(host, self.families, &decision.changes)
-        {
+        if host.profile != decision.profile && is_in_the_way(host, self.families, &decision.changes) {
             return self.end_service_cores("under the present load they cost more than they bring");
         }
-        let Some((cpus, mut steps)) = service_cores::refit(host, self.families) else {
+        let (cpus, mut steps) = service_cores::refit(host);
+        if cpus.len() > host.service_cpus.len() && harms(host, self.families, &steps) {
             return self.end_service_cores("more of them would push a guest below its floor");
-        };
+        }
         steps
             .retain(|step| host.guests.get(&step.guest).is_some_and(|it| it.knobs.goal(step.knob).is_none()));
         let held = || decision.changes.iter().filter(|step| host.held(step).is_some());
@@ -124,4 +125,18 @@ impl Engine {
             }
         }
     }
+}
+
+/// Whether the model expects the guests to do better with the knobs as they were before these steps.
+fn is_in_the_way(host: &Host, families: Families, steps: &[Step]) -> bool {
+    let back: Vec<Step> = steps.iter().map(|step| Step { to: step.from.clone(), ..step.clone() }).collect();
+    let then = Baseline::of(host, families).predict(host, &back);
+    then.is_some_and(|then| then.gain(&host.score) > 0.0)
+}
+
+/// Whether the steps would push a guest that computes below its floor.
+fn harms(host: &Host, families: Families, steps: &[Step]) -> bool {
+    let computes = |id| host.guests.get(&id).is_some_and(|guest| !guest.finding.role.does_io());
+    let then = Baseline::of(host, families).predict(host, steps);
+    then.is_some_and(|then| then.harmed(&host.score).any(computes))
 }

@@ -8,7 +8,7 @@
 //!
 //! Several trials may be open at once if they share neither a resource nor a guest.
 
-use super::assessment::Assessment;
+use super::assessment::{Assessment, WATCH_WINDOW_MS};
 use super::measure::{Baseline, Floor, became_unresponsive};
 use crate::tuner::decision::{Decision, DecisionId, Step};
 use crate::tuner::family::{Kind, Spec, soft_scaling};
@@ -23,9 +23,8 @@ const OTHER_PROFILE_TICKS: u32 = 2;
 /// A guest that is unresponsive for this long ends its trial. Healthy guests can miss two or three samples when qemu's
 /// monitor thread runs on a crowded CPU.
 const UNRESPONSIVE_MAX_MS: u64 = 5_000;
-/// How long a kept decision is watched for harm. The window is longer than a trial's, so it detects smaller harm.
+/// How long a kept decision is watched for harm.
 const WATCH_MS: u64 = 60_000;
-pub(super) const WATCH_WINDOW_MS: u64 = 15_000;
 /// Tolerance for tick jitter, so that an evaluation is not postponed by a whole tick.
 const TICK_SLACK_MS: u64 = 250;
 

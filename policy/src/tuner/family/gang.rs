@@ -16,8 +16,8 @@ use crate::tuner::decision::Step;
 use crate::tuner::host::{Guest, Host};
 use crate::tuner::identify::{Bottleneck, GuestRole};
 use crate::tuner::knob::{Knob, KnobValue, Name};
-use crate::tuner::model::fair_shares;
 use crate::tuner::rules::Rule;
+use crate::tuner::share::fair_shares;
 use crate::tuner::tuners::Tuner;
 
 /// Static description of the gang family.

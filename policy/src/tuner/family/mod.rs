@@ -1,26 +1,23 @@
-//! The knob families, one per file, and their registry.
+//! The knob families, one per module, and their registry.
 //!
 //! A family is stateless: it derives its plans from a [`Host`]. `traits.rs` says what it implements, and
 //! docs/internals/ARCHITECTURE.md has the recipe for adding one.
 
 pub mod disk;
 pub mod gang;
-pub mod home_node;
 pub mod memory;
-mod packing;
 pub mod placement;
 pub mod priority;
-pub(crate) mod seats;
-pub mod service_cores;
-pub mod soft_scaling;
 mod traits;
 pub mod vcpus;
 
+pub use placement::{home_node, service_cores, soft_scaling};
 pub(crate) use priority::original_weight;
 pub use traits::{Family, Fitted, Kind, Lent, Monitor, Spec, Throughput, Tried, Undo};
 
 use crate::topology::{CpuGroups, CpuSet};
-use crate::tuner::decision::{HeldKnob, Step};
+use crate::tuner::decision::Step;
+use crate::tuner::holdings::HeldKnob;
 use crate::tuner::host::{Guest, Host};
 use crate::tuner::knob::{FamilyName, Knob, KnobValue};
 use crate::tuner::sample::ThreadRole;

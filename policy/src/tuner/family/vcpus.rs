@@ -10,7 +10,6 @@
 use super::gang::{self, NO_LIMIT, PERIOD_US, QUOTA};
 use super::{Family, Fitted, Kind, Monitor, Plan, Spec, Tried, Undo, step};
 use crate::topology::CpuSet;
-use crate::tuner::advice::{could_use_more_vcpus, idle_cpus};
 use crate::tuner::decision::Step;
 use crate::tuner::host::{Guest, Host};
 use crate::tuner::identify::Bottleneck;
@@ -30,6 +29,11 @@ pub static SPEC: Spec = Spec {
 /// Number of vCPUs that the guest has.
 pub const KNOB: Knob = Name::new("vcpus.online");
 
+/// vCPUs that run at least this fraction of the time are saturated. Half of the remainder is halts between pieces of
+/// work.
+const MIN_RUN: f64 = 0.9;
+/// If vCPUs wait for more than this fraction of the time, additional ones would only wait too.
+const MAX_WAIT: f64 = 0.1;
 /// The idle capacity needed to add a vCPU: one CPU, less an allowance for the host's own work.
 const MIN_IDLE_CPUS: f64 = 0.75;
 
@@ -119,4 +123,15 @@ fn candidates(host: &Host) -> impl Iterator<Item = (&Guest, i64)> {
         let wants = now < i64::from(max) && limited_to(guest).is_none() && could_use_more_vcpus(guest);
         wants.then_some((guest, now))
     })
+}
+
+/// Whether all vCPUs of a guest work all the time, and none waits for a CPU.
+pub(crate) fn could_use_more_vcpus(guest: &Guest) -> bool {
+    let (run, wait) = guest.finding.features.vcpu();
+    guest.vcpus.is_some_and(|n| run >= MIN_RUN * f64::from(n) && wait <= MAX_WAIT * f64::from(n))
+}
+
+/// The host's idle capacity, in CPUs.
+pub(crate) fn idle_cpus(host: &Host) -> f64 {
+    host.busy.values().map(|busy| 1.0 - busy).sum()
 }

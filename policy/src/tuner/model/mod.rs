@@ -9,7 +9,6 @@
 //! (docs/internals/algorithms/model.md). The unit is CPUs.
 
 mod load;
-mod share;
 mod spread;
 
 pub use load::{CpuLoad, CpuUse, cpu_loads, cpu_uses};
@@ -22,8 +21,8 @@ use crate::tuner::identify::GuestRole;
 use crate::tuner::knob::{Knob, KnobValue};
 use crate::tuner::objective::{Score, Term, score};
 use crate::tuner::sample::ThreadRole;
+use crate::tuner::share::{Claim, fill};
 use crate::units::GuestId;
-use share::{Claim, fill};
 use spread::spread;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -240,18 +239,6 @@ fn sum_by_guest(n: usize, classes: &[Class], value: impl Fn(&Class) -> f64) -> V
     sums
 }
 
-/// Each guest's weighted max-min fair share of the host, in CPUs.
-pub(crate) fn fair_shares(host: &Host) -> BTreeMap<GuestId, f64> {
-    let scale = host.cpus().len() as f64 / host.capacity().max(1e-9);
-    let all = host.cpus();
-    let claim = |term: &Term| {
-        let vcpus = f64::from(known_vcpus(host.guests.get(&term.guest).and_then(|guest| guest.vcpus)));
-        Claim { affinity: all.clone(), demand: term.want.min(vcpus) * scale, weight: f64::from(term.weight) }
-    };
-    let claims: Vec<Claim> = host.score.terms.iter().map(claim).collect();
-    host.score.terms.iter().zip(fill(&claims)).map(|(term, got)| (term.guest, got / scale)).collect()
-}
-
 /// The thread classes, and each guest's weight and quota, under the changed knobs.
 fn classes(
     host: &Host,
@@ -288,7 +275,7 @@ fn classes(
             }
         };
         if subject.finding.role == GuestRole::Unknown {
-            for n in 0..known_vcpus(subject.vcpus) {
+            for n in 0..subject.known_vcpus() {
                 add(ThreadRole::Vcpu(n), 1.0, 1.0);
             }
             continue;
@@ -298,11 +285,6 @@ fn classes(
         }
     }
     (classes, weights, limits)
-}
-
-/// The vCPU count, or 1 if it is unknown.
-fn known_vcpus(vcpus: Option<u32>) -> u32 {
-    vcpus.map_or(1, |vcpus| vcpus.max(1))
 }
 
 /// Runnable competitors that each guest's threads meet, weighted by how much each thread runs.

@@ -2,9 +2,9 @@
 //!
 //! It saves energy, not time, so `engine/soft_scaling.rs` starts and judges it.
 
-use super::placement::{SPEC, affinities, near_memory};
-use super::{Plan, names, step};
+use super::{SPEC, affinities, near_memory};
 use crate::topology::{Cpu, CpuSet};
+use crate::tuner::family::{Plan, names, step};
 use crate::tuner::host::{Guest, Host};
 use crate::tuner::knob::KnobValue;
 use std::collections::BTreeSet;

@@ -18,11 +18,13 @@
 //! some of equal weight left one with 0.02 CPU and another with 1.27. Plans always stay within a thread's original
 //! affinity.
 
-use super::seats::{Seats, dedicated};
-use super::{
-    Family, Kind, Plan, Scheduling, Spec, Tried, Undo, home_node, names, neediest, packing, restore_steps,
-    service_cores, step,
-};
+pub mod home_node;
+mod packing;
+pub(crate) mod seats;
+pub mod service_cores;
+pub mod soft_scaling;
+
+use super::{Family, Kind, Plan, Scheduling, Spec, Tried, Undo, names, neediest, restore_steps, step};
 use crate::topology::{Cpu, CpuSet};
 use crate::tuner::decision::Step;
 use crate::tuner::host::{Guest, Host};
@@ -30,6 +32,7 @@ use crate::tuner::identify::{Bottleneck, GuestRole};
 use crate::tuner::knob::{Knob, KnobValue, Name};
 use crate::tuner::sample::ThreadRole;
 use crate::tuner::tuners::Tuner;
+use seats::{Seats, dedicated};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -65,7 +68,7 @@ pub fn role(knob: Knob) -> Option<ThreadRole> {
 }
 
 /// Each affinity of the guest: the knob, its threads and its CPUs.
-pub(super) fn affinities(guest: &Guest) -> impl Iterator<Item = (Knob, ThreadRole, &CpuSet)> {
+fn affinities(guest: &Guest) -> impl Iterator<Item = (Knob, ThreadRole, &CpuSet)> {
     guest.knobs.values.iter().filter_map(|(knob, value)| Some((*knob, role(*knob)?, value.cpus()?)))
 }
 
@@ -208,7 +211,7 @@ fn reserved(host: &Host, io: &[&Guest]) -> CpuSet {
 }
 
 /// The CPUs of the node of the guest's card, or else of the nodes of its memory; all CPUs if neither is known.
-pub(super) fn near_memory(host: &Host, guest: &Guest) -> CpuSet {
+fn near_memory(host: &Host, guest: &Guest) -> CpuSet {
     host.topology.cpus.iter().filter(|c| guest.nearness(c.node) >= HOME_NODE_SHARE).map(|c| c.cpu).collect()
 }
 

@@ -6,7 +6,10 @@
 //! overestimate. The unit is CPUs.
 
 use crate::topology::CpuSet;
-use std::collections::BTreeSet;
+use crate::tuner::host::{Guest, Host};
+use crate::tuner::objective::Term;
+use crate::units::GuestId;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The largest number of distinct affinities for which all unions are checked.
 const UNIONS_MAX: usize = 6;
@@ -89,6 +92,18 @@ fn constraints(claims: &[Claim]) -> Vec<CpuSet> {
         sets.insert(distinct.iter().fold(CpuSet::default(), |all, m| all.or(m)));
     }
     sets.into_iter().collect()
+}
+
+/// Each guest's weighted max-min fair share of the host, in CPUs.
+pub(crate) fn fair_shares(host: &Host) -> BTreeMap<GuestId, f64> {
+    let scale = host.cpus().len() as f64 / host.capacity().max(1e-9);
+    let all = host.cpus();
+    let claim = |term: &Term| {
+        let vcpus = f64::from(host.guests.get(&term.guest).map_or(1, Guest::known_vcpus));
+        Claim { affinity: all.clone(), demand: term.want.min(vcpus) * scale, weight: f64::from(term.weight) }
+    };
+    let claims: Vec<Claim> = host.score.terms.iter().map(claim).collect();
+    host.score.terms.iter().zip(fill(&claims)).map(|(term, got)| (term.guest, got / scale)).collect()
 }
 
 #[cfg(test)]

@@ -3,14 +3,13 @@
 //!
 //! A trial decides whether there are such cores. `engine/refit.rs` then keeps their number in line with the I/O.
 
-use super::placement::{SPEC, affinities, role};
 use super::seats::{Seats, home_node};
-use super::{Families, Plan, names, neediest, step};
+use super::{SPEC, affinities, role};
 use crate::topology::{Cpu, CpuSet};
 use crate::tuner::decision::Step;
+use crate::tuner::family::{Plan, names, neediest, step};
 use crate::tuner::host::{Guest, Host};
 use crate::tuner::knob::KnobValue;
-use crate::tuner::model::Baseline;
 use crate::tuner::sample::ThreadRole;
 use std::collections::BTreeMap;
 
@@ -150,30 +149,15 @@ pub(crate) fn why_end(host: &Host) -> Option<&'static str> {
     }
 }
 
-/// Whether the model expects the guests to do better with the knobs as they were before these steps.
-pub(crate) fn is_in_the_way(host: &Host, families: Families, steps: &[Step]) -> bool {
-    let back: Vec<Step> = steps.iter().map(|step| Step { to: step.from.clone(), ..step.clone() }).collect();
-    let then = Baseline::of(host, families).predict(host, &back);
-    then.is_some_and(|then| then.gain(&host.score) > 0.0)
-}
-
-/// The service CPUs for the I/O that there is now, and the steps that lead there; `None` if they would have to grow at
-/// the cost of a floor.
-pub(crate) fn refit(host: &Host, families: Families) -> Option<(CpuSet, Vec<Step>)> {
+/// The service CPUs for the I/O that there is now, and the steps that lead there.
+pub(crate) fn refit(host: &Host) -> (CpuSet, Vec<Step>) {
     let (seats, now) = (Seats::of(host), &host.service_cpus);
     let is_lost = !now.is_subset(&seats.open) || now.len() > host.topology.cpus.len() / ONE_IN;
     let is_small = !size(host, &seats, LOAD_HIGH).is_subset(now);
     if is_lost || is_small || size(host, &seats, LOAD_LOW).len() < now.len() {
         let cpus = size(host, &seats, LOAD);
         let steps = arrange(host, &seats, &cpus);
-        return (cpus.len() <= now.len() || !harms(host, families, &steps)).then_some((cpus, steps));
+        return (cpus, steps);
     }
-    Some((now.clone(), arrange(host, &seats, now)))
-}
-
-/// Whether the steps would push a guest that computes below its floor.
-fn harms(host: &Host, families: Families, steps: &[Step]) -> bool {
-    let computes = |id| host.guests.get(&id).is_some_and(|guest| !guest.finding.role.does_io());
-    let then = Baseline::of(host, families).predict(host, steps);
-    then.is_some_and(|then| then.harmed(&host.score).any(computes))
+    (now.clone(), arrange(host, &seats, now))
 }

@@ -1,11 +1,11 @@
 //! The plan of the placement family that keeps guests on the NUMA node of their card or memory
 //! (docs/internals/algorithms/placement.md).
 
-use super::placement::{SPEC, affinities, role};
 use super::seats::{Seats, home_node};
-use super::{Plan, names, step};
+use super::{SPEC, affinities, role};
 use crate::topology::CpuSet;
 use crate::tuner::decision::Step;
+use crate::tuner::family::{Plan, names, step};
 use crate::tuner::host::{Guest, Host};
 use crate::tuner::knob::KnobValue;
 use crate::tuner::trial::mean;

@@ -1,6 +1,6 @@
 //! Where a guest belongs: the cores that its admin has dedicated to it, and the NUMA node of its card or memory.
 
-use super::placement::affinities;
+use super::affinities;
 use crate::topology::CpuSet;
 use crate::tuner::host::{Guest, Host};
 use crate::units::GuestId;

@@ -11,9 +11,9 @@
 //! At most one nudge is in flight, in its own slot. With three calls and the reserve that makes five, libvirtd's limit per client.
 //! libvirt-dbus has four threads by default, so the nudge may queue there, but it only occupies a thread for milliseconds.
 
-use super::client::LIST_ACTIVE;
 use super::limits::{Limits, Subject};
 use super::link::{Link, connect_proxy, guest_of};
+use super::proxies::LIST_ACTIVE;
 use super::{LibvirtError, errors};
 use errors::Kind;
 use std::future::Future;

@@ -16,9 +16,9 @@ use super::config::{BULK_TIMEOUT_PER_GUEST, LibvirtConfig};
 use super::held::{self, Change};
 use super::knobs::{KnobIo, Target};
 use super::limits::{Diagnosis, Subject};
-use super::link::{Link, connect_proxy, guest_of};
+use super::link::{Link, connect_proxy, domain_proxy, guest_of};
 use super::moving::{self, Act, DomainStatus, Migration};
-use super::proxies::{AFFECT_LIVE, BACKUP, ConnectProxy, DomainProxy};
+use super::proxies::{AFFECT_LIVE, BACKUP, ConnectProxy, DomainProxy, LIST_ACTIVE, METADATA_ELEMENT};
 use super::stats::Coverage;
 use super::{GuestRef, GuestStats, Hypervisor, LibvirtError, LibvirtEvent, Metadata, metadata, stats};
 use std::collections::BTreeMap;
@@ -27,14 +27,9 @@ use std::time::Duration;
 use tokio::sync::OnceCell;
 use trimtab_policy::knob::{Knob, KnobValue};
 use trimtab_policy::units::GuestId;
-use zbus::{Connection, proxy::CacheProperties};
 
-/// `VIR_DOMAIN_METADATA_ELEMENT`.
-pub(super) const METADATA_ELEMENT: i32 = 2;
 /// XML prefix of the element that Trimtab writes.
 const HELD_PREFIX: &str = "trimtab-held";
-/// `VIR_CONNECT_LIST_DOMAINS_ACTIVE`.
-pub(super) const LIST_ACTIVE: u32 = 1;
 /// Statistics groups that do not use the qemu monitor and so cannot block.
 const SAFE_GROUPS: u32 = stats::STATE | stats::INTERFACE;
 /// Omits `VIR_DOMAIN_STATS_VCPU`: its `query-stats` interrupts every vCPU in qemu 7.1 to 8.0 (fixed by "kvm: reuse per-vcpu stats fd to
@@ -201,10 +196,6 @@ impl LibvirtDbus {
             }
         }
     }
-}
-
-pub(super) async fn domain_proxy(bus: &Connection, path: String) -> zbus::Result<DomainProxy<'static>> {
-    DomainProxy::builder(bus).path(path).cache_properties(CacheProperties::No).build().await
 }
 
 impl Hypervisor for LibvirtDbus {

@@ -2,13 +2,14 @@
 //! connection, and an admin who changes knobs.
 
 use super::events::EventSet;
-use super::fake_lookups::FakeStock;
 use super::held::Change;
+use super::lookups::{Listed, Network};
 use super::moving::{Act, Activity, DomainStatus, Migration};
 use super::{GuestRef, GuestStats, Hypervisor, LibvirtError, LibvirtEvent, Metadata};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use trimtab_policy::cluster::safety::Pool;
 use trimtab_policy::cluster::transfer::Progress;
 use trimtab_policy::family::placement::{EMULATOR, iothread, vcpu};
 use trimtab_policy::family::priority::SHARES;
@@ -79,6 +80,19 @@ pub struct FakeWrite {
     pub knob: Knob,
     /// The new value.
     pub value: KnobValue,
+}
+
+/// What a fake host has besides its running guests.
+#[derive(Clone, Debug, Default)]
+pub struct FakeStock {
+    /// The `<devices>` of guests. One that does not run is shut off.
+    pub devices: BTreeMap<GuestId, String>,
+    /// The guests that have snapshots, checkpoints or a managed save.
+    pub listed: BTreeMap<Listed, Vec<GuestId>>,
+    /// Its pools.
+    pub pools: Vec<Pool>,
+    /// Its networks.
+    pub networks: Vec<Network>,
 }
 
 #[derive(Debug, Default)]

@@ -1,5 +1,7 @@
 //! The fake's definitions and storage pools, for unit tests. Its pools are real directories, and its images are empty files.
 
+pub use super::fake::FakeStock;
+
 use super::LibvirtError;
 use super::fake::FakeHypervisor;
 use super::lookups::{Definitions, DiskSize, Listed, Lookups, Network, Volume};
@@ -11,19 +13,6 @@ type Result<T> = std::result::Result<T, LibvirtError>;
 
 /// The size of every disk.
 const DISK_BYTES: u64 = 1 << 20;
-
-/// What a fake host has besides its running guests.
-#[derive(Clone, Debug, Default)]
-pub struct FakeStock {
-    /// The `<devices>` of guests. One that does not run is shut off.
-    pub devices: BTreeMap<GuestId, String>,
-    /// The guests that have snapshots, checkpoints or a managed save.
-    pub listed: BTreeMap<Listed, Vec<GuestId>>,
-    /// Its pools.
-    pub pools: Vec<Pool>,
-    /// Its networks.
-    pub networks: Vec<Network>,
-}
 
 fn refused(error: &std::io::Error) -> LibvirtError {
     LibvirtError::Refused { call: "StorageVol", subject: "host".to_owned(), text: error.to_string() }

@@ -10,7 +10,7 @@ use super::config::LibvirtConfig;
 use super::events::EventSet;
 use super::limits::{Limits, Subject};
 use super::names::Names;
-use super::proxies::{ConnectProxy, SERVICE};
+use super::proxies::{ConnectProxy, DomainProxy, SERVICE};
 use super::{LibvirtError, LibvirtEvent};
 use futures_util::StreamExt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -302,6 +302,10 @@ pub(super) fn guest_of(path: &str) -> Option<GuestId> {
 /// The connection object, without a property cache.
 pub(super) async fn connect_proxy(bus: &Connection, path: String) -> zbus::Result<ConnectProxy<'static>> {
     ConnectProxy::builder(bus).path(path).cache_properties(CacheProperties::No).build().await
+}
+
+pub(super) async fn domain_proxy(bus: &Connection, path: String) -> zbus::Result<DomainProxy<'static>> {
+    DomainProxy::builder(bus).path(path).cache_properties(CacheProperties::No).build().await
 }
 
 #[cfg(test)]

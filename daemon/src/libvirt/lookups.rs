@@ -2,10 +2,10 @@
 //!
 //! Must not: write to a volume, or create one over an existing file. libvirt refuses that (`virStorageBackendVolCreateLocal`).
 
-use super::client::{LibvirtDbus, domain_proxy};
+use super::client::LibvirtDbus;
 use super::definition::child;
 use super::limits::Subject;
-use super::link::{connect_proxy, guest_of};
+use super::link::{connect_proxy, domain_proxy, guest_of};
 use super::proxies::{ConnectProxy, NetworkProxy, StoragePoolProxy, StorageVolProxy};
 use super::{LibvirtError, escape, stats};
 use roxmltree::{Document, Node};

@@ -5,6 +5,9 @@ pub use trimtab_client::metadata::{MAX_JOB_CHARS, MAX_MEMORY_MIB, MAX_WEIGHT, Me
 use super::{Metadata, definition, disks, managers};
 use std::path::Path;
 
+/// Namespace of the element that marks a guest as moving.
+pub const MARK_NAMESPACE: &str = "urn:trimtab:move:1";
+
 /// Extracts Trimtab's metadata and other facts from a domain's XML. `GetMetadata` is no alternative, because a missing element could only
 /// be recognized by a localized error message.
 ///
@@ -21,7 +24,7 @@ pub fn of_domain(xml: &str) -> Result<Metadata, roxmltree::Error> {
     Ok(Metadata {
         settings: element(NAMESPACE),
         held: element(super::held::NAMESPACE),
-        mark: find(super::moving::NAMESPACE).and_then(|node| node.text()?.parse().ok()),
+        mark: find(MARK_NAMESPACE).and_then(|node| node.text()?.parse().ok()),
         manager: managers::detect(document.root_element(), Path::new("/")),
         disks: disks::places(document.root_element()),
         definition: definition::parse(document.root_element()),

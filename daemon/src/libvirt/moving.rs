@@ -3,10 +3,11 @@
 //! A migration is a single call that can last minutes. It bypasses the slots of `limits` but occupies a libvirt-dbus thread,
 //! which is why a host migrates one guest at a time. Must not: undefine a guest.
 
-use super::client::{LIST_ACTIVE, METADATA_ELEMENT, domain_proxy};
+pub use super::metadata::MARK_NAMESPACE as NAMESPACE;
+
 use super::limits::Subject;
-use super::link::{Link, connect_proxy, guest_of};
-use super::proxies::{AFFECT_LIVE, Parameters};
+use super::link::{Link, connect_proxy, domain_proxy, guest_of};
+use super::proxies::{AFFECT_LIVE, LIST_ACTIVE, METADATA_ELEMENT, Parameters};
 use super::relocate::relocated;
 use super::{LibvirtError, errors, metadata, online_cpus, stats};
 use std::path::Path;
@@ -20,9 +21,7 @@ use trimtab_policy::topology::CpuSet;
 use trimtab_policy::units::GuestId;
 use zbus::Variant;
 
-/// Namespace of the element that holds a guest's [`Mark`].
-pub const NAMESPACE: &str = "urn:trimtab:move:1";
-/// XML prefix of that element.
+/// XML prefix of the element that holds a guest's [`Mark`].
 const PREFIX: &str = "trimtab-move";
 
 /// `virDomainState`.

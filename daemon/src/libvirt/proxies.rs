@@ -13,6 +13,10 @@ use zbus::{OwnedObjectPath, OwnedVariant, Type, Variant};
 pub(super) const SERVICE: &str = "org.libvirt";
 /// Act on, or read from, the running domain only.
 pub(super) const AFFECT_LIVE: u32 = 1;
+/// `VIR_DOMAIN_METADATA_ELEMENT`.
+pub(super) const METADATA_ELEMENT: i32 = 2;
+/// `VIR_CONNECT_LIST_DOMAINS_ACTIVE`.
+pub(super) const LIST_ACTIVE: u32 = 1;
 
 #[zbus::proxy(interface = "org.libvirt.Connect", default_service = "org.libvirt")]
 pub(crate) trait Connect {

@@ -1,6 +1,7 @@
 //! The command line. Help texts double as the man page and the completions.
 
 use crate::cluster::ClusterCommand;
+use crate::history::HistoryArgs;
 use crate::plan::PlanArgs;
 use crate::power::PowerCommand;
 use crate::record::RecordArgs;
@@ -9,7 +10,6 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use std::path::PathBuf;
 pub(crate) use trimtab_cli::output::ColorWhen;
 use trimtab_client::bus::Bus;
-use trimtab_client::proxy::MAX_DECISIONS;
 
 /// Shown at the end of `--help` and in the man page.
 const AFTER_HELP: &str = "\
@@ -207,20 +207,6 @@ pub(crate) struct TopArgs {
 fn interval(text: &str) -> Result<f64, String> {
     let want = || "want a number from 0.1 to 3600".to_owned();
     text.parse().ok().filter(|seconds| (0.1..=3600.0).contains(seconds)).ok_or_else(want)
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct HistoryArgs {
-    /// Show only those for this guest (name or UUID)
-    #[arg(long, short)]
-    pub(crate) guest: Option<String>,
-    /// Show at most N
-    #[arg(long = "lines", short = 'n', default_value_t = 20, value_name = "N",
-          value_parser = clap::value_parser!(u32).range(1..=i64::from(MAX_DECISIONS)))]
-    pub(crate) limit: u32,
-    /// Show only entries since WHEN: a duration (`90s`, `2h 30m`, `1d`) or a local date or time (`2026-01-31`, `2026-01-31 12:00`)
-    #[arg(long, value_name = "WHEN", value_parser = crate::text::parse_since)]
-    pub(crate) since: Option<i64>,
 }
 
 #[derive(Debug, Args)]

@@ -1,7 +1,7 @@
 //! `trimtabctl decisions` and `trimtabctl explain`.
 
-use crate::cli::HistoryArgs;
 use crate::exit::Failure;
+use crate::history::HistoryArgs;
 use crate::json;
 use crate::output::{Output, Style};
 use crate::table::{Align, Cell, Table};

@@ -13,6 +13,7 @@ mod decisions;
 #[cfg(test)]
 mod golden;
 mod guests;
+mod history;
 mod json;
 mod manual;
 mod metrics;

@@ -1,7 +1,7 @@
 //! `trimtabctl moves`, `cordon`, `uncordon`, `evacuate` and `adopt`.
 
-use crate::cli::HistoryArgs;
 use crate::exit::{Failure, Kind};
+use crate::history::HistoryArgs;
 use crate::output::Output;
 use crate::table::{Align, Table};
 use crate::text::{local_time, number};

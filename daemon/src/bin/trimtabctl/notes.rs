@@ -1,7 +1,7 @@
 //! `trimtabctl notes`.
 
-use crate::cli::HistoryArgs;
 use crate::exit::Failure;
+use crate::history::HistoryArgs;
 use crate::output::Output;
 use crate::text::local_time;
 use trimtab_client::{Client, HistoryQuery};

@@ -1,18 +1,19 @@
 //! Locks, opens and checks the journal file, and replaces it if it is corrupt.
 
+use crate::clock::now_ms;
 use crate::error::{Fault, StoreError, damaged};
-use crate::legacy;
+use crate::legacy::{self, Legacy};
+use crate::options::Options;
 use crate::prune;
 use crate::read::{self, rows};
+use crate::rows::{DecisionRow, LessonRow, MoveRow};
 use crate::schema;
-use crate::store::{Loaded, Options};
 use rusqlite::config::DbConfig;
 use rusqlite::types::Value;
 use rusqlite::{Connection, OpenFlags, params_from_iter};
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Number of corrupt files kept for inspection. Older ones are deleted so that they cannot fill the disk.
 const MAX_CORRUPT_FILES: usize = 3;
@@ -21,9 +22,21 @@ const LOADED_MOVES: u32 = 256;
 /// Pages of write-ahead log between checkpoints.
 const LOG_PAGES: u64 = 256;
 
-pub(crate) fn now_ms() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+/// The state loaded from the journal at startup.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Loaded {
+    /// Highest decision ID used so far, or 0.
+    pub last_decision: u64,
+    /// Lessons, the newest last.
+    pub lessons: Vec<LessonRow>,
+    /// Decisions whose trial was running, oldest first.
+    pub pending: Vec<DecisionRow>,
+    /// The newest moves, newest first, 256 at most.
+    pub moves: Vec<MoveRow>,
+    /// Records of an earlier version that are not yet in the guests' metadata.
+    pub legacy: Legacy,
+    /// Warnings for the admin, e.g. that a corrupt file was replaced. They are also logged and stored as notes.
+    pub warnings: Vec<String>,
 }
 
 fn io_error(path: &Path, action: &'static str) -> impl FnOnce(io::Error) -> StoreError {

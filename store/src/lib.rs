@@ -5,10 +5,12 @@
 //!
 //! Rows are plain structs whose structured parts are JSON supplied by the caller. Times are in ms since the Unix epoch.
 
+mod clock;
 mod error;
 mod file;
 mod health;
 mod legacy;
+mod options;
 mod prune;
 mod queue;
 mod read;
@@ -19,8 +21,10 @@ mod write;
 mod writer;
 
 pub use error::StoreError;
+pub use file::Loaded;
 pub use health::{Health, Lost};
 pub use legacy::{Legacy, OriginalRow, OverrideRow};
+pub use options::Options;
 pub use read::{DecisionFilter, Reader, samples_since};
 pub use rows::{DecisionRow, LessonRow, MoveRow, NoteRow, SampleRow, SpeedRow};
-pub use store::{Loaded, Options, Store};
+pub use store::Store;

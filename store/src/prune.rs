@@ -2,9 +2,9 @@
 //!
 //! A jump of the clock cannot expire everything at once: see [`aged_to`].
 
-use crate::file::now_ms;
+use crate::clock::now_ms;
+use crate::options::Options;
 use crate::read::{meta, set_meta};
-use crate::store::Options;
 use rusqlite::{Connection, params};
 use std::time::Duration;
 

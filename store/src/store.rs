@@ -1,78 +1,19 @@
 //! The journal's public handle, which queues writes and queries for the writer thread.
 
 use crate::error::StoreError;
-use crate::file;
+use crate::file::{self, Loaded};
 use crate::health::Health;
-use crate::legacy::Legacy;
+use crate::options::Options;
 use crate::queue::Row;
 use crate::read::Reader;
 use crate::rows::{DecisionRow, LessonRow, MoveRow, NoteRow, SampleRow};
 use crate::writer::{Query, Shared, Writer, locked};
-use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// Maximum number of queued queries.
 const MAX_QUERIES: usize = 64;
-
-/// Where the journal is and how large it may get.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Options {
-    /// Directory of `journal.db`; made if need be.
-    pub state_dir: PathBuf,
-    /// Runtime directory in which an earlier Trimtab may have left originals, see [`Legacy`].
-    pub legacy_dir: Option<PathBuf>,
-    /// Limit on the total size of the journal's files, at least 8 MiB. Corrupt files that were moved aside do not count.
-    pub max_bytes: u64,
-    /// Retention of samples, in days.
-    pub samples_days: u32,
-    /// Retention of decisions, moves and notes, in days. The newest 100 are always kept.
-    pub decisions_days: u32,
-    /// Interval for writing batched samples and for retrying after a failure.
-    pub write_every: Duration,
-    /// Interval of full integrity checks, which find corruption in pages that no query reads. Checking 64 MiB takes 0.2 s of CPU.
-    pub check_every: Duration,
-    /// Timeout of blocking reads, [`Store::flush`] and closing.
-    pub timeout: Duration,
-}
-
-impl Options {
-    /// The defaults for a journal in `state_dir`: 64 MiB, samples 30 days, decisions a year.
-    pub fn new(state_dir: impl Into<PathBuf>) -> Self {
-        Self {
-            state_dir: state_dir.into(),
-            legacy_dir: None,
-            max_bytes: 64 << 20,
-            samples_days: 30,
-            decisions_days: 365,
-            write_every: Duration::from_secs(5),
-            check_every: Duration::from_secs(600),
-            timeout: Duration::from_secs(2),
-        }
-    }
-
-    pub(crate) fn journal(&self) -> PathBuf {
-        self.state_dir.join("journal.db")
-    }
-}
-
-/// The state loaded from the journal at startup.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Loaded {
-    /// Highest decision ID used so far, or 0.
-    pub last_decision: u64,
-    /// Lessons, the newest last.
-    pub lessons: Vec<LessonRow>,
-    /// Decisions whose trial was running, oldest first.
-    pub pending: Vec<DecisionRow>,
-    /// The newest moves, newest first, 256 at most.
-    pub moves: Vec<MoveRow>,
-    /// Records of an earlier version that are not yet in the guests' metadata.
-    pub legacy: Legacy,
-    /// Warnings for the admin, e.g. that a corrupt file was replaced. They are also logged and stored as notes.
-    pub warnings: Vec<String>,
-}
 
 /// An open journal. Dropping it flushes queued rows, with a timeout.
 #[derive(Debug)]

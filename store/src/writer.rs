@@ -2,14 +2,15 @@
 //!
 //! It holds no lock while SQLite works, so callers never wait for the disk, and never holds two locks at once.
 
+use crate::clock::now_ms;
 use crate::error::{Fault, StoreError};
-use crate::file::{self, now_ms, with_suffix};
+use crate::file::{self, Loaded, with_suffix};
 use crate::health::{Health, Lost};
+use crate::options::Options;
 use crate::prune::{self, WAL_RESERVE};
 use crate::queue::{Row, UnwrittenRows};
 use crate::read::{Reader, set_meta};
 use crate::rows::NoteRow;
-use crate::store::{Loaded, Options};
 use crate::write;
 use rusqlite::Connection;
 use std::cell::RefCell;

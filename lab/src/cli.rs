@@ -1,6 +1,6 @@
 //! The command line, from which help, man pages and completions are made.
 
-use crate::spec::units::Percent;
+use crate::spec::quantity::Percent;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use std::io::IsTerminal;
 use std::path::PathBuf;

@@ -1,16 +1,17 @@
 //! Entry points for fuzzing: everything that parses input from outside.
 
 use crate::remote::message;
+use crate::spec::names;
 use crate::spec::tables::Table;
-use crate::spec::{Experiment, Origin, names};
 use crate::tools::{self, RowBuilder};
+use crate::validate::{self, Origin};
 use std::path::Path;
 use std::sync::LazyLock;
 
 /// Parses an experiment file, and returns its errors.
 pub fn experiment(text: &str) -> Vec<String> {
     let problems =
-        Experiment::parse(Path::new("x.toml"), text.to_owned(), Origin::New).err().unwrap_or_default();
+        validate::parse(Path::new("x.toml"), text.to_owned(), Origin::New).err().unwrap_or_default();
     problems.iter().map(ToString::to_string).collect()
 }
 

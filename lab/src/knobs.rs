@@ -2,8 +2,8 @@
 //! Each script first saves a script on the host that restores the old state. The agent's keeper runs those when a session ends for
 //! whatever reason, and so does `trimtab-lab restore`.
 
+use crate::json::unquoted;
 use crate::remote::quoted;
-use crate::spec::template::unquoted;
 use crate::spec::{Invalid, Node};
 use serde_json::Value;
 use std::fmt::Write as _;

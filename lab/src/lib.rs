@@ -1,6 +1,6 @@
 //! trimtab-lab: runs experiments on hosts and guests, keeps every line they print, and compares the results.
 //!
-//! `spec` reads the experiment file, `plan` lists the runs, and `batch` executes them through sessions with the nodes (`remote`, with
+//! `validate` reads the experiment file (`spec`), `plan` lists the runs, and `batch` executes them through sessions with the nodes (`remote`, with
 //! `agent/` on the other side) and stores what they print (`store`). Output is parsed only when figures are needed: `tools` knows the
 //! formats, `records` reads lines as rows, `measure` computes figures, `compare` compares arms.
 
@@ -12,6 +12,7 @@ mod compare;
 mod failure;
 pub mod fuzzing;
 mod identify;
+mod json;
 mod knobs;
 mod measure;
 mod output;
@@ -27,6 +28,8 @@ mod sql;
 mod store;
 mod tools;
 mod tune;
+mod units;
+mod validate;
 
 use std::process::ExitCode;
 

@@ -1,10 +1,11 @@
 //! Computes the figures of a run that `[measure]` asks for, from the output of its commands and of the profilers.
 
 use crate::records::{self, Process, Rows};
+use crate::spec::Experiment;
 use crate::spec::file::{Aggregate, Measure, Over};
 use crate::spec::tables::Table;
-use crate::spec::{Experiment, units};
 use crate::tools::number;
+use crate::units;
 use indexmap::IndexMap;
 use rusqlite::types::Value;
 use rusqlite::{Connection, OptionalExtension, Result};

@@ -140,7 +140,7 @@ fn text(out: &mut impl Write, head: &[String], mut rows: impl Iterator<Item = Ro
 
 /// Without quotes; nothing for null.
 pub(crate) fn plain(value: &Value) -> String {
-    if value.is_null() { String::new() } else { crate::spec::template::unquoted(value) }
+    if value.is_null() { String::new() } else { crate::json::unquoted(value) }
 }
 
 fn shown(value: &Value) -> String {

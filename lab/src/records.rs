@@ -1,10 +1,10 @@
 //! Reads lines of the store as rows of a table, with times of the head node's clock. Reads only what is needed, and caches nothing.
 
 use crate::spec::tables::Table;
-use crate::spec::units;
 use crate::store::Alignment;
 use crate::tools::number::Decimal;
 use crate::tools::{NumberFormat, ObservedFormat, Parser, Row, RowBuilder};
+use crate::units;
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, OptionalExtension, Result, params};
 use std::collections::VecDeque;

@@ -2,11 +2,13 @@
 
 use crate::compare::{self, Comparison, Sample, Verdict};
 use crate::failure::Failure;
+use crate::json::unquoted;
 use crate::measure::{self, Figure, Window};
+use crate::spec::Experiment;
 use crate::spec::file::Arm;
-use crate::spec::template::{Names, unquoted};
-use crate::spec::{Experiment, Origin};
+use crate::spec::template::Names;
 use crate::tune;
+use crate::validate::{self, Origin};
 use indexmap::IndexMap;
 use rusqlite::{Connection, OptionalExtension, Result};
 use std::collections::HashMap;
@@ -48,7 +50,7 @@ impl Batch {
     /// The experiment as it was when the batch began.
     pub(crate) fn file(&self) -> std::result::Result<Experiment, Failure> {
         let shown = format!("batch {} ({})", self.id, self.path.display());
-        Experiment::parse(Path::new(&shown), self.spec.clone(), Origin::Stored)
+        validate::parse(Path::new(&shown), self.spec.clone(), Origin::Stored)
             .map_err(|problems| Failure::file(&problems))
     }
 

@@ -3,7 +3,7 @@
 
 use crate::records::{self, Rows};
 use crate::samples;
-use crate::spec::tables::Table;
+use crate::spec::tables::{COMMON, Table};
 use crate::tools::RowBuilder;
 use rusqlite::types::Value;
 use rusqlite::vtab::{
@@ -18,8 +18,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// Columns that every table has.
-pub(crate) const COMMON: [&str; 5] = ["batch", "run", "node", "at_us", "t"];
+/// Positions in [`COMMON`].
 const BATCH: c_int = 0;
 const RUN: c_int = 1;
 /// How many lines to search for column names that the output defines.

@@ -51,7 +51,7 @@ pub(super) fn prepare(runner: &mut Runner<'_>) -> Result<(), BatchError> {
 fn profilers(experiment: &Experiment) -> Vec<Job> {
     let mut jobs = Vec::new();
     for (name, profile) in &experiment.file.profile {
-        let known = || crate::tools::find(name)?.command(profile);
+        let known = || crate::tools::find(name)?.command(profile.every, &profile.events);
         let command = profile.command.clone().or_else(known).unwrap_or_default();
         let on = profile.on.as_ref().map(|on| experiment.pick(on));
         for node in on.unwrap_or_else(|| experiment.nodes.iter().collect()) {

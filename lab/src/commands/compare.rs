@@ -5,7 +5,7 @@ use crate::cli::OutputFormat;
 use crate::compare::{Comparison, Verdict};
 use crate::failure::Failure;
 use crate::output::{cells, say};
-use crate::spec::units::Percent;
+use crate::spec::quantity::Percent;
 use crate::{output, plan, samples, store};
 use serde_json::{Value, json};
 use std::path::Path;

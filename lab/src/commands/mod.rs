@@ -17,7 +17,7 @@ use crate::cli::{Cli, Command};
 use crate::failure::Failure;
 use crate::output::say;
 use crate::spec::Experiment;
-use crate::{samples, store, tune};
+use crate::{samples, store, tune, validate};
 use std::path::Path;
 
 pub(crate) fn run(cli: &Cli) -> Result<(), Failure> {
@@ -45,7 +45,7 @@ pub(crate) fn run(cli: &Cli) -> Result<(), Failure> {
 }
 
 fn read(file: &Path) -> Result<Experiment, Failure> {
-    Experiment::read(file).map_err(|problems| Failure::file(&problems))
+    validate::read(file).map_err(|problems| Failure::file(&problems))
 }
 
 /// Resumes a batch, and refuses if its file has changed since: that would be another experiment.

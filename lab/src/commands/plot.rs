@@ -6,7 +6,7 @@ use crate::failure::Failure;
 use crate::output::{cells, say};
 use crate::pictures::PlotData;
 use crate::spec::file::{Patterns, Plot};
-use crate::{output, samples, store};
+use crate::{output, samples, store, validate};
 use serde_json::Value;
 use std::path::Path;
 use trimtab_stats::chart::{self, Chart};
@@ -24,7 +24,7 @@ pub(super) fn plot(path: &Path, arguments: &PlotArgs) -> Result<(), Failure> {
         Some(x) => {
             let y = Patterns(arguments.y.clone());
             let plot = Plot { x: x.clone(), y, line: arguments.line.clone(), title: None };
-            experiment.check_plot(&plot).map_err(|invalid| Failure::usage(invalid.to_string()))?;
+            validate::picture(&experiment, &plot).map_err(|invalid| Failure::usage(invalid.to_string()))?;
             vec![plot]
         }
     };

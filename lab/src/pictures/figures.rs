@@ -1,11 +1,9 @@
 //! Charts of measures over a factor or over the arms: lines if the factor is a number or a size, else bars.
 
 use super::PlotData;
-use crate::measure;
 use crate::output::plain;
-use crate::plan;
 use crate::spec::file::Plot;
-use crate::spec::units;
+use crate::{measure, plan, units};
 use serde_json::Value;
 use trimtab_stats::chart::{self, Axis, Bar, Chart, Group, Line, Panel};
 use trimtab_stats::sample;

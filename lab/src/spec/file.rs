@@ -1,7 +1,7 @@
-//! The experiment file, one type per section. `check.rs` checks how the values fit together.
+//! The experiment file, one type per section. `validate` checks how the values fit together.
 
 use super::names;
-use super::units::{Percent, duration};
+use super::quantity::{Percent, duration};
 use crate::tools::number::Decimal;
 use indexmap::IndexMap;
 use serde::Deserialize;

@@ -1,20 +1,16 @@
-//! Reads and checks the experiment file. Reports all errors with their lines before anything starts.
+//! What an experiment file says. `validate` reads one.
 
-mod check;
 pub(crate) mod file;
 pub(crate) mod names;
+pub(crate) mod quantity;
 pub(crate) mod tables;
 pub(crate) mod template;
-#[cfg(test)]
-mod tests;
-pub(crate) mod units;
 
 use file::{File, Patterns};
 use indexmap::IndexMap;
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use tables::Table;
-use trimtab_cli::toml_file::{self, FileError};
 
 /// A checked experiment.
 #[derive(Clone)]
@@ -28,20 +24,12 @@ pub(crate) struct Experiment {
     pub(crate) tables: IndexMap<String, Table>,
 }
 
-/// Where the text of an experiment comes from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Origin {
-    New,
-    /// From a batch, which must stay readable even if an older version accepted more than this one does.
-    Stored,
-}
-
 /// Why something in an experiment file cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Invalid {
     /// Path of the key, relative to the caller's.
-    key: Vec<String>,
-    why: String,
+    pub(crate) key: Vec<String>,
+    pub(crate) why: String,
 }
 
 impl Invalid {
@@ -93,27 +81,6 @@ pub(crate) struct Node {
 }
 
 impl Experiment {
-    /// Reads and checks a file.
-    ///
-    /// # Errors
-    /// Everything that is wrong with it.
-    pub(crate) fn read(path: &Path) -> Result<Self, Vec<FileError>> {
-        let text = std::fs::read_to_string(path)
-            .map_err(|error| vec![FileError::file(path, format!("cannot be read: {error}"))])?;
-        Self::parse(path, text, Origin::New)
-    }
-
-    /// Like [`Self::read`], from a string; `path` is for messages.
-    pub(crate) fn parse(path: &Path, text: String, origin: Origin) -> Result<Self, Vec<FileError>> {
-        let file: File = toml_file::parse(path, &text).map_err(|error| vec![error])?;
-        check::check(path, text, file, origin)
-    }
-
-    /// Whether a plot refers to things that this experiment has.
-    pub(crate) fn check_plot(&self, plot: &file::Plot) -> Result<(), Invalid> {
-        check::picture(self, plot)
-    }
-
     /// The nodes that match any of these patterns, in the order of the file.
     pub(crate) fn pick(&self, patterns: &Patterns) -> Vec<&Node> {
         let picked = |node: &&Node| patterns.0.iter().any(|pattern| names::matches(pattern, &node.name));

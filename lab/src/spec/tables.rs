@@ -8,6 +8,9 @@ use indexmap::IndexMap;
 use regex::Regex;
 use std::sync::Arc;
 
+/// Columns that every table has.
+pub(crate) const COMMON: [&str; 5] = ["batch", "run", "node", "at_us", "t"];
+
 /// How to parse the output for a table.
 #[derive(Clone, PartialEq)]
 pub(crate) enum Table {

@@ -7,11 +7,6 @@ use serde_json::{Map, Value};
 /// Names and values for templates.
 pub(crate) type Names = Map<String, Value>;
 
-/// A value as text, without the quotes around a string.
-pub(crate) fn unquoted(value: &Value) -> String {
-    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
-}
-
 /// Fills in the placeholders. Other braces are left to the shell.
 pub(crate) fn fill(template: &str, names: &Names) -> Result<String, Invalid> {
     let (mut filled, mut rest) = (String::new(), template);

@@ -1,7 +1,7 @@
 //! Tools that print JSON documents: trimtabd's state through `trimtabctl`, trimtab-bench's results, and fio's.
 
 use super::{Parser, RowBuilder, Tool};
-use crate::spec::template::unquoted;
+use crate::json::unquoted;
 use serde_json::{Map, Value};
 
 /// The host, each guest and the last decisions, a row each.

@@ -12,9 +12,9 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-use crate::spec::file::Profile;
 pub(crate) use pattern::Pattern;
 pub(crate) use row::{NumberFormat, ObservedFormat, Row, RowBuilder};
+use std::time::Duration;
 
 /// A tool whose output can be parsed.
 pub(crate) struct Tool {
@@ -98,11 +98,10 @@ impl Tool {
     }
 
     /// The profiler's command line; `None` for a benchmark.
-    pub(crate) fn command(&self, profile: &Profile) -> Option<String> {
-        let every = profile.every;
+    pub(crate) fn command(&self, every: Duration, events: &[String]) -> Option<String> {
         let seconds = every.as_secs().max(1).to_string();
         let command = self.command?.replace("EVERY", &seconds).replace("MS", &every.as_millis().to_string());
-        Some(command.replace("EVENTS", &profile.events.join(",")))
+        Some(command.replace("EVENTS", &events.join(",")))
     }
 }
 

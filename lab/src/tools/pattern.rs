@@ -7,7 +7,7 @@
 mod analysis;
 
 use super::{Parser, RowBuilder, number};
-use crate::spec::units;
+use crate::units;
 use analysis::Analysis;
 use regex::{Captures, Regex};
 use rusqlite::types::Value;

@@ -1,7 +1,7 @@
 //! Builds the rows that parsers read, and converts their cells to numbers.
 
 use super::number::{self, Decimal};
-use crate::spec::units;
+use crate::units;
 use rusqlite::types::Value;
 use std::collections::VecDeque;
 

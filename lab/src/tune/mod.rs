@@ -3,11 +3,11 @@
 pub(crate) mod search;
 
 use crate::failure::Failure;
-use crate::knobs;
-use crate::plan;
+use crate::json::unquoted;
 use crate::spec::file::{Arm, Candidates, Tune};
-use crate::spec::template::{Names, unquoted};
+use crate::spec::template::Names;
 use crate::spec::{Experiment, Node};
+use crate::{knobs, plan};
 use indexmap::IndexMap;
 use search::{Search, Setting};
 use serde_json::Value;

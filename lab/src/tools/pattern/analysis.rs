@@ -1,6 +1,6 @@
 //! Works out from the source of a pattern which groups are meant for numbers, and which lines the pattern is meant for.
 
-use crate::spec::units;
+use crate::units;
 use regex::Regex;
 use regex_syntax::ast::{self, Ast};
 use std::ops::Range;

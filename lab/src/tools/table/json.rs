@@ -5,7 +5,7 @@
 
 use super::super::row::MalformedRow;
 use super::{NAME, RowBuilder, Tool, figure, has_interval, heading, leaves_out_first};
-use crate::spec::template::unquoted;
+use crate::json::unquoted;
 use serde_json::{Map, Value};
 
 type Fields = Map<String, Value>;

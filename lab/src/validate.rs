@@ -1,19 +1,30 @@
-//! Checks how the parts of an experiment file fit together. Reports all errors, not only the first.
+//! Reads an experiment file and checks how its parts fit together. Reports all errors with their lines before anything starts.
 
-use super::file::{self, File, Measure, Patterns};
-use super::{Experiment, Invalid, Node, Origin, names, nth, tables, units};
+#[cfg(test)]
+mod tests;
+
+use crate::spec::file::{self, File, Measure, Patterns};
+use crate::spec::{Experiment, Invalid, Node, names, nth, tables};
 use crate::tools::Tool;
 use crate::tune::SEARCH_ARM;
-use crate::{knobs, plan};
+use crate::{knobs, plan, units};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
-use trimtab_cli::toml_file::FileError;
+use trimtab_cli::toml_file::{self, FileError};
 
 /// Names that the store and `export` use themselves.
 const OWN_TABLES: [&str; 8] = ["batch", "node", "run", "process", "line", "clock", "summary", "runs"];
 
 /// More runs than this per repetition are taken for a mistake.
 const MAX_RUNS: usize = 100_000;
+
+/// Where the text of an experiment comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Origin {
+    New,
+    /// From a batch, which must stay readable even if an older version accepted more than this one does.
+    Stored,
+}
 
 /// Text and path of the file, and what is wrong with it.
 struct Problems<'a> {
@@ -33,12 +44,19 @@ impl Problems<'_> {
     }
 }
 
-pub(super) fn check(
-    path: &Path,
-    text: String,
-    file: File,
-    origin: Origin,
-) -> Result<Experiment, Vec<FileError>> {
+/// Reads and checks a file.
+///
+/// # Errors
+/// Everything that is wrong with it.
+pub(crate) fn read(path: &Path) -> Result<Experiment, Vec<FileError>> {
+    let text = std::fs::read_to_string(path)
+        .map_err(|error| vec![FileError::file(path, format!("cannot be read: {error}"))])?;
+    parse(path, text, Origin::New)
+}
+
+/// Like [`read`], from a string; `path` is for messages.
+pub(crate) fn parse(path: &Path, text: String, origin: Origin) -> Result<Experiment, Vec<FileError>> {
+    let file: File = toml_file::parse(path, &text).map_err(|error| vec![error])?;
     let mut problems = Problems { path, text: &text, list: Vec::new() };
     let nodes = nodes(&file, &mut problems);
     let (tables, refused) = tables::tables(&file);
@@ -232,7 +250,7 @@ fn columns(experiment: &Experiment, origin: Origin, problems: &mut Problems<'_>)
     let profiles =
         experiment.file.profile.iter().map(|(name, profile)| ("profile", name.clone(), &profile.columns));
     for (section, name, columns) in runs.chain(profiles) {
-        if let Some(column) = columns.iter().find(|column| crate::sql::COMMON.contains(&column.as_str())) {
+        if let Some(column) = columns.iter().find(|column| tables::COMMON.contains(&column.as_str())) {
             problems.add(&[section, &name, "columns"], format!("{column} is a column of every table"));
         }
         // SQL does not tell upper from lower case.
@@ -252,7 +270,8 @@ fn profiles(experiment: &Experiment, problems: &mut Problems<'_>) {
             check_node_patterns(experiment, nodes, &["profile", name, "on"], problems);
         }
         if profile.command.is_none() {
-            let known = crate::tools::find(name).and_then(|tool| tool.command(profile));
+            let known =
+                crate::tools::find(name).and_then(|tool| tool.command(profile.every, &profile.events));
             if known.is_none() {
                 problems.add(&["profile", name], "is not a known profiler: give its `command`");
             }
@@ -346,7 +365,7 @@ fn pictures(experiment: &Experiment, problems: &mut Problems<'_>) {
 }
 
 /// Whether a plot refers to things that exist.
-pub(super) fn picture(experiment: &Experiment, plot: &file::Plot) -> Result<(), Invalid> {
+pub(crate) fn picture(experiment: &Experiment, plot: &file::Plot) -> Result<(), Invalid> {
     let wrong = |key: &str, why: String| Err(Invalid::from(why).at(key));
     let is_group = |name: &str| name == "arm" || experiment.file.factors.contains_key(name);
     if plot.x != "time" && !is_group(&plot.x) {

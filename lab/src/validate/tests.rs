@@ -26,7 +26,7 @@ line = "arm"
 "#;
 
 fn problems(text: &str) -> Vec<String> {
-    match Experiment::parse(Path::new("f.toml"), text.to_owned(), Origin::New) {
+    match parse(Path::new("f.toml"), text.to_owned(), Origin::New) {
         Ok(_) => Vec::new(),
         Err(problems) => problems.iter().map(ToString::to_string).collect(),
     }
@@ -99,7 +99,7 @@ fn the_shipped_examples_are_good() {
         files.filter(|path| path.extension().is_some_and(|end| end == "toml")).collect();
     assert!(files.len() >= 3, "{files:?}");
     for file in files {
-        let problems = Experiment::read(&file).err().unwrap_or_default();
+        let problems = read(&file).err().unwrap_or_default();
         assert_eq!(problems, Vec::new(), "{}", file.display());
     }
 }

@@ -1,5 +1,7 @@
 //! The demonstration: the noisy neighbour, untouched and under Trimtab, compared with the best that static tuning can do.
 
+mod render;
+
 use super::arms::{Pass, Patience, Search, Solo, Tried, Tuned, refine, screen, under_trimtab};
 use super::budget::{self, Budget};
 use super::progress::Progress;
@@ -240,7 +242,7 @@ pub fn run(json: Option<&Path>, report_file: &Path) -> Result<bool> {
         "After {}, first round:
 {}",
         of(progress.elapsed(), FIRST),
-        report::table(&first)
+        render::table(&first)
     ));
     // Add a quarter in case the machine gets busier.
     let budget = Budget { limit: LIMIT, closing: alone * 5 / 4 + DOWN, round: round * 5 / 4 };
@@ -264,13 +266,13 @@ pub fn run(json: Option<&Path>, report_file: &Path) -> Result<bool> {
         let text = serde_json::to_string_pretty(&demo).map_err(|e| ScenarioError::Failed(e.to_string()))?;
         report::write(file, &(text + "\n"))?;
     }
-    report::write(report_file, &report::html(&demo, &measured.tried, &solo))?;
+    report::write(report_file, &render::html(&demo, &measured.tried, &solo))?;
     progress.say(&format!(
         "\nAfter {}, {} of {ROUNDS} rounds:\n{}\n{}\nReport: {}",
         of(progress.elapsed(), LIMIT),
         measured.untouched.len(),
-        report::table(&demo.arms),
-        report::story(&demo),
+        render::table(&demo.arms),
+        render::story(&demo),
         report_file.display()
     ));
     Ok(demo.no_gain.is_none())
@@ -308,7 +310,7 @@ mod tests {
             let measured =
                 Measured { untouched: vec![window(100.0)], tuned: vec![tuned], ..Measured::default() };
             let demo = measured.result(&Solo { rates: [200.0, 1.0, 1.0], cpu: [1.0; 3] }).unwrap();
-            assert_eq!(demo.no_gain.is_none(), is_gain, "{}", report::story(&demo));
+            assert_eq!(demo.no_gain.is_none(), is_gain, "{}", render::story(&demo));
         }
     }
 }

@@ -13,7 +13,6 @@ pub mod cluster;
 pub mod course;
 pub mod demo;
 pub mod disks;
-pub mod faults;
 pub mod finish;
 pub mod hosts;
 pub mod lab;
@@ -34,6 +33,8 @@ pub mod times;
 pub mod turns;
 pub mod vcluster;
 pub mod writers;
+
+pub use moves::faults;
 
 /// What can go wrong in a scenario.
 #[derive(Debug, thiserror::Error)]

@@ -2,11 +2,13 @@
 //!
 //! Moves are requested from trimtabd, as an admin would.
 
-use super::faults::{Fault, WIRE};
+pub mod faults;
+
 use super::{Result, ScenarioError, finish};
 use crate::testbed::{Accel, wait_for};
 use crate::trimtab::{Start, Trimtab, link};
 use crate::{Disk, Guest, GuestSpec, Host, Options, Place, Process, Testbed};
+use faults::{Fault, WIRE};
 use serde::Deserialize;
 use std::fmt;
 use std::time::Duration;

@@ -59,6 +59,20 @@ impl GuestStats {
     }
 }
 
+impl Host {
+    /// Defines and starts a guest without waiting for it to boot; see [`Guest::booted`].
+    pub fn guest(&self, spec: &GuestSpec) -> Result<Guest> {
+        Guest::start(self, spec)
+    }
+
+    /// Starts several guests and waits until all have booted.
+    pub fn guests(&self, specs: &[GuestSpec]) -> Result<Vec<Guest>> {
+        let guests: Vec<Guest> = specs.iter().map(|spec| self.guest(spec)).collect::<Result<_>>()?;
+        guests.iter().try_for_each(Guest::booted)?;
+        Ok(guests)
+    }
+}
+
 impl Guest {
     pub(crate) fn start(host: &Host, spec: &GuestSpec) -> Result<Self> {
         let mut caches = Vec::new();

@@ -3,7 +3,7 @@
 use super::cgroup::Groups;
 use super::process::Process;
 use super::util::{mkdir, read, run, tail, wait_for, write};
-use super::{Accel, Error, Guest, GuestSpec, Result, proc};
+use super::{Accel, Error, Result, proc};
 use rustix::process::Signal;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -320,18 +320,6 @@ impl Host {
         }
         let bus = ["org.freedesktop.DBus", "/org/freedesktop/DBus", "org.freedesktop.DBus", "ReloadConfig"];
         run(self.busctl("call").args(bus)).map(|_| ())
-    }
-
-    /// Defines and starts a guest without waiting for it to boot; see [`Guest::booted`].
-    pub fn guest(&self, spec: &GuestSpec) -> Result<Guest> {
-        Guest::start(self, spec)
-    }
-
-    /// Starts several guests and waits until all have booted.
-    pub fn guests(&self, specs: &[GuestSpec]) -> Result<Vec<Guest>> {
-        let guests: Vec<Guest> = specs.iter().map(|spec| self.guest(spec)).collect::<Result<_>>()?;
-        guests.iter().try_for_each(Guest::booted)?;
-        Ok(guests)
     }
 }
 

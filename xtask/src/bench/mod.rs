@@ -184,7 +184,7 @@ pub(crate) fn run(args: &Args) -> Result<ExitCode> {
         // After Ctrl-C, do not start the next group.
         cmd::SignalGuard::take().check()?;
         if args.record {
-            figures::record(&new)?;
+            figures::record(&new, openblas::Cpu::detect(None)?.name)?;
         }
         rows.extend(new);
         all_met &= met;
@@ -194,11 +194,6 @@ pub(crate) fn run(args: &Args) -> Result<ExitCode> {
         }
     }
     Ok(if all_met { ExitCode::SUCCESS } else { ExitCode::FAILURE })
-}
-
-/// The model name of this machine's CPU.
-pub(crate) fn cpu_name() -> Result<String> {
-    Ok(openblas::Cpu::detect(None)?.name)
 }
 
 /// The scenario program prints its own table; its rows come back as a file, which it writes after each part.

@@ -17,9 +17,9 @@ pub(super) struct Run {
 }
 
 impl Run {
-    pub(super) fn here() -> Result<Self> {
+    pub(super) fn here(cpu: String) -> Result<Self> {
         Ok(Self {
-            cpu: crate::bench::cpu_name()?,
+            cpu,
             cores: std::thread::available_parallelism()?.get(),
             date: cmd::output(Command::new("date").arg("+%F"))?.trim().to_owned(),
         })

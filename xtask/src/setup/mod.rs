@@ -99,7 +99,7 @@ pub(crate) enum Outcome {
 /// The system is unsupported, root is needed, `--no-install` was given, no source has a package, or apt failed. Only the last can leave
 /// packages half configured, which apt's output then shows.
 pub(crate) fn ensure(purposes: &[Purpose], consent: Consent) -> Result<Outcome> {
-    let system = os::detect()?;
+    let system = os::detect(&packages::everything())?;
     let wanted = packages::wanted(system, purposes);
     let installed = apt::installed()?;
     // Debian's npm pulls in hundreds of packages and conflicts with upstream's Node.js, so any npm will do.

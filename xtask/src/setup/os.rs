@@ -1,6 +1,5 @@
 //! Detects the distribution. An untested one is refused, with the list of packages it would need.
 
-use super::packages;
 use anyhow::{Context, Result, bail};
 use std::fmt;
 use std::fs;
@@ -37,8 +36,8 @@ impl fmt::Display for System {
     }
 }
 
-/// Identifies the system from /etc/os-release.
-pub(crate) fn detect() -> Result<System> {
+/// Identifies the system from /etc/os-release. The error for an unknown one lists the `needed` packages.
+pub(crate) fn detect(needed: &[&str]) -> Result<System> {
     let text = fs::read_to_string("/etc/os-release")
         .or_else(|_| fs::read_to_string("/usr/lib/os-release"))
         .context("cannot read /etc/os-release")?;
@@ -50,7 +49,7 @@ pub(crate) fn detect() -> Result<System> {
         None => bail!(
             "{} is not one of Debian 12, Debian 13, Ubuntu 24.04; install what these Debian packages contain by hand: {}",
             field(&text, "PRETTY_NAME").unwrap_or("this system"),
-            packages::everything().join(" ")
+            needed.join(" ")
         ),
     }
 }

@@ -2,9 +2,9 @@
 //!
 //! The expected outcome is the same for every fault; `moves::Cluster::settled` checks it.
 
-use super::Result;
-use super::finish::{self, Break};
-use super::moves::{Cluster, SETTLED};
+use super::{Cluster, SETTLED};
+use crate::scenario::Result;
+use crate::scenario::finish::{self, Break};
 use crate::testbed::wait_for;
 use crate::{Daemon, Error, Guest, GuestSpec, Host};
 use rustix::process::Signal;

@@ -7,6 +7,7 @@ use crate::measure::{self, Figure, Window};
 use crate::spec::Experiment;
 use crate::spec::file::Arm;
 use crate::spec::template::Names;
+use crate::store::BatchState;
 use crate::tune;
 use crate::validate::{self, Origin};
 use indexmap::IndexMap;
@@ -19,7 +20,7 @@ pub(crate) struct Batch {
     pub(crate) id: i64,
     pub(crate) name: String,
     pub(crate) kind: String,
-    pub(crate) state: String,
+    pub(crate) state: BatchState,
     pub(crate) path: PathBuf,
     pub(crate) spec: String,
 }

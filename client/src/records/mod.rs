@@ -7,6 +7,7 @@ mod cluster;
 mod convert;
 mod define;
 pub mod round;
+pub mod states;
 
 pub use cluster::{ClusterRecord, EvacuationRecord, MigrationRecord, MoveRecord, PeerRecord, PlanRecord};
 pub use define::{Property, rfc3339};

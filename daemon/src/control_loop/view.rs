@@ -11,7 +11,7 @@ use trimtab_policy::host::Guest;
 use trimtab_policy::knob::Knob;
 use trimtab_policy::metrics::of_guest;
 use trimtab_policy::rates::GuestRates;
-use trimtab_policy::sample::{DEFAULT_WEIGHT, GuestState};
+use trimtab_policy::sample::DEFAULT_WEIGHT;
 use trimtab_policy::topology::CpuSet;
 use trimtab_policy::units::{GuestId, UnixMs};
 use trimtab_store::SampleRow;
@@ -91,16 +91,10 @@ impl ControlLoop {
         let value = |name: &str| of_guest(name, self.rates.guests.get(&id)?, found?);
         let held = known.into_iter().flat_map(|known| known.knobs.all_held());
         let going_back = known.into_iter().flat_map(|known| known.knobs.going_back());
-        let state = match guest.next.state {
-            GuestState::Running => "running",
-            GuestState::Paused => "paused",
-            GuestState::Other => "other",
-            GuestState::Unknown => "unknown",
-        };
         GuestRecord {
             uuid: id.to_string(),
             name: guest.next.name.clone(),
-            state: state.to_owned(),
+            state: guest.next.state.to_string(),
             pid: guest.next.pid,
             vcpus: guest.next.vcpus,
             weight: known.map_or(DEFAULT_WEIGHT, Guest::weight),

@@ -1,6 +1,6 @@
 //! Converts the control loop's types to D-Bus records, and method arguments to the loop's types.
 
-use crate::handle::{CONNECTED, Filter, MoveView, View};
+use crate::handle::{Filter, MoveView, View};
 use std::collections::HashMap;
 use std::sync::Arc;
 use trimtab_client::proxy::{CLUSTER_PATH, Error, GUEST_PATH};
@@ -79,8 +79,7 @@ pub(super) fn find_guest(view: &View, text: &str) -> Result<GuestId, Error> {
     }
     let named = view.guests.iter().find(|(_, guest)| guest.name == text);
     named.map(|(id, _)| *id).ok_or_else(|| {
-        let yet =
-            if view.status.libvirt == CONNECTED { "" } else { " is known yet: libvirt does not answer" };
+        let yet = if view.status.has_libvirt() { "" } else { " is known yet: libvirt does not answer" };
         Error::NotFound(format!("no guest '{text}' on this host{yet}"))
     })
 }

@@ -8,16 +8,14 @@ mod progress;
 mod setting;
 mod tuning;
 
-use crate::clock;
 use crate::compare::{self, Sample};
 use crate::failure::Failure;
 use crate::output::say;
-use crate::plan;
 use crate::remote::{Remotes, Stop};
 use crate::spec::Experiment;
 use crate::spec::template::Names;
-use crate::store::{self, Writer};
-use crate::{measure, samples};
+use crate::store::{self, BatchState, Writer};
+use crate::{clock, measure, plan, samples};
 use attempt::{Outcome, PlannedRun, Runner};
 use processes::{BatchError, Processes};
 use progress::Progress;
@@ -92,12 +90,12 @@ fn runner<'a>(
     );
     let processes = Processes::new(remotes, writer.clone(), batch, last_id(&store, "process")? + 1);
     let (run, position) = (last_id(&store, "run")?, samples::runs(&store, batch).unwrap_or(0));
-    state(&writer, batch, "running");
+    state(&writer, batch, BatchState::Running);
     Ok(Runner { experiment, processes, writer, store, batch, run, position })
 }
 
-fn state(writer: &Writer, batch: i64, state: &'static str) {
-    let ended_us = (state != "running").then(clock::now_us);
+fn state(writer: &Writer, batch: i64, state: BatchState) {
+    let ended_us = (state != BatchState::Running).then(clock::now_us);
     let sql = "UPDATE batch SET state = ?2, ended_us = ?3 WHERE id = ?1";
     writer.execute(sql, (batch, state, ended_us));
     // No run is under way when a batch starts, resumes or ends, so one that is marked as running was interrupted.
@@ -110,7 +108,7 @@ fn finish_batch<T>(mut runner: Runner<'_>, path: &Path, result: Result<T, BatchE
     let batch = runner.batch;
     // Nodes first: their last output still belongs to the batch.
     runner.processes.remotes.disconnect_all();
-    state(&runner.writer, batch, if result.is_ok() { "done" } else { "interrupted" });
+    state(&runner.writer, batch, if result.is_ok() { BatchState::Done } else { BatchState::Interrupted });
     if let Err(broken) = runner.writer.flush() {
         return Err(nodes::store_failure(path, &runner, &broken));
     }

@@ -3,6 +3,7 @@
 use crate::cli::OutputFormat;
 use crate::failure::Failure;
 use crate::output::{cells, say};
+use crate::store::BatchState;
 use crate::{output, samples, store};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -32,8 +33,8 @@ fn span(from_us: Option<i64>, to_us: Option<i64>) -> String {
 }
 
 /// State of a batch. If it is running but nobody writes to the store, its lab was killed.
-fn state(path: &Path, state: String) -> String {
-    if state == "running" && !store::has_writer(path) { "interrupted".to_owned() } else { state }
+fn state(path: &Path, state: BatchState) -> BatchState {
+    if state == BatchState::Running && !store::has_writer(path) { BatchState::Interrupted } else { state }
 }
 
 pub(super) fn batches(path: &Path, format: OutputFormat) -> Result<(), Failure> {
@@ -44,7 +45,7 @@ pub(super) fn batches(path: &Path, format: OutputFormat) -> Result<(), Failure> 
     let mut select = store.prepare(sql)?;
     let rows = select.query_map([], |row| {
         let (from_us, to_us) = (row.get(3)?, row.get(4)?);
-        let (name, state): (String, String) = (row.get(1)?, state(path, row.get(2)?));
+        let (name, state): (String, _) = (row.get(1)?, state(path, row.get(2)?).as_str());
         let (done, failed): (i64, i64) = (row.get(5)?, row.get(6)?);
         Ok(cells![row.get::<_, i64>(0)?, name, state, time(from_us), span(from_us, to_us), done, failed])
     });
@@ -82,7 +83,7 @@ pub(super) fn batch(path: &Path, id: Option<i64>, format: OutputFormat) -> Resul
         }
     }
     if format.json {
-        let whole = json!({"batch": batch.id, "name": batch.name, "state": batch.state, "file": batch.path, "nodes": nodes, "runs": runs});
+        let whole = json!({"batch": batch.id, "name": batch.name, "state": batch.state.as_str(), "file": batch.path, "nodes": nodes, "runs": runs});
         return output::document(&whole);
     }
     if !format.csv {

@@ -9,6 +9,7 @@ use crate::pictures::PlotData;
 use crate::samples::{self, Batch};
 use crate::spec::Experiment;
 use crate::spec::file::Better;
+use crate::store::BatchState;
 use crate::{measure, output, plan, store};
 use rusqlite::Connection;
 use std::path::Path;
@@ -41,7 +42,7 @@ pub(super) fn report(
         blocks.extend(drawn.charts(&plot, None)?.into_iter().map(Block::Chart));
     }
     let mut remarks = remarks(&store, &batch, &experiment)?;
-    remarks.extend(precision_warning.filter(|_| batch.state == "done"));
+    remarks.extend(precision_warning.filter(|_| batch.state == BatchState::Done));
     if !remarks.is_empty() {
         blocks.extend([Block::Heading("To keep in mind".to_owned()), Block::List(remarks.clone())]);
     }
@@ -123,7 +124,7 @@ fn comparison(experiment: &Experiment, rows: &[Comparison]) -> Vec<Block> {
 /// Caveats: runs without figures, lost lines, clocks that could not be compared precisely enough.
 fn remarks(store: &Connection, batch: &Batch, experiment: &Experiment) -> rusqlite::Result<Vec<String>> {
     let mut remarks = Vec::new();
-    if batch.state != "done" {
+    if batch.state != BatchState::Done {
         remarks.push(format!("The batch is not finished: it is {}.", batch.state));
     }
     let runs = "SELECT state || ': ' || coalesce(why, '') || ' (' || count(*) || ')' FROM run \

@@ -1,11 +1,13 @@
 //! The store: one SQLite file with all batches, their runs and every line that was printed, unparsed.
 
 mod align;
+mod state;
 mod writer;
 
 use crate::failure::Failure;
 pub(crate) use align::Alignment;
 use rusqlite::{Connection, OpenFlags};
+pub(crate) use state::BatchState;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 pub(crate) use writer::{Broken, Lines, Writer};

@@ -120,6 +120,17 @@ impl GuestState {
     }
 }
 
+impl std::fmt::Display for GuestState {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::Running => "running",
+            Self::Paused => "paused",
+            Self::Other => "other",
+            Self::Unknown => "unknown",
+        })
+    }
+}
+
 /// What the admin wrote into the guest's libvirt metadata (namespace `urn:trimtab:guest:1`).
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]

@@ -8,6 +8,7 @@ use crate::table::{Align, Cell, Table};
 use crate::text::{ABSENT, ago, gain, local_time, now, number, wrapped};
 use jiff::Timestamp;
 use std::fmt::Write;
+use trimtab_client::records::states::Verdict;
 use trimtab_client::records::{ChangeRecord, DecisionRecord};
 use trimtab_client::{Client, HistoryQuery};
 
@@ -27,12 +28,12 @@ pub(crate) async fn list(client: &Client, output: &Output, args: &HistoryArgs) -
 }
 
 /// The colour of a verdict.
-pub(crate) fn verdict_style(verdict: &str) -> Option<Style> {
-    match verdict {
-        "kept" | "accepted" => Some(Style::Green),
-        "reverted" => Some(Style::Red),
-        "pending" => Some(Style::Yellow),
-        _ => None,
+pub(crate) fn verdict_style(verdict: Option<Verdict>) -> Option<Style> {
+    match verdict? {
+        Verdict::Kept | Verdict::Accepted => Some(Style::Green),
+        Verdict::Reverted => Some(Style::Red),
+        Verdict::Pending => Some(Style::Yellow),
+        Verdict::Advised => None,
     }
 }
 
@@ -60,7 +61,7 @@ pub(crate) fn table(decisions: &[DecisionRecord]) -> Table {
             gain(d.expected).into(),
             number(d.before, 3).into(),
             number(d.after, 3).into(),
-            Cell::styled(d.verdict.as_str(), verdict_style(&d.verdict)),
+            Cell::styled(d.verdict.as_str(), verdict_style(d.verdict())),
         ]);
     }
     table
@@ -90,7 +91,7 @@ fn details(d: &DecisionRecord, output: &Output, now: Timestamp) -> String {
     const INDENT: usize = 12;
     let width = output.width.unwrap_or(DEFAULT_WIDTH);
     let verdict =
-        verdict_style(&d.verdict).map_or_else(|| d.verdict.clone(), |s| output.paint(s, &d.verdict));
+        verdict_style(d.verdict()).map_or_else(|| d.verdict.clone(), |s| output.paint(s, &d.verdict));
     let title = format!("Decision {}: {} for guest {}", d.id, d.knob, d.guest_name);
     let mut text = format!("{}, {verdict}\n\n", output.paint(Style::Bold, &title));
     let _ = writeln!(text, "{}\n", wrapped(&d.why, 0, width));
@@ -104,7 +105,7 @@ fn details(d: &DecisionRecord, output: &Output, now: Timestamp) -> String {
     };
     line("Made", &format!("{} ({})", local_time(d.time), ago(d.time, now)));
     line("Guest", &format!("{} {}", d.guest_name, d.guest));
-    let verb = if d.verdict == "advised" { "Would do" } else { "Changed" };
+    let verb = if d.verdict() == Some(Verdict::Advised) { "Would do" } else { "Changed" };
     for (i, c) in d.changes.iter().take(MAX_LISTED).enumerate() {
         let change = format!("{} {} from {} to {}", c.guest_name, c.knob, c.from, c.to);
         line(if i == 0 { verb } else { "" }, &change);
@@ -155,19 +156,21 @@ fn measured(d: &DecisionRecord) -> String {
         (Some(before), Some(after)) if before > 0.0 => {
             format!("objective {before:.3} before, {after:.3} after ({})", gain(after / before - 1.0))
         }
-        (before, after) => match (before, after, d.verdict.as_str()) {
+        (before, after) => match (before, after, d.verdict()) {
             (None, None, _) => "nothing".to_owned(),
-            (before, None, "pending") => format!("objective {} before, not yet after", number(before, 3)),
+            (before, None, Some(Verdict::Pending)) => {
+                format!("objective {} before, not yet after", number(before, 3))
+            }
             _ => format!("objective {} before, {} after", number(before, 3), number(after, 3)),
         },
     }
 }
 
 fn undo_hint(d: &DecisionRecord) -> String {
-    match d.verdict.as_str() {
-        "kept" | "accepted" => format!("trimtabctl revert {}", d.id),
-        "pending" => format!("the trial is running; trimtabctl revert {} ends it at once", d.id),
-        "advised" => "nothing was changed; Trimtab acts only in mode enforce".to_owned(),
+    match d.verdict() {
+        Some(Verdict::Kept | Verdict::Accepted) => format!("trimtabctl revert {}", d.id),
+        Some(Verdict::Pending) => format!("the trial is running; trimtabctl revert {} ends it at once", d.id),
+        Some(Verdict::Advised) => "nothing was changed; Trimtab acts only in mode enforce".to_owned(),
         _ => "nothing to undo: the values of before are back".to_owned(),
     }
 }

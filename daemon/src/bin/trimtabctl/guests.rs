@@ -7,6 +7,7 @@ use crate::text::{figure, mb_per_s, number, or_absent, percent};
 use crate::{decisions, json};
 use std::collections::BTreeMap;
 use std::fmt::Write;
+use trimtab_client::records::states::{Bottleneck, GuestState};
 use trimtab_client::records::{DecisionRecord, GuestRecord};
 use trimtab_client::{Client, HistoryQuery};
 
@@ -17,10 +18,10 @@ const RECENT: u32 = 5;
 pub(crate) async fn list(client: &Client, output: &Output) -> Result<(), Failure> {
     let guests = client.guests().await?;
     let json: Vec<_> = guests.iter().map(json::guest).collect();
-    let libvirt = client.status().await?.libvirt;
+    let status = client.status().await?;
     output.print(&json, |output| match guests.is_empty() {
-        true if libvirt == "connected" => "No guests.".to_owned(),
-        true => format!("No guests are known yet (libvirt: {libvirt})."),
+        true if status.has_libvirt() => "No guests.".to_owned(),
+        true => format!("No guests are known yet (libvirt: {}).", status.libvirt),
         false => table(&guests).render(output),
     })
 }
@@ -43,7 +44,7 @@ fn table(guests: &[GuestRecord]) -> Table {
     for g in guests {
         table.row(vec![
             g.name.as_str().into(),
-            Cell::styled(g.state.as_str(), (g.state != "running").then_some(Style::Yellow)),
+            Cell::styled(g.state.as_str(), (g.state() != Some(GuestState::Running)).then_some(Style::Yellow)),
             or_absent(g.vcpus).into(),
             g.weight.to_string().into(),
             number(g.cpu_cores, 2).into(),
@@ -51,7 +52,10 @@ fn table(guests: &[GuestRecord]) -> Table {
             percent(g.speed).into(),
             mb_per_s(g.read_bytes_per_s).into(),
             mb_per_s(g.write_bytes_per_s).into(),
-            Cell::styled(g.bottleneck.as_str(), (g.bottleneck != "none").then_some(Style::Yellow)),
+            Cell::styled(
+                g.bottleneck.as_str(),
+                (g.bottleneck() != Some(Bottleneck::None)).then_some(Style::Yellow),
+            ),
             or_absent(g.not_tuned.as_deref()).into(),
         ]);
     }

@@ -43,20 +43,19 @@ fn render(
     now: Timestamp,
 ) -> String {
     let mode = mode_text(status, output);
-    let good =
-        |text: &str, fine: &str| output.paint(if text == fine { Style::Green } else { Style::Red }, text);
+    let good = |text: &str, is_fine| output.paint(if is_fine { Style::Green } else { Style::Red }, text);
     let objective = number(status.objective, 3);
     let mut lines = vec![
         ("Mode", mode),
-        ("libvirt", good(&status.libvirt, "connected")),
-        ("Journal", good(&status.store, "ok")),
+        ("libvirt", good(&status.libvirt, status.has_libvirt())),
+        ("Journal", good(&status.store, status.is_journal_whole())),
         ("Guests", status.guest_count.to_string()),
         ("Objective", format!("{objective} (0 to 1, last interval)")),
         (
             "Host",
             match status.last_tick {
                 None => "not measured yet".to_owned(),
-                Some(_) if status.cpus.is_empty() && status.libvirt != "connected" => {
+                Some(_) if status.cpus.is_empty() && !status.has_libvirt() => {
                     "not measured without libvirt".to_owned()
                 }
                 Some(_) if status.cpus.is_empty() => {
@@ -107,7 +106,7 @@ fn render(
 
 /// The mode, in green while tuning is active and in yellow otherwise.
 fn mode_text(status: &ManagerRecord, output: &Output) -> String {
-    let style = if status.mode == "enforce" && !status.paused { Style::Green } else { Style::Yellow };
+    let style = if status.is_acting() { Style::Green } else { Style::Yellow };
     let mode = output.paint(style, &status.mode);
     if status.paused { format!("{mode}, paused (trimtabctl resume)") } else { mode }
 }

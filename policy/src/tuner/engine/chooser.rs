@@ -4,13 +4,14 @@
 //! recipe backs off, and the required gain grows while trials keep failing on this host. Proposals that would break a
 //! floor have already been rejected by `propose`.
 
+use super::rejection::Rejection;
 use crate::mode::Mode;
 use crate::tuner::config::ArbiterConfig;
 use crate::tuner::family::{counted_writes, home_node};
 use crate::tuner::host::Host;
 use crate::tuner::knowledge::Knowledge;
 use crate::tuner::objective::{Score, Term};
-use crate::tuner::propose::{NOT_THE_BEST, Proposal, Proposals, Rejected};
+use crate::tuner::propose::{Proposal, Proposals};
 use crate::units::MonoNs;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
@@ -141,12 +142,18 @@ impl Chooser {
     ///
     /// Among proposals of about the best gain, the one furthest from any floor wins: predictions are rough, and a
     /// broken floor hurts a guest.
-    pub(super) fn pick(&self, proposals: Proposals, host: &Host) -> (Option<Proposal>, Vec<Rejected>) {
-        let Proposals { safe, mut rejected } = proposals;
+    pub(super) fn pick(
+        &self,
+        proposals: Proposals,
+        host: &Host,
+    ) -> (Option<Proposal>, Vec<(Proposal, Rejection)>) {
+        let Proposals { safe, rejected } = proposals;
+        let mut rejected: Vec<_> =
+            rejected.into_iter().map(|it| (it.proposal, Rejection::Because(it.why))).collect();
         let mut offers = Vec::new();
         for proposal in safe {
             match self.why_rejected(&proposal, host) {
-                Some(why) => rejected.push(Rejected { proposal, why }),
+                Some(why) => rejected.push((proposal, Rejection::Because(why))),
                 None => offers.push(proposal),
             }
         }
@@ -158,7 +165,7 @@ impl Chooser {
             offers.iter().map(|p| (self.gain(p, host), floor_margin(p, &host.score))).collect();
         let taken = safest_of_best(&promises, host.config.arbiter.min_gain_pct / 100.0);
         let taken = taken.map(|taken| offers.swap_remove(taken));
-        let later = |proposal| Rejected { proposal, why: NOT_THE_BEST.to_owned() };
+        let later = |proposal| (proposal, Rejection::NotTheBest);
         rejected.extend(others.into_iter().chain(offers).map(later));
         (taken, rejected)
     }

@@ -6,13 +6,14 @@
 use super::Engine;
 use super::assessment::stable_since;
 use super::measure::Baseline;
+use super::rejection::Rejection;
 use super::trials::Trial;
 use crate::mode::Mode;
 use crate::tuner::decision::{Effect, Verdict};
 use crate::tuner::family::Family;
 use crate::tuner::host::Guest;
 use crate::tuner::identify::Bottleneck;
-use crate::tuner::propose::{MIN_SPEEDUP, NOT_THE_BEST, Proposal, Rejected, propose};
+use crate::tuner::propose::{MIN_SPEEDUP, Proposal, propose};
 use crate::tuner::reason::cause;
 use crate::tuner::trial::{adjust_for_transients, can_detect};
 use crate::units::GuestId;
@@ -36,7 +37,7 @@ impl Engine {
             let advises = self.host.config.mode == Mode::Advise;
             let answer = if advises { Err(self.advise(&proposal)) } else { self.start_trial(&proposal) };
             started = answer.is_ok();
-            rejected.extend(answer.err().map(|why| Rejected { proposal, why: why.to_owned() }));
+            rejected.extend(answer.err().map(|why| (proposal, Rejection::Because(why.to_owned()))));
         }
         self.rejected = rejected;
         if !started {
@@ -166,13 +167,14 @@ impl Engine {
         {
             return why.to_owned();
         }
-        let mut rejected: Vec<String> =
-            families.iter().filter_map(|family| self.explain_family(*family, guest)).collect();
-        if rejected.iter().any(|why| !why.ends_with(NOT_THE_BEST)) {
-            rejected.retain(|why| !why.ends_with(NOT_THE_BEST));
+        let explained =
+            |family: &&dyn Family| Some((family.spec().name, self.explain_family(*family, guest)?));
+        let mut rejected: Vec<_> = families.iter().filter_map(explained).collect();
+        if rejected.iter().any(|(_, why)| *why != Rejection::NotTheBest) {
+            rejected.retain(|(_, why)| *why != Rejection::NotTheBest);
         }
         if !rejected.is_empty() {
-            return rejected.join(", ");
+            return rejected.iter().map(|(name, why)| format!("{name} {why}")).collect::<Vec<_>>().join(", ");
         }
         match bottleneck {
             Bottleneck::Quota | Bottleneck::DiskLimit => "that limit is not Trimtab's to lift".to_owned(),
@@ -186,27 +188,30 @@ impl Engine {
     }
 
     /// Why a family that addresses the guest's bottleneck is not acting on it.
-    fn explain_family(&self, family: &dyn Family, guest: &Guest) -> Option<String> {
+    fn explain_family(&self, family: &dyn Family, guest: &Guest) -> Option<Rejection> {
         let spec = family.spec();
         if let Some(why) = family.why_blocked(&self.host, guest) {
-            return Some(format!("{} is off for it ({why})", spec.name));
+            return Some(Rejection::Because(format!("is off for it ({why})")));
         }
         if !spec.modes.contains(&self.host.config.mode) {
-            return Some(format!("{} changes nothing in the mode {}", spec.name, self.host.config.mode));
+            return Some(Rejection::Because(format!(
+                "changes nothing in the mode {}",
+                self.host.config.mode
+            )));
         }
         if let Some(open) = self.trials.open.iter().find(|t| t.family.resource == spec.resource) {
-            return Some(format!("{} waits for the end of decision {}", spec.name, open.decision.id));
+            return Some(Rejection::Because(format!("waits for the end of decision {}", open.decision.id)));
         }
         let now = self.host.score.term(guest.id).map_or(0.0, |term| term.speed);
-        let helps = |rejected: &&Rejected| {
-            let Proposal { plan, prediction, .. } = &rejected.proposal;
+        let helps = |(proposal, _): &&(Proposal, Rejection)| {
+            let Proposal { plan, prediction, .. } = proposal;
             let then = prediction.score.term(guest.id).map_or(0.0, |term| term.speed);
             plan.family == spec.name
                 && !plan.undoes
                 && (plan.beneficiary == guest.id || then >= now + MIN_SPEEDUP)
         };
         let rejected = self.rejected.iter().filter(helps);
-        let best = rejected.max_by(|a, b| a.proposal.expected.total_cmp(&b.proposal.expected))?;
-        Some(format!("{} {}", spec.name, best.why))
+        let (_, why) = rejected.max_by(|(a, _), (b, _)| a.expected.total_cmp(&b.expected))?;
+        Some(why.clone())
     }
 }

@@ -27,6 +27,7 @@ mod log;
 mod measure;
 pub mod recording;
 mod refit;
+mod rejection;
 pub mod replay;
 mod rules;
 mod soft_scaling;
@@ -43,7 +44,7 @@ use crate::tuner::host::{Guest, Host};
 use crate::tuner::identify::habits::Habits;
 use crate::tuner::knowledge::Knowledge;
 use crate::tuner::model::{CpuUse, cpu_uses};
-use crate::tuner::propose::Rejected;
+use crate::tuner::propose::Proposal;
 use crate::tuner::rates::Rates;
 use crate::tuner::rules::{Rules, Watch};
 use crate::tuner::sample::{Sample, Wanted};
@@ -53,6 +54,7 @@ use chooser::Chooser;
 use guests::GuestEvent;
 use ledger::{Ledger, Refusal};
 use log::Log;
+use rejection::Rejection;
 use std::collections::BTreeMap;
 use trials::{Blame, Closing, End, Phase, Trial, Trials};
 
@@ -97,7 +99,7 @@ pub struct Engine {
     trials: Trials,
     chooser: Chooser,
     /// The proposals rejected in the last search, with the reasons.
-    rejected: Vec<Rejected>,
+    rejected: Vec<(Proposal, Rejection)>,
     log: Log,
     /// Lessons from the journal, kept here until the first sample provides the current time.
     stored_lessons: Option<Vec<Lesson>>,

@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::io::Write as _;
 use trimtab_client::proxy::{BEFORE_THAT, MAX_DECISIONS};
+use trimtab_client::records::states::{Mode, Verdict};
 use trimtab_client::records::{DecisionRecord, GuestRecord, NoteRecord, SignRecord, SpeedRecord};
 use trimtab_client::{Client, HistoryQuery};
 use trimtab_stats::sample::median;
@@ -34,6 +35,7 @@ const RESULTS: [&str; 5] = ["kept", "kept until put back", "taken back", "only a
 struct Report {
     host: String,
     mode: String,
+    is_observing: bool,
     since: i64,
     until: i64,
     /// Newest first.
@@ -70,6 +72,7 @@ pub(crate) async fn show(client: &Client, output: &Output, args: &ReportArgs) ->
     let report = Report {
         power: power::Usage::read(client, &status).await?,
         host: host.trim().to_owned(),
+        is_observing: status.mode() == Some(Mode::Observe),
         mode: status.mode,
         signs: status.signs.unwrap_or_default(),
         since: args.since,
@@ -97,12 +100,12 @@ fn measured_gain(decision: &DecisionRecord) -> Option<f64> {
 }
 
 /// Classifies a decision, as an index into `RESULTS`.
-fn result_index(verdict: &str, outcome: &str) -> usize {
+fn result_index(verdict: Option<Verdict>, outcome: &str) -> usize {
     match verdict {
-        "kept" | "accepted" => 0,
-        "reverted" if outcome.contains(BEFORE_THAT) => 1,
-        "reverted" => 2,
-        "advised" => 3,
+        Some(Verdict::Kept | Verdict::Accepted) => 0,
+        Some(Verdict::Reverted) if outcome.contains(BEFORE_THAT) => 1,
+        Some(Verdict::Reverted) => 2,
+        Some(Verdict::Advised) => 3,
         _ => 4,
     }
 }
@@ -110,7 +113,7 @@ fn result_index(verdict: &str, outcome: &str) -> usize {
 impl Report {
     /// The kept decisions, largest gain first.
     fn kept(&self) -> Vec<&DecisionRecord> {
-        let mut kept: Vec<_> = self.decisions.iter().filter(|d| d.verdict == "kept").collect();
+        let mut kept: Vec<_> = self.decisions.iter().filter(|d| d.verdict() == Some(Verdict::Kept)).collect();
         let gain = |decision| measured_gain(decision).unwrap_or(f64::NEG_INFINITY);
         kept.sort_by(|a, b| gain(b).total_cmp(&gain(a)));
         kept
@@ -170,20 +173,18 @@ impl Report {
         let mut counts = [0; RESULTS.len()];
         self.decisions
             .iter()
-            .for_each(|decision| counts[result_index(&decision.verdict, &decision.outcome)] += 1);
+            .for_each(|decision| counts[result_index(decision.verdict(), &decision.outcome)] += 1);
         let listed = counts.iter().zip(RESULTS).filter(|(count, _)| **count > 0);
         let listed = listed.map(|(count, end)| format!("{count} {end}")).collect::<Vec<_>>().join(", ");
         let first_seen =
             self.speeds.iter().filter_map(|report| report.speed.first()).map(|(time, _)| *time).min();
         let span = format!("{} to {}, mode {}.", local_time(self.since), local_time(self.until), self.mode);
-        let decisions = match self.mode.as_str() {
+        let decisions = match self.is_observing {
             _ if !listed.is_empty() => format!("Changes: {listed}."),
-            "observe" => {
-                "It only watches now, and has decided nothing. In the mode advise it would say what it \
+            true => "It only watches now, and has decided nothing. In the mode advise it would say what it \
                           would change."
-                    .to_owned()
-            }
-            _ => match first_seen {
+                .to_owned(),
+            false => match first_seen {
                 Some(time) => format!(
                     "It has seen busy guests since {}, and found nothing worth a change.",
                     local_time(time)
@@ -287,10 +288,10 @@ mod tests {
 
     #[test]
     fn what_helped_and_was_put_back_later_is_no_failure() {
-        let listed = |verdict, outcome| RESULTS[result_index(verdict, outcome)];
-        assert_eq!(listed("reverted", "reverted: +0.2 %"), "taken back");
+        let listed = |verdict, outcome| RESULTS[result_index(Some(verdict), outcome)];
+        assert_eq!(listed(Verdict::Reverted, "reverted: +0.2 %"), "taken back");
         let later = format!("reverted by command{BEFORE_THAT}kept: +12 %");
-        assert_eq!(listed("reverted", &later), "kept until put back");
-        assert_eq!((listed("accepted", ""), listed("pending", "")), ("kept", "on trial"));
+        assert_eq!(listed(Verdict::Reverted, &later), "kept until put back");
+        assert_eq!((listed(Verdict::Accepted, ""), listed(Verdict::Pending, "")), ("kept", "on trial"));
     }
 }

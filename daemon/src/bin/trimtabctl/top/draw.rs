@@ -11,6 +11,7 @@ use ratatui::style::{Color, Modifier, Style};
 use ratatui::text::{Line, Span, Text};
 use ratatui::widgets::{Block, Borders, Cell, Paragraph, Row, Table};
 use std::collections::VecDeque;
+use trimtab_client::records::states::{Bottleneck, GuestState};
 use trimtab_client::records::{DecisionRecord, GuestRecord, MigrationRecord};
 
 /// Width of a bar, in cells.
@@ -75,17 +76,16 @@ fn style(app: &App, meaning: Option<Meaning>) -> Style {
 fn header(app: &App, seen: &Snapshot) -> Text<'static> {
     let s = &seen.status;
     let part = |meaning, text: String| Span::styled(visible(&text), style(app, meaning));
-    let acting = s.mode == "enforce" && !s.paused;
     let mode = if s.paused { format!("{}, paused", s.mode) } else { s.mode.clone() };
-    let fine = |text: &str, good: &str| Some(if text == good { Meaning::Green } else { Meaning::Red });
+    let fine = |is_fine| Some(if is_fine { Meaning::Green } else { Meaning::Red });
     let first = vec![
         part(Some(Meaning::Bold), format!("trimtabd {}", s.version)),
         part(None, format!(" on {}  mode ", app.bus)),
-        part(Some(if acting { Meaning::Green } else { Meaning::Yellow }), mode),
+        part(Some(if s.is_acting() { Meaning::Green } else { Meaning::Yellow }), mode),
         part(None, "  libvirt ".to_owned()),
-        part(fine(&s.libvirt, "connected"), s.libvirt.clone()),
+        part(fine(s.has_libvirt()), s.libvirt.clone()),
         part(None, "  journal ".to_owned()),
-        part(fine(&s.store, "ok"), s.store.clone()),
+        part(fine(s.is_journal_whole()), s.store.clone()),
     ];
     let busy = format!("{} {:>5} % busy", bar(s.host_busy), percent(s.host_busy));
     let wait = format!("{:>5} % with a task waiting", percent(s.host_pressure));
@@ -134,7 +134,7 @@ fn guest_cells(app: &App, g: &GuestRecord) -> [Cell<'static>; COLUMNS.len()] {
     let bottleneck = g.not_tuned.as_ref().map_or_else(|| g.bottleneck.clone(), |why| format!("({why})"));
     [
         left(&g.name),
-        left(&g.state).style(warn_if(g.state != "running")),
+        left(&g.state).style(warn_if(g.state() != Some(GuestState::Running))),
         right(number(g.cpu_cores, 2)),
         bar(g.cpu_cores.zip(vcpus).map(|(cores, vcpus)| cores / f64::from(vcpus))).into(),
         right(percent(g.run_delay)),
@@ -142,7 +142,7 @@ fn guest_cells(app: &App, g: &GuestRecord) -> [Cell<'static>; COLUMNS.len()] {
         app.speeds.get(&g.uuid).map(|history| spark(history, SPARK)).unwrap_or_default().into(),
         right(mb_per_s(g.read_bytes_per_s)),
         right(mb_per_s(g.write_bytes_per_s)),
-        left(&bottleneck).style(warn_if(g.bottleneck != "none")),
+        left(&bottleneck).style(warn_if(g.bottleneck() != Some(Bottleneck::None))),
     ]
 }
 
@@ -181,7 +181,7 @@ fn draw_decisions(frame: &mut Frame<'_>, app: &App, decisions: &[DecisionRecord]
     let rows = decisions.iter().map(|d| {
         // The date is in `trimtabctl decisions`.
         let time = local_time(d.time).split_off(11);
-        let verdict = Cell::from(d.verdict.clone()).style(style(app, verdict_style(&d.verdict)));
+        let verdict = Cell::from(d.verdict.clone()).style(style(app, verdict_style(d.verdict())));
         let id = right(d.id.to_string());
         let (guest, change) = (left(&d.guest_name), left(&change_text(d)));
         Row::new(vec![id, time.into(), guest, change, right(gain(d.expected)), verdict])

@@ -1,0 +1,87 @@
+//! The states that records carry as text, read back as enums.
+//!
+//! The fields stay text, so that a client can still show a state that only a newer daemon knows. Such a state reads as `None`.
+
+pub use trimtab_policy::decision::Verdict;
+pub use trimtab_policy::identify::Bottleneck;
+pub use trimtab_policy::mode::Mode;
+pub use trimtab_policy::sample::GuestState;
+
+use super::{DecisionRecord, GuestRecord, ManagerRecord};
+use serde::Deserialize;
+use serde::de::value::{Error, StrDeserializer};
+
+/// The variant of this name.
+fn variant<'a, T: Deserialize<'a>>(name: &'a str) -> Option<T> {
+    T::deserialize(StrDeserializer::<Error>::new(name)).ok()
+}
+
+impl ManagerRecord {
+    /// The current mode.
+    pub fn mode(&self) -> Option<Mode> {
+        variant(&self.mode)
+    }
+
+    /// Whether the daemon turns knobs.
+    pub fn is_acting(&self) -> bool {
+        self.mode() == Some(Mode::Enforce) && !self.paused
+    }
+
+    /// Whether the daemon is connected to libvirt.
+    pub fn has_libvirt(&self) -> bool {
+        self.libvirt == "connected"
+    }
+
+    /// Whether the journal is being written and has lost nothing.
+    pub fn is_journal_whole(&self) -> bool {
+        self.store == "ok"
+    }
+}
+
+impl GuestRecord {
+    /// The state of the domain.
+    pub fn state(&self) -> Option<GuestState> {
+        variant(&self.state)
+    }
+
+    /// What limits its speed.
+    pub fn bottleneck(&self) -> Option<Bottleneck> {
+        variant(&self.bottleneck)
+    }
+}
+
+impl DecisionRecord {
+    /// What has become of it.
+    pub fn verdict(&self) -> Option<Verdict> {
+        variant(&self.verdict)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_the_daemon_writes_is_read_back() {
+        for mode in [Mode::Observe, Mode::Advise, Mode::Enforce] {
+            assert_eq!(ManagerRecord { mode: mode.to_string(), ..Default::default() }.mode(), Some(mode));
+        }
+        for it in [Verdict::Pending, Verdict::Kept, Verdict::Accepted, Verdict::Reverted, Verdict::Advised] {
+            let decision = DecisionRecord { verdict: it.as_str().to_owned(), ..Default::default() };
+            assert_eq!(decision.verdict(), Some(it));
+        }
+        for state in [GuestState::Running, GuestState::Paused, GuestState::Other, GuestState::Unknown] {
+            assert_eq!(GuestRecord { state: state.to_string(), ..Default::default() }.state(), Some(state));
+        }
+        for it in [Bottleneck::None, Bottleneck::IoService, Bottleneck::CoScheduling] {
+            let guest = GuestRecord { bottleneck: it.to_string(), ..Default::default() };
+            assert_eq!(guest.bottleneck(), Some(it));
+        }
+    }
+
+    #[test]
+    fn a_state_of_a_newer_daemon_is_none_of_the_known() {
+        let status = ManagerRecord { mode: "enforce-gently".to_owned(), ..Default::default() };
+        assert_eq!((status.mode(), status.is_acting()), (None, false));
+    }
+}

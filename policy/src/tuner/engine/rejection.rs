@@ -1,0 +1,22 @@
+//! Why a family does nothing for a guest.
+
+use crate::tuner::propose::NOT_THE_BEST;
+use std::fmt;
+
+/// The reason. `Display` is worded to follow the family's name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Rejection {
+    /// Its proposal is acceptable, but lost to a better one.
+    NotTheBest,
+    /// Something speaks against it.
+    Because(String),
+}
+
+impl fmt::Display for Rejection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::NotTheBest => NOT_THE_BEST,
+            Self::Because(why) => why,
+        })
+    }
+}

@@ -3,6 +3,7 @@
 use crate::tree;
 use serde_json::Value;
 use std::io::Write;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Crate and the crates of this workspace that it may depend on. A new crate needs a line here.
@@ -56,6 +57,15 @@ fn metadata() -> Value {
         .output()
         .expect("cargo metadata starts");
     serde_json::from_slice(&out.stdout).expect("cargo metadata prints JSON")
+}
+
+/// The first file of every library, program, test and example, from the root of the workspace.
+pub(crate) fn roots() -> Vec<PathBuf> {
+    let metadata = metadata();
+    let packages = metadata["packages"].as_array().expect("packages").iter();
+    let targets = packages.flat_map(|package| package["targets"].as_array().expect("targets"));
+    let files = targets.map(|target| Path::new(target["src_path"].as_str().expect("a path")));
+    files.map(|file| file.strip_prefix(tree::root()).expect("below the root").to_owned()).collect()
 }
 
 /// Lists (crate, dependency, kind). The kind is empty for a normal dependency.

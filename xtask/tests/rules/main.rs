@@ -11,6 +11,7 @@ mod docs;
 mod features;
 mod figures;
 mod files;
+mod imports;
 mod links;
 mod modules;
 mod paths;

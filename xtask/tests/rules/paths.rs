@@ -23,12 +23,103 @@ pub(crate) struct Named {
 /// # Panics
 /// When the text is not Rust.
 pub(crate) fn named(text: &str, module: &[String]) -> Vec<Named> {
-    let tokens: TokenStream = text.parse().expect("Rust tokens");
-    let mut children = Vec::new();
-    declared(tokens.clone(), &mut children);
-    let mut found = Vec::new();
-    scan(tokens, &[], &mut found);
-    found.iter().map(|named| resolve(named, module, &children)).collect()
+    let Items { modules, imports, named, .. } = items(text);
+    let children: Vec<String> = modules.into_iter().map(|(name, _)| name).collect();
+    let all = imports.iter().map(|import| &import.named).chain(&named);
+    all.map(|named| resolve(named, module, &children)).collect()
+}
+
+/// One name that a `use` outside functions brings in.
+pub(crate) struct Import {
+    /// The name in this file; `*` for a glob.
+    pub(crate) name: String,
+    pub(crate) named: Named,
+    /// It is offered to other modules.
+    pub(crate) is_public: bool,
+}
+
+/// What a file declares, imports and names, with paths as they are written.
+#[derive(Default)]
+pub(crate) struct Items {
+    /// Each `mod NAME;`, with its `#[path]`.
+    pub(crate) modules: Vec<(String, Option<String>)>,
+    pub(crate) imports: Vec<Import>,
+    /// The paths outside those lines.
+    pub(crate) named: Vec<Named>,
+    /// The names of its types, functions and constants.
+    defined: Vec<String>,
+}
+
+impl Items {
+    /// Whether a glob finds this name here.
+    pub(crate) fn has(&self, name: &str) -> bool {
+        let modules = self.modules.iter().map(|(name, _)| name);
+        modules.chain(self.imports.iter().map(|it| &it.name)).chain(&self.defined).any(|it| it == name)
+    }
+}
+
+/// Reads a file.
+///
+/// # Panics
+/// When the text is not Rust.
+pub(crate) fn items(text: &str) -> Items {
+    let mut tokens = text.parse::<TokenStream>().expect("Rust tokens").into_iter().peekable();
+    let (mut items, mut others) = (Items::default(), Vec::new());
+    let (mut is_public, mut path) = (false, None);
+    while let Some(token) = tokens.next() {
+        let next = tokens.peek().filter(|next| !matches!(next, TokenTree::Group(_))).map(ToString::to_string);
+        let word = if matches!(token, TokenTree::Group(_)) { String::new() } else { token.to_string() };
+        match (word.as_str(), next) {
+            ("#", None) if test_only(tokens.peek()) => skip_item(&mut tokens),
+            ("#", None) => path = path.or(path_attribute(tokens.peek())),
+            ("pub", _) => {
+                tokens.next_if(|it| matches!(it, TokenTree::Group(_)));
+                is_public = true;
+                continue;
+            }
+            ("use", next) if next.as_deref() != Some("<") => {
+                let tree = tokens.by_ref().take_while(|it| it.to_string() != ";").collect();
+                use_tree(tree, &[], is_public, &mut items.imports);
+            }
+            ("mod", Some(name)) => {
+                tokens.next();
+                if tokens.next_if(|it| matches!(it, TokenTree::Punct(_))).is_some() {
+                    items.modules.push((name, path.take()));
+                }
+            }
+            ("struct" | "enum" | "trait" | "type" | "fn" | "const" | "static", Some(name)) => {
+                items.defined.push(name);
+            }
+            _ => others.push(token),
+        }
+        is_public = false;
+    }
+    scan(others.into_iter().collect(), &[], &mut items.named);
+    items
+}
+
+/// The file that `[path = "..."]` names.
+fn path_attribute(attribute: Option<&TokenTree>) -> Option<String> {
+    let Some(TokenTree::Group(group)) = attribute else { return None };
+    Some(group.stream().to_string().strip_prefix("path = ")?.trim_matches('"').to_owned())
+}
+
+/// Flattens `a::{self, b as c}`.
+fn use_tree(tokens: TokenStream, prefix: &[String], is_public: bool, found: &mut Vec<Import>) {
+    let tokens: Vec<TokenTree> = tokens.into_iter().collect();
+    for branch in tokens.split(|it| matches!(it, TokenTree::Punct(punct) if punct.as_char() == ',')) {
+        let Some(last) = branch.last() else { continue };
+        let words = branch.iter().filter(|it| !matches!(it, TokenTree::Group(_))).map(ToString::to_string);
+        let segments = words.filter(|word| word != ":").take_while(|word| word != "as");
+        let path: Vec<String> = prefix.iter().cloned().chain(segments).collect();
+        if let TokenTree::Group(group) = last {
+            use_tree(group.stream(), &path, is_public, found);
+        } else {
+            let name = Some(last.to_string()).filter(|name| name != "self").or(prefix.last().cloned());
+            let named = Named { path, line: last.span().start().line };
+            found.push(Import { name: name.unwrap_or_default(), named, is_public });
+        }
+    }
 }
 
 /// The module that a file below a crate's src/ is: `sensors/mod.rs` and `sensors.rs` are `["sensors"]`.
@@ -117,19 +208,6 @@ fn skip_item(tokens: &mut Tokens) {
             TokenTree::Punct(punct) if punct.as_char() == ';' => return,
             TokenTree::Group(group) if group.delimiter() == Delimiter::Brace => return,
             _ => {}
-        }
-    }
-}
-
-/// Collects the names declared by `mod NAME;`.
-fn declared(tokens: TokenStream, names: &mut Vec<String>) {
-    let all: Vec<TokenTree> = tokens.into_iter().collect();
-    for three in all.windows(3) {
-        if let [TokenTree::Ident(word), TokenTree::Ident(name), TokenTree::Punct(end)] = three
-            && word == "mod"
-            && end.as_char() == ';'
-        {
-            names.push(name.to_string());
         }
     }
 }

@@ -73,7 +73,7 @@ impl Libvirt {
     /// Makes a short call when it is its turn.
     async fn short<T>(&self, call: impl Future<Output = zbus::Result<T>>) -> Result<T> {
         let _turn = self.short_calls.acquire().await;
-        with_timeout(call).await
+        with_timeout(CALL_TIMEOUT, call).await
     }
 
     async fn connect(&self) -> zbus::Result<ConnectProxy<'static>> {
@@ -89,13 +89,19 @@ impl Libvirt {
     }
 
     /// Starts a transient domain. `prepare` gives its XML when its turn has come, or an error if it is no longer wanted.
+    /// On a busy host, or with much memory to allocate, this is a large part of a boot, so it may take as long as `boot`.
     ///
     /// # Errors
     /// libvirt's message. The domain may exist despite the error.
-    pub(super) async fn create(&self, prepare: impl FnOnce() -> Result<String>) -> Result<()> {
+    pub(super) async fn create(
+        &self,
+        boot: Duration,
+        prepare: impl FnOnce() -> Result<String>,
+    ) -> Result<()> {
         let _turn = self.starts.acquire().await;
         let xml = prepare()?;
-        with_timeout(async { self.connect().await?.domain_create_xml(&xml, 0).await.map(drop) }).await
+        let create = async { self.connect().await?.domain_create_xml(&xml, 0).await.map(drop) };
+        with_timeout(boot.max(CALL_TIMEOUT), create).await
     }
 
     /// Destroys a domain. Returns true only if it is known to be gone.
@@ -188,10 +194,10 @@ pub(super) fn path(uuid: &str) -> String {
     format!("/org/libvirt/QEMU/domain/_{}", uuid.replace('-', "_"))
 }
 
-/// Awaits a libvirt call for at most [`CALL_TIMEOUT`].
-async fn with_timeout<T>(call: impl Future<Output = zbus::Result<T>>) -> Result<T> {
-    let late = |_| Error::Libvirt(format!("libvirt did not answer within {} s", CALL_TIMEOUT.as_secs()));
-    tokio::time::timeout(CALL_TIMEOUT, call).await.map_err(late)?.map_err(describe)
+/// Awaits a libvirt call for at most `limit`.
+async fn with_timeout<T>(limit: Duration, call: impl Future<Output = zbus::Result<T>>) -> Result<T> {
+    let late = |_| Error::Libvirt(format!("libvirt did not answer within {} s", limit.as_secs()));
+    tokio::time::timeout(limit, call).await.map_err(late)?.map_err(describe)
 }
 
 fn describe(error: zbus::Error) -> Error {

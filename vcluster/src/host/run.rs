@@ -216,7 +216,7 @@ impl Host {
             dir: &self.dirs.run.join(cluster),
         };
         let prepare = || self.listen(entry, index).map(|()| xml::domain(&node, image, &self.store));
-        if let Err(why) = self.libvirt.create(prepare).await {
+        if let Err(why) = self.libvirt.create(Duration::from_secs(self.config.boot_s), prepare).await {
             let down = (NodeState::Down, why.to_string());
             locked(&self.allocations).update(cluster, |entry| entry.status.nodes[index] = down);
         }

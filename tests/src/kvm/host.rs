@@ -68,7 +68,7 @@ impl Host {
         running.into_iter().try_for_each(|guest| guest.work(&self.machine, &[]))
     }
 
-    /// A running guest that has lost its load, and so has been reset.
+    /// A running guest that does not answer, or has been reset and so lost its load.
     pub(super) fn crashed_guest(&self) -> Option<&'static str> {
         let running = self.run("virsh list --state-running --name").ok()?;
         let mut running = guest::ALL.iter().filter(|guest| running.lines().any(|name| name == guest.name));

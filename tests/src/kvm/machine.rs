@@ -20,6 +20,9 @@ const BOOT: Duration = Duration::from_secs(300);
 const SSH_GRACE_S: u64 = 30;
 /// The exit status of `timeout` when the time is up.
 const TIMED_OUT: i32 = 124;
+/// The first of the three CPUs stays idle. Whenever any CPU restores its FPU, qemu rewrites that one's `hflags2` without a lock
+/// (`cpu_clear_ignne`, qemu 10.0 and 11.1). The state of AMD-V is in the same word, so a guest there crashes the host within minutes.
+const KERNEL_OPTIONS: &str = "root=/dev/vda rw console=ttyS0 mitigations=off isolcpus=0 irqaffinity=1-2";
 /// What a kernel prints when it is no longer sound.
 const KERNEL_FAULTS: [&str; 6] =
     ["Kernel panic", "Oops:", "BUG:", "general protection fault", "detected stall", "blocked for more than"];
@@ -204,7 +207,7 @@ impl Drop for Machine {
 
 /// The arguments of `env` that run a program of the image's own qemu, whatever version this machine has.
 fn of_image(image: &Path, program: &str) -> [String; 5] {
-    let usr = image.join("root/usr").display().to_string();
+    let usr = image.join("emulator/usr").display().to_string();
     let lib = format!("{usr}/lib/x86_64-linux-gnu");
     let (modules, loader) = (format!("QEMU_MODULE_DIR={lib}/qemu"), format!("{lib}/ld-linux-x86-64.so.2"));
     [modules, loader, "--library-path".to_owned(), lib, format!("{usr}/bin/{program}")]
@@ -216,21 +219,21 @@ fn emulator(image: &Path, port: u16, keep: bool) -> Command {
     qemu.args(["--pdeathsig", if keep { "clear" } else { "TERM" }, "timeout", LIFETIME, "env"]);
     qemu.args(of_image(image, "qemu-system-x86_64"));
     let files = [
-        ("-L", "usr/share/qemu"),
-        ("-L", "usr/share/seabios"),
-        ("-kernel", "vmlinuz"),
-        ("-initrd", "initrd.img"),
+        ("-L", "emulator/usr/share/qemu"),
+        ("-L", "emulator/usr/share/seabios"),
+        ("-kernel", "root/vmlinuz"),
+        ("-initrd", "root/initrd.img"),
     ];
     for (option, file) in files {
-        qemu.arg(option).arg(image.join("root").join(file));
+        qemu.arg(option).arg(image.join(file));
     }
     let options = format!(
-        "-machine q35 -accel tcg,thread=multi -cpu EPYC,+svm,+npt -smp 2 -m 4096 -nodefaults -display none \
+        "-machine q35 -accel tcg,thread=multi -cpu EPYC,+svm,+npt -smp 3 -m 4096 -nodefaults -display none \
          -drive file=changes.qcow2,if=virtio,cache=unsafe -device virtio-rng-pci \
          -netdev user,id=net,restrict=on,hostfwd=tcp:127.0.0.1:{port}-:22 -device virtio-net-pci,netdev=net,romfile= \
          -serial file:console.log -monitor unix:monitor,server,nowait -pidfile qemu.pid -d cpu_reset"
     );
-    qemu.args(options.split(' ')).args(["-append", "root=/dev/vda rw console=ttyS0 mitigations=off"]);
+    qemu.args(options.split(' ')).args(["-append", KERNEL_OPTIONS]);
     qemu
 }
 

@@ -183,18 +183,21 @@ fn steadily(host: &Host, test: Test) -> Result<(), Fault> {
             step(host, "resetting the host", Fault::Ground, reset)?;
             attempt()
         }
-        // The emulator resets a guest about once in hours. Twice in one test, Trimtab is suspected.
-        Err(Fault::Ground) if host.crashed_guest().is_some() => {
-            attempt().map_err(|fault| match host.crashed_guest().filter(|_| host.machine.fault().is_none()) {
-                Some(name) => {
-                    println!("FAILED: a guest has crashed in both attempts, now {name}");
-                    Fault::Trimtab
-                }
-                None => fault,
-            })
-        }
+        // One crash of a guest may be the emulator's. For two in one test, Trimtab is suspected.
+        Err(Fault::Ground) if end_crashed_guest(host) => attempt().map_err(|fault| {
+            if host.machine.fault().is_some() || !end_crashed_guest(host) {
+                return fault;
+            }
+            println!("FAILED: a guest has crashed in both attempts");
+            Fault::Trimtab
+        }),
         result => result,
     }
+}
+
+/// Switches a crashed guest off, so that it is started again. Returns whether there was one.
+fn end_crashed_guest(host: &Host) -> bool {
+    host.crashed_guest().is_some_and(|name| host.run(&format!("virsh destroy {name}")).is_ok())
 }
 
 /// Runs one step and reports it. A failure is `suspect`'s, unless something is wrong with the ground.

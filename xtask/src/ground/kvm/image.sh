@@ -23,6 +23,16 @@ base() {
     --aptopt='Acquire::Check-Valid-Until "false"' trixie "$root"
 }
 
+# The qemu that runs the host, from backports: under Debian 13's own, 10.0, a busy guest now and then stops answering.
+emulator() {
+  rm -rf "$dir/emulator"
+  # shellcheck disable=SC2016 # for the hook's shell
+  mmdebstrap --quiet --variant=extract --include=qemu-system-x86,qemu-utils \
+    --aptopt='Acquire::Check-Valid-Until "false"' --aptopt='APT::Default-Release "trixie-backports"' \
+    --setup-hook='sed -n "s/ trixie / trixie-backports /p" "$1/etc/apt/sources.list" > "$1/etc/apt/sources.list.d/backports.list"' \
+    trixie "$dir/emulator"
+}
+
 packages() {
   printf '#!/bin/sh\nexit 101\n' > "$root/usr/sbin/policy-rc.d"
   chmod +x "$root/usr/sbin/policy-rc.d"

@@ -9,7 +9,7 @@ use std::process::{Command, ExitCode};
 
 const SCRIPT: &str = include_str!("image.sh");
 /// The script's steps, in order.
-const STEPS: [&str; 5] = ["base", "packages", "source_of_packages", "guest", "disk"];
+const STEPS: [&str; 6] = ["emulator", "base", "packages", "source_of_packages", "guest", "disk"];
 /// The time limit of one step. The longest takes two minutes.
 const STEP_LIMIT: &str = "30m";
 /// What the script reads from the source tree.

@@ -34,8 +34,8 @@ pub(super) struct GuestSensor {
     lost: bool,
     /// Whether to read per-thread I/O counters.
     with_io: bool,
-    /// Whether we may read `/proc/PID/io`; `None` until tried.
-    io_readable: Option<bool>,
+    /// Whether we may read `/proc/PID/io`.
+    io_readable: bool,
     /// Whether any block I/O delay has been seen. The kernel only accounts it for threads started after task_delayacct was enabled.
     has_delays: bool,
 }
@@ -48,6 +48,7 @@ impl GuestSensor {
     pub(super) fn open(proc_root: &Path, pid: i32) -> Result<Self, Errno> {
         let task = files::open(&proc_root.join(format!("{pid}/task")), OFlags::DIRECTORY)?;
         let links = fstat(&task)?.st_nlink;
+        let io_readable = files::read_once(&task, &RelPath::of(pid, "io"), &mut [0; 512]).is_ok();
         let mut guest = Self {
             pid,
             task,
@@ -57,7 +58,7 @@ impl GuestSensor {
             scanned_at: 0,
             lost: false,
             with_io: false,
-            io_readable: None,
+            io_readable,
             has_delays: false,
         };
         guest.scan()?;
@@ -102,17 +103,12 @@ impl GuestSensor {
 
     /// Enables or disables per-thread I/O counters.
     pub(super) fn set_with_io(&mut self, wanted: bool) {
-        let can_be_read =
-            || files::read_once(&self.task, &RelPath::of(self.pid, "io"), &mut [0; 512]).is_ok();
-        if wanted && self.io_readable.is_none() {
-            self.io_readable = Some(can_be_read());
-        }
-        self.with_io = wanted && self.io_readable == Some(true);
+        self.with_io = wanted && self.io_readable;
     }
 
-    /// Whether I/O counters were requested but are unreadable.
+    /// Whether I/O counters are unreadable.
     pub(super) fn io_is_denied(&self) -> bool {
-        self.io_readable == Some(false)
+        !self.io_readable
     }
 
     /// Whether no block I/O delay has been seen yet.

@@ -116,9 +116,10 @@ fn what_the_kernel_does_not_tell_of_a_guest_is_absent() {
     let mut sensors = host.sensors();
     assert_eq!(tick(&mut sensors, 100)[0].blkio_ns, None);
     assert!(sensors.status()["blkio-delay of guests"].starts_with("unknown of 1 guests"));
+    // Said at once, so that `status` does not depend on what the guests have done since the daemon's start.
+    assert!(sensors.status()["storage"].starts_with("off: /proc/PID/io"));
     sensors.want_thread_io(100, true);
     assert_eq!(tick(&mut sensors, 100)[0].read_bytes, None);
-    assert!(sensors.status()["storage"].starts_with("off: /proc/PID/io"));
 }
 
 #[test]

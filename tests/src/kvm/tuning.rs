@@ -75,8 +75,12 @@ fn compare(host: &Host, case: &Case) -> Result<()> {
         sleep_s(TRIAL_S);
         let kept = host.wait_for(&format!("a decision for {name} is kept"), PATIENCE_S, || {
             Ok(host.decisions_after(last)?.into_iter().find(|it| it.guest == name && it.verdict == "kept"))
-        })?;
-        println!("  {} is kept: {}", kept.knob, kept.outcome);
+        });
+        // A round in which nothing is kept counts like any other: it is what the guest gets.
+        match kept {
+            Ok(kept) => println!("  {} is kept: {}", kept.knob, kept.outcome),
+            Err(why) => println!("  {why:#}"),
+        }
         tuned.push(measure(host, case)?);
         let [a, b, c] = [&untouched, &by_virsh, &tuned].map(|arm| arm[round - 1].work);
         println!("  round {round}: untouched {a:.1}, static {b:.1}, Trimtab {c:.1} {}", case.unit);

@@ -1,7 +1,5 @@
 //! The errors of this crate, and the D-Bus errors that they map to.
 
-use crate::image::{Digest, Tag};
-use crate::place::Capacity;
 use std::fmt::Display;
 use std::io;
 use std::path::PathBuf;
@@ -52,7 +50,7 @@ pub enum Error {
     #[error("{details}{}", if *is_final { "; nor will there be when the hosts are empty" } else { "" })]
     NoRoom { details: String, is_final: bool },
     #[error("only {0} are left for nodes")]
-    HostFull(Capacity),
+    HostFull(String),
     #[error(
         "{count} nodes on {host} do not fit into one message: use more hosts, fewer nodes or a shorter name"
     )]
@@ -67,13 +65,13 @@ pub enum Error {
     #[error("{0}")]
     NoImage(String),
     #[error("{0} is in use: trimtab-vc ls")]
-    ImageInUse(Tag),
+    ImageInUse(String),
     #[error("{} was corrupt and has been removed", .0.display())]
     CorruptBlob(PathBuf),
     #[error("the image was corrupted in transit")]
     CorruptTransfer,
     #[error("the image file {0} is missing on this host")]
-    MissingBlob(Digest),
+    MissingBlob(String),
 
     #[error("{0}")]
     Libvirt(String),

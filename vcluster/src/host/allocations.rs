@@ -147,7 +147,7 @@ impl Allocations {
             self.all.values().flat_map(|entry| entry.addresses.iter().copied()).collect();
         let addresses =
             self.range.free(&taken, count).filter(|_| free.fits(allocation.shape) as usize >= count);
-        let addresses = addresses.ok_or(Error::HostFull(free))?;
+        let addresses = addresses.ok_or_else(|| Error::HostFull(free.to_string()))?;
         let mut entry = Entry::new(allocation.clone());
         entry.extend(&allocation.nodes, &addresses, NodeState::Pending);
         self.insert(now_ms, entry);
@@ -166,7 +166,7 @@ impl Allocations {
     fn check_room(&self, shape: Shape, count: usize) -> Result<()> {
         let free = self.free();
         let fits = Capacity { addresses: u32::MAX, ..free }.fits(shape) as usize;
-        if fits < count { Err(Error::HostFull(free)) } else { Ok(()) }
+        if fits < count { Err(Error::HostFull(free.to_string())) } else { Ok(()) }
     }
 
     /// Adds a node from another host. `take` fetches its saved memory, if any; nothing changes if that fails.

@@ -231,7 +231,7 @@ impl Store {
             let Ok(file) = File::open(&path) else { continue };
             match file.try_lock() {
                 Ok(()) => locked.push((file, path)),
-                Err(TryLockError::WouldBlock) => return Err(Error::ImageInUse(tag.clone())),
+                Err(TryLockError::WouldBlock) => return Err(Error::ImageInUse(tag.to_string())),
                 Err(TryLockError::Error(error)) => return Err(error).context(path.display()),
             }
         }

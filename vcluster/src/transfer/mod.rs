@@ -141,7 +141,7 @@ impl Transfers {
             return Ok(());
         }
         let mut chain: VecDeque<SocketAddr> = sources.iter().copied().collect();
-        let mut why = Error::MissingBlob(blob.sha256);
+        let mut why = Error::MissingBlob(blob.sha256.to_string());
         // Corruption may have been passed down the chain, so retry ever closer to the origin.
         while !chain.is_empty() {
             match self.pull(blob, &mut chain, &progress).await {

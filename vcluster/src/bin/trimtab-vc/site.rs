@@ -2,11 +2,11 @@
 
 use crate::cli::SlurmArgs;
 use crate::output::{Failure, Output};
-use crate::slurm::PARTITION;
 use crate::slurm::check::{Finding, findings, wrapper};
-use crate::slurm::conf::{self, NodeSet, PROGRAMS, SETTINGS};
+use crate::slurm::conf::{self, NodeSet, SETTINGS};
 use crate::slurm::files::SiteFiles;
 use crate::slurm::tools::{expand, installed_version, live_config, nodes, partitions, slurm};
+use crate::slurm::{PARTITION, PROGRAMS};
 use trimtab_cli::table::table;
 
 /// Prints the lines for slurm.conf.

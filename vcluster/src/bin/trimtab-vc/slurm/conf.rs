@@ -1,17 +1,15 @@
 //! Generates the slurm.conf lines for on-demand nodes.
 
-use super::PARTITION;
-use super::check::{LiveConfig, Version};
 use super::files::SiteFiles;
+use super::live::{LiveConfig, Version};
+use super::{HEADER, PARTITION};
 use crate::output::Failure;
 use serde::Serialize;
 use std::collections::BTreeSet;
 use trimtab_vc::image;
 use trimtab_vc::record::Shape;
 
-/// Directory of the hooks that Slurm calls, each a link to `trimtab-vc power`.
-pub(crate) const PROGRAMS: &str = "/usr/libexec/trimtab-vc";
-/// The names of the programs in [`PROGRAMS`].
+/// The names of the programs in [`super::PROGRAMS`].
 pub(crate) const HOOKS: [&str; 4] = ["resume", "suspend", "fail", "ready"];
 
 /// How to treat a global setting at a site that has other nodes.
@@ -172,10 +170,6 @@ pub(crate) fn names(sets: &[NodeSet]) -> String {
 pub(crate) fn features(sets: &[NodeSet]) -> Vec<String> {
     sets.iter().map(|set| set.image.clone()).collect()
 }
-
-/// First line of the generated file, by which it is recognized later.
-pub(super) const HEADER: &str =
-    "# Nodes that exist only as long as jobs need them. In slurm.conf: Include trimtab.conf\n";
 
 /// The configuration for a Slurm with no other nodes, including all global settings.
 pub(crate) fn alone(sets: &[NodeSet], version: Version) -> String {

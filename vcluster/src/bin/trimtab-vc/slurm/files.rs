@@ -1,8 +1,7 @@
 //! Reads the site's slurm.conf, for what `scontrol` cannot tell: which settings are the site's own, and which would apply to new nodes.
 
-use super::check::Version;
-use super::conf::HEADER;
-use super::{PARTITION, field};
+use super::live::Version;
+use super::{HEADER, PARTITION, field};
 use std::path::Path;
 use trimtab_vc::error::{Context as _, Error, Result};
 

@@ -3,6 +3,7 @@
 pub(crate) mod check;
 pub(crate) mod conf;
 pub(crate) mod files;
+pub(crate) mod live;
 pub(crate) mod tools;
 
 use std::collections::BTreeMap;
@@ -11,6 +12,11 @@ use trimtab_vc::record::Shape;
 
 /// The partition of the virtual nodes. Nodes outside it are never touched.
 pub(crate) const PARTITION: &str = "virtual";
+/// Directory of the hooks that Slurm calls, each a link to `trimtab-vc power`.
+pub(crate) const PROGRAMS: &str = "/usr/libexec/trimtab-vc";
+/// First line of the generated file, by which it is recognized later.
+const HEADER: &str =
+    "# Nodes that exist only as long as jobs need them. In slurm.conf: Include trimtab.conf\n";
 
 /// The value of `key` in a line of `Key=value` pairs, as in slurm.conf and the output of `scontrol -o`.
 pub(crate) fn field<'a>(line: &'a str, key: &str) -> Option<&'a str> {

@@ -1,6 +1,7 @@
 //! Runs Slurm's command-line tools.
 
-use super::check::{LiveConfig, Partition, Partitions, Version, version};
+use super::check::{Partition, Partitions};
+use super::live::{LiveConfig, Version, version};
 use super::{Node, field};
 use std::io;
 use std::process::Stdio;

@@ -5,7 +5,8 @@
 //!     └──────────────────────ssh───────────────────────────────────────────────────────────────────────┘
 //! ```
 //!
-//! `image` stores what nodes boot. `address`, `network`, `place`, `host::allocations` and `service::quota` do no I/O.
+//! `image` stores what nodes boot. `lifecycle`, `address`, `network`, `place` and `host::allocations` do no I/O. `service` and `host`
+//! reach the world only through the traits in `machine`, `peers::Trimtabd` and `host::Hypervisor`.
 
 pub mod address;
 pub mod api;
@@ -13,6 +14,8 @@ pub mod config;
 pub mod error;
 pub mod host;
 pub mod image;
+mod lifecycle;
+pub mod machine;
 pub mod network;
 pub mod order;
 pub mod peers;
@@ -21,7 +24,6 @@ pub mod record;
 pub mod service;
 pub mod transfer;
 
-use error::{Context as _, Result};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Locks a mutex, ignoring poisoning: a panic in one cluster's task must not take down the others.
@@ -32,9 +34,4 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// For `skip_serializing_if`: older versions refuse fields that they do not know, and messages are limited in size.
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
-}
-
-/// `N` random bytes.
-fn random<const N: usize>() -> Result<[u8; N]> {
-    trimtab_client::host::random().context("cannot read random numbers")
 }

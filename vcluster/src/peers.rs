@@ -2,11 +2,15 @@
 //! or outside a cluster, there are no peers and no reservations.
 
 mod make_room;
+mod trimtabd;
 mod wake;
+
+pub use self::trimtabd::{Load, Members, Peer, Trimtabd, TrimtabdClient};
 
 use crate::config::Config;
 use crate::error::{Error, Result};
 use crate::locked;
+use crate::machine::Machine;
 use crate::order::{Answer, HostState, Order};
 use crate::place::{Capacity, Room};
 use futures_util::future::join_all;
@@ -14,12 +18,6 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use trimtab_client::Client;
-use trimtab_client::bus::Bus;
-use trimtab_client::proxy::{ClusterProxy, Error as BusError, OrdersProxy};
-use trimtab_client::records::PeerRecord;
-use zbus::Connection;
-use zbus::proxy::CacheProperties;
 
 /// Pause before asking again while trimtabd is not running.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -28,8 +26,7 @@ const ROOM_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// The other hosts of the Trimtab cluster.
 pub struct Peers {
-    bus: Bus,
-    connection: Connection,
+    trimtabd: Box<dyn Trimtabd>,
     directory: Mutex<Directory>,
 }
 
@@ -41,31 +38,15 @@ struct Directory {
     others: BTreeMap<String, (String, IpAddr)>,
 }
 
-fn address(text: &str) -> Option<IpAddr> {
-    text.parse::<SocketAddr>().ok().map(|address| address.ip())
-}
-
 impl Peers {
-    /// Uses the trimtabd on this bus.
-    pub fn new(bus: Bus, connection: Connection) -> Self {
-        Self { bus, connection, directory: Mutex::default() }
-    }
-
-    async fn orders(&self) -> Result<OrdersProxy<'static>, BusError> {
-        Ok(OrdersProxy::builder(&self.connection).cache_properties(CacheProperties::No).build().await?)
+    /// The peers that this trimtabd knows.
+    pub fn new(trimtabd: Box<dyn Trimtabd>) -> Self {
+        Self { trimtabd, directory: Mutex::default() }
     }
 
     /// Whether this host takes guests; `None` if trimtabd does not say.
     pub async fn host_state(&self) -> Option<HostState> {
-        let ask = async {
-            let proxy = ClusterProxy::builder(&self.connection).cache_properties(CacheProperties::No);
-            proxy.build().await?.admission().await
-        };
-        match tokio::time::timeout(RETRY_DELAY, ask).await.ok()?.ok()?.as_str() {
-            "open" => Some(HostState::Open),
-            "evacuating" => Some(HostState::Evacuating),
-            _ => Some(HostState::Cordoned),
-        }
+        tokio::time::timeout(RETRY_DELAY, self.trimtabd.host_state()).await.ok()?
     }
 
     /// The names of all peers, as of the last call of [`Peers::rooms`].
@@ -91,15 +72,13 @@ impl Peers {
     }
 
     /// Reloads the list of peers from trimtabd. Peers that share a name are ignored.
-    async fn refresh(&self) -> Vec<PeerRecord> {
-        let objects = async { Client::connect(&self.bus).await?.objects().await };
-        let Ok(objects) = objects.await else { return Vec::new() };
-        let mut peers = objects.peers;
-        let names: Vec<Option<String>> = peers.iter().map(|peer| peer.name.clone()).collect();
+    async fn refresh(&self) -> Vec<Peer> {
+        let Some(Members { address: own, mut peers }) = self.trimtabd.members().await else {
+            return Vec::new();
+        };
+        let names: Vec<String> = peers.iter().map(|peer| peer.name.clone()).collect();
         peers.retain(|peer| names.iter().filter(|name| **name == peer.name).count() == 1);
-        let entry =
-            |peer: &PeerRecord| Some((peer.name.clone()?, (peer.id.clone(), address(&peer.address)?)));
-        let own = objects.cluster.address.as_deref().and_then(address);
+        let entry = |peer: &Peer| Some((peer.name.clone(), (peer.id.clone(), peer.address?)));
         *locked(&self.directory) = Directory { own, others: peers.iter().filter_map(entry).collect() };
         peers
     }
@@ -122,13 +101,7 @@ impl Peers {
             self.refresh().await;
         }
         let id = id().ok_or_else(|| Error::Remote(format!("trimtabd knows no host {host}")))?;
-        match async { self.orders().await?.send(&id, &order.to_json()).await }.await {
-            Ok(answer) => Answer::parse(&answer),
-            Err(BusError::Failed(why) | BusError::NotAuthorized(why) | BusError::InvalidArgs(why)) => {
-                Err(Error::Remote(why))
-            }
-            Err(other) => Err(Error::Remote(other.to_string())),
-        }
+        Answer::parse(&self.trimtabd.send(&id, &order.to_json()).await?)
     }
 
     /// Reserves CPU and memory on this host for 10 s.
@@ -136,32 +109,25 @@ impl Peers {
     /// # Errors
     /// trimtabd has no room.
     pub async fn reserve(&self, name: &str, cores: f64, memory_mib: u64) -> Result<()> {
-        match async { self.orders().await?.reserve(name, cores, memory_mib).await }.await {
-            Err(BusError::Conflict(why)) => Err(Error::Remote(why)),
-            // Without trimtabd, nothing competes for the room.
-            _ => Ok(()),
-        }
+        self.trimtabd.reserve(name, cores, memory_mib).await
     }
 
     /// Cancels a reservation.
     pub async fn release(&self, name: &str) {
-        // If this fails, the reservation expires anyway.
-        drop(async { self.orders().await?.release(name).await }.await);
+        self.trimtabd.release(name).await;
     }
 
     /// Runs forever, passing orders from other hosts to `execute`.
-    pub async fn serve_orders<F>(self: Arc<Self>, execute: impl Fn(Order) -> F)
+    pub async fn serve_orders<F>(self: Arc<Self>, machine: Arc<Machine>, execute: impl Fn(Order) -> F)
     where
         F: Future<Output = Answer> + Send + 'static,
     {
         loop {
-            match async { self.orders().await?.next().await }.await {
-                Ok((number, order)) => {
-                    tokio::spawn(self.clone().answer(number, Order::parse(&order).map(&execute)));
+            match self.trimtabd.next_order().await {
+                Some((number, order)) => {
+                    machine.spawn(self.clone().answer(number, Order::parse(&order).map(&execute)));
                 }
-                // The long poll timed out.
-                Err(BusError::Failed(_)) => {}
-                Err(_) => tokio::time::sleep(RETRY_DELAY).await,
+                None => tokio::time::sleep(RETRY_DELAY).await,
             }
         }
     }
@@ -171,21 +137,20 @@ impl Peers {
             Ok(answer) => answer.await,
             Err(why) => Answer::Refused(why.to_string()),
         };
-        // If the answer is lost, the sender retries.
-        drop(async { self.orders().await?.answer(number, &answer.into_json()).await }.await);
+        self.trimtabd.answer(number, &answer.into_json()).await;
     }
 }
 
 /// A peer's capacity according to trimtabd, leaving a tenth of its memory to the host. `None` if it accepts no guests.
-fn estimate(peer: &PeerRecord, config: &Config) -> Option<Room> {
-    let host = peer.name.clone().filter(|_| peer.admission.as_deref() == Some("open"))?;
+fn estimate(peer: &Peer, config: &Config) -> Option<Room> {
+    let (host, load) = (peer.name.clone(), peer.load?);
     let addresses = config.range(&host).map_or(config.count, |range| range.count);
     let capacity = |cpus: f64, memory_mib| Capacity {
         vcpus: (cpus * config.vcpus_per_cpu + 1e-6) as u32,
         memory_mib,
         addresses,
     };
-    let free_mib = peer.memory_free_mib?.saturating_sub(peer.memory_mib? / 10);
-    let free = capacity(peer.cpus? - peer.cpus_wanted?, free_mib);
-    Some(Room { host, free, total: capacity(peer.cpus?, peer.memory_mib? * 9 / 10) })
+    let free_mib = load.memory_free_mib.saturating_sub(load.memory_mib / 10);
+    let free = capacity(load.cpus - load.cpus_wanted, free_mib);
+    Some(Room { host, free, total: capacity(load.cpus, load.memory_mib * 9 / 10) })
 }

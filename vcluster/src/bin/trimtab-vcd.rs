@@ -4,7 +4,6 @@ use anyhow::Context as _;
 use clap::Parser;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
@@ -12,9 +11,10 @@ use trimtab_client::auth::{AuthConfig, Authorizer};
 use trimtab_client::bus::Bus;
 use trimtab_client::systemd::is_restarting;
 use trimtab_vc::config::{self, Config};
-use trimtab_vc::host::{Dirs, Host};
+use trimtab_vc::host::{Hardware, Host, LibvirtClient};
 use trimtab_vc::image::{self, Store};
-use trimtab_vc::peers::Peers;
+use trimtab_vc::machine::{Dirs, Machine};
+use trimtab_vc::peers::TrimtabdClient;
 use trimtab_vc::service::{Service, serve};
 
 /// The service's systemd unit.
@@ -92,19 +92,13 @@ async fn run(cli: Cli, config: Config, name: String) -> anyhow::Result<()> {
     let (mut term, mut int) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     let store = Store::open(&cli.images)?;
     let bus = cli.bus.builder().method_timeout(CALL_TIMEOUT).build().await.context(cli.bus.described())?;
-    let peers = Arc::new(Peers::new(cli.bus.clone(), bus.clone()));
-    let libvirt = cli.bus.builder().build().await.context(cli.bus.described())?;
-    let dirs = Dirs { run: cli.run_dir, state: cli.state_dir };
-    let host = Arc::new(Host::new(name, config.clone(), store.clone(), dirs, peers.clone(), libvirt)?);
-    host.adopt();
-    tokio::spawn(host.clone().maintain());
-    let parks_at_shutdown = config.park.at_shutdown;
-    let service = Arc::new(Service::new(config, store, host.clone(), peers.clone(), bus.clone()));
-    service.adopt();
-    let executor = service.clone();
-    tokio::spawn(peers.serve_orders(move |order| executor.clone().execute(order)));
+    let trimtabd = TrimtabdClient::new(cli.bus.clone(), bus.clone());
+    let libvirt = LibvirtClient::new(cli.bus.builder().build().await.context(cli.bus.described())?);
+    let machine = Machine::local(name, Dirs { run: cli.run_dir, state: cli.state_dir }, store, bus.clone())?;
+    let (hardware, parks_at_shutdown) = (Hardware::read(&config)?, config.park.at_shutdown);
+    let service = Service::launch(config, hardware, machine, Box::new(trimtabd), Box::new(libvirt))?;
     let auth = Authorizer::new(AuthConfig::for_bus(&cli.bus, GROUP));
-    serve(service.clone(), auth).await.context("cannot offer org.trimtab1.vcluster")?;
+    serve(service.clone(), &bus, auth).await.context("cannot offer org.trimtab1.vcluster")?;
     // Does nothing when not started by systemd.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
     tokio::select! {
@@ -119,8 +113,5 @@ async fn run(cli: Cli, config: Config, name: String) -> anyhow::Result<()> {
         )]);
     }
     service.stop(is_restarting).await;
-    if !is_restarting {
-        host.stop().await;
-    }
     Ok(())
 }

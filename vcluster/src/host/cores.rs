@@ -1,17 +1,53 @@
-//! Counts the host's cores and assigns new guests to NUMA nodes.
+//! Counts the host's cores and memory, and assigns new guests to NUMA nodes.
 
+use crate::config::Config;
+use crate::error::{Context as _, Result};
 use crate::place::Capacity;
 use crate::record::Shape;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::io;
 use std::path::Path;
 use trimtab_client::host::topology;
 
-/// The host's NUMA nodes, and the guests confined to each.
+/// What a host has for nodes.
 #[derive(Debug)]
+pub struct Hardware {
+    pub(super) cores: Cores,
+    /// The total for all nodes.
+    pub(super) limit: Shape,
+}
+
+impl Hardware {
+    /// A host with one NUMA node, and this total for all nodes.
+    pub fn uniform(limit: Shape) -> Self {
+        Self { cores: Cores::default(), limit }
+    }
+
+    /// This host: `vcpus_per_cpu` for each CPU, and 90 % of the memory.
+    ///
+    /// # Errors
+    /// /proc/meminfo is unreadable.
+    pub fn read(config: &Config) -> Result<Self> {
+        let cores = Cores::read(Path::new("/sys"), config.threads, config.vcpus_per_cpu);
+        // The service and its guests may be restricted to a subset of the CPUs.
+        let cpus = std::thread::available_parallelism()
+            .map_or(cores.count, |most| cores.count.min(usize::from(most) as u32));
+        let text = std::fs::read_to_string("/proc/meminfo").context("/proc/meminfo")?;
+        let total = text
+            .lines()
+            .find_map(|line| line.strip_prefix("MemTotal:")?.split_whitespace().next()?.parse().ok());
+        let total_kib: u64 = total.ok_or(io::ErrorKind::NotFound).context("MemTotal in /proc/meminfo")?;
+        let vcpus = (f64::from(cpus) * config.vcpus_per_cpu) as u32;
+        Ok(Self { cores, limit: Shape { vcpus, memory_mib: total_kib / 1024 * 9 / 10 } })
+    }
+}
+
+/// The host's NUMA nodes, and the guests confined to each.
+#[derive(Debug, Default)]
 pub(super) struct Cores {
     /// How many CPUs the host has for nodes.
-    pub(super) count: u32,
+    count: u32,
     nodes: Vec<NumaNode>,
     /// NUMA node and size of each confined guest, by UUID.
     pub(super) assigned: BTreeMap<String, (u32, Shape)>,
@@ -29,7 +65,7 @@ pub(super) struct NumaNode {
 
 impl Cores {
     /// Reads the topology from sysfs. With `threads`, every SMT thread counts as a CPU; otherwise every core.
-    pub(super) fn read(sys: &Path, threads: bool, vcpus_per_cpu: f64) -> Self {
+    fn read(sys: &Path, threads: bool, vcpus_per_cpu: f64) -> Self {
         let topology = topology::read(sys, None);
         let counted = || topology.cpus.iter().filter(|cpu| threads || cpu.core == cpu.cpu);
         let nodes = topology.nodes.iter().map(|node| {

@@ -3,6 +3,7 @@
 mod allocations;
 pub mod console;
 mod cores;
+mod hypervisor;
 mod libvirt;
 mod moves;
 mod park;
@@ -10,33 +11,33 @@ mod persist;
 mod run;
 mod xml;
 
+pub use crate::machine::Dirs;
+pub use cores::Hardware;
+pub use hypervisor::Hypervisor;
+pub use libvirt::LibvirtClient;
+
 use crate::config::Config;
-use crate::error::{Context as _, Error, Result};
-use crate::image::{self, Store};
+use crate::error::{Error, Result};
+use crate::image;
 use crate::locked;
+use crate::machine::Machine;
 use crate::network::Network;
-use crate::order::{self, Allocation, Answer, HostState, Order, Status};
+use crate::order::{Allocation, Answer, HostState, Order, Status};
 use crate::peers::Peers;
 use crate::place::Room;
-use crate::record::{NodeState, Shape};
-use crate::transfer::Transfers;
+use crate::record::NodeState;
 use allocations::{Allocations, Entry};
 use cores::Cores;
 use futures_util::future::join_all;
-use libvirt::Libvirt;
-pub(crate) use persist::{delete, load, save};
+use hypervisor::Queued;
 use std::collections::BTreeMap;
 use std::fs;
-use std::io;
 use std::net::Ipv4Addr;
-use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
-use tokio::net::TcpListener;
+use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
-use zbus::Connection;
 
 /// How often to renew a reservation, which trimtabd drops after 10 s.
 const RENEW_INTERVAL: Duration = Duration::from_secs(3);
@@ -52,25 +53,13 @@ pub struct Host {
     config: Config,
     network: Network,
     prefix: u8,
-    store: Store,
-    transfers: Arc<Transfers>,
+    machine: Arc<Machine>,
     peers: Arc<Peers>,
-    pub(crate) dirs: Dirs,
     state: Mutex<HostState>,
-    libvirt: Libvirt,
-    start: Instant,
+    libvirt: Queued,
     allocations: Mutex<Allocations>,
     cores: Mutex<Cores>,
     tasks: Mutex<BTreeMap<String, Task>>,
-}
-
-/// Where the service keeps its files.
-#[derive(Clone, Debug)]
-pub struct Dirs {
-    /// The nodes' boot files, and the state needed after a restart of the service.
-    pub run: PathBuf,
-    /// The state needed after a reboot; created on first use.
-    pub state: PathBuf,
 }
 
 /// Handles to the background tasks of one allocation.
@@ -101,42 +90,35 @@ impl Host {
         Network::new(config).map(drop)
     }
 
-    /// Sets up the host. `bus` is for libvirt-dbus, and must not time out calls.
+    /// Sets up the host.
     ///
     /// # Errors
-    /// The configuration is invalid for this host, or the directory cannot be created.
+    /// The configuration is invalid for this host.
     pub fn new(
-        name: String,
         config: Config,
-        store: Store,
-        dirs: Dirs,
+        Hardware { cores, limit }: Hardware,
+        machine: Arc<Machine>,
         peers: Arc<Peers>,
-        bus: Connection,
+        libvirt: Box<dyn Hypervisor>,
     ) -> Result<Self> {
-        let (range, network) = (config.range(&name)?, Network::new(&config)?);
-        let cores = Cores::read(Path::new("/sys"), config.threads, config.vcpus_per_cpu);
-        fs::create_dir_all(&dirs.run).context(dirs.run.display())?;
-        let limit = host_limit(cores.count, config.vcpus_per_cpu)?;
+        let (range, network) = (config.range(&machine.name)?, Network::new(&config)?);
         Ok(Self {
+            name: machine.name.clone(),
             allocations: Mutex::new(Allocations::new(range, limit, 2 * config.park.limit_s())),
             cores: Mutex::new(cores),
             network,
             prefix: range.prefix,
-            libvirt: Libvirt::new(bus),
-            start: Instant::now(),
+            libvirt: Queued::new(libvirt),
             tasks: Mutex::default(),
-            transfers: Arc::new(Transfers::new(store.clone())),
-            dirs,
             state: Mutex::default(),
+            machine,
             peers,
-            name,
             config,
-            store,
         })
     }
 
     fn now_ms(&self) -> u64 {
-        self.start.elapsed().as_millis() as u64
+        self.machine.now().uptime.as_millis() as u64
     }
 
     /// This host's free and total capacity for nodes.
@@ -186,7 +168,7 @@ impl Host {
     fn wake(self: &Arc<Self>, cluster: &str) {
         let start = || {
             let wake = Arc::new(Notify::new());
-            let done = tokio::spawn(self.clone().run_allocation(cluster.to_owned(), wake.clone()));
+            let done = self.machine.spawn(self.clone().run_allocation(cluster.to_owned(), wake.clone()));
             Task { wake, done, files: Vec::new(), consoles: BTreeMap::new() }
         };
         locked(&self.tasks).entry(cluster.to_owned()).or_insert_with(start).wake.notify_one();
@@ -205,7 +187,7 @@ impl Host {
         let mut names = allocation.nodes.iter().chain([&allocation.cluster]);
         names.try_for_each(|name| image::name(name).map(drop))?;
         self.check_not_stopping()?;
-        allocation.check_clock(order::now_s())?;
+        allocation.check_clock(self.machine.system.unix_s())?;
         if allocation.shared && self.config.shared.is_empty() {
             return Err(Error::key("shared", "not set in this host's vcluster.toml"));
         }
@@ -219,7 +201,7 @@ impl Host {
         let (addresses, is_new) = locked(&self.allocations).prepare(self.now_ms(), &allocation)?;
         if is_new {
             self.wake(&allocation.cluster);
-            tokio::spawn(self.clone().renew_reservation(allocation.cluster));
+            self.machine.spawn(self.clone().renew_reservation(allocation.cluster));
         }
         Ok(addresses)
     }
@@ -248,7 +230,7 @@ impl Host {
     async fn end(self: &Arc<Self>, cluster: &str) -> Answer {
         let uuids = locked(&self.allocations).begin_teardown(cluster);
         if let Some(uuids) = uuids {
-            tokio::spawn(self.clone().tear_down(cluster.to_owned(), uuids));
+            self.machine.spawn(self.clone().tear_down(cluster.to_owned(), uuids));
         }
         for _ in 0..40 {
             if !locked(&self.allocations).contains(cluster) {
@@ -286,15 +268,15 @@ impl Host {
         self.peers.release(&cluster).await;
         join_all(uuids.iter().map(|uuid| self.destroy(uuid))).await;
         locked(&self.cores).assigned.retain(|uuid, _| !uuids.contains(uuid));
-        self.node_dirs().for_each(|dir| remove(&dir.join(&cluster)));
-        delete(&self.durable_file(&cluster));
+        self.node_dirs().for_each(|dir| self.machine.files.delete_dir(&dir.join(&cluster)));
+        self.machine.files.delete(&self.durable_file(&cluster));
         locked(&self.allocations).remove(&cluster);
         tracing::info!(cluster, "removed from this host");
     }
 
     /// The directories that have a subdirectory for each allocation.
     fn node_dirs(&self) -> impl Iterator<Item = PathBuf> {
-        self.park_dir(&self.name).into_iter().chain([self.dirs.run.clone()])
+        self.park_dir(&self.name).into_iter().chain([self.machine.dirs.run.clone()])
     }
 
     async fn destroy(&self, uuid: &str) {
@@ -307,12 +289,7 @@ impl Host {
 
     /// Runs forever: serves images, tears down expired allocations, and cleans up after earlier runs of the service.
     pub async fn maintain(self: Arc<Self>) {
-        match TcpListener::bind((Ipv4Addr::UNSPECIFIED, self.config.port)).await {
-            Ok(listener) => drop(tokio::spawn(self.transfers.clone().serve(listener))),
-            Err(error) => {
-                tracing::error!("port {}: {error}; no other host gets images from here", self.config.port);
-            }
-        }
+        self.machine.images.serve(self.config.port).await;
         for second in 0_u64.. {
             self.update_state().await;
             let late = locked(&self.allocations).expired(self.now_ms());
@@ -322,7 +299,7 @@ impl Host {
             }
             if second % CLEANUP_INTERVAL_S == 0 {
                 self.remove_orphans().await;
-                if let Err(error) = self.store.evict(self.config.cache_gib << 30) {
+                if let Err(error) = self.machine.images.evict(self.config.cache_gib << 30) {
                     tracing::warn!(%error, "the cache of images could not be cleaned");
                 }
             }
@@ -344,40 +321,14 @@ impl Host {
             }
             Err(error) => tracing::warn!(%error, "cannot look for orphaned nodes"),
         }
-        let entries = self.node_dirs().flat_map(fs::read_dir).flatten().flatten();
-        let is_known = |entry: &fs::DirEntry| {
-            entry.file_name().to_str().is_some_and(|name| locked(&self.allocations).contains(name))
-        };
-        // Plain files belong to `service::persist`.
-        let stale = entries.filter(|entry| entry.path().is_dir() && !is_known(entry));
-        stale.for_each(|entry| remove(&entry.path()));
-    }
-}
-
-fn remove(path: &Path) {
-    match fs::remove_dir_all(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            tracing::error!("{}: {error}", path.display());
+        let files = &self.machine.files;
+        for path in self.node_dirs().flat_map(|dir| files.list(&dir)) {
+            let name = path.file_name().and_then(|name| name.to_str());
+            let is_known = name.is_some_and(|name| locked(&self.allocations).contains(name));
+            // Plain files belong to `service::persist`.
+            if !is_known && files.metadata(&path).is_some_and(|it| it.is_dir) {
+                files.delete_dir(&path);
+            }
         }
-        _ => {}
     }
-}
-
-/// Creates a directory that qemu can traverse, but not list.
-fn create_dir(path: &Path) -> Result<()> {
-    let created = fs::DirBuilder::new().recursive(true).mode(0o711).create(path);
-    created
-        .and_then(|()| fs::set_permissions(path, fs::Permissions::from_mode(0o711)))
-        .context(path.display())
-}
-
-/// The total for all nodes on this host: `vcpus_per_cpu` for each CPU, and 90 % of the memory.
-fn host_limit(cores: u32, vcpus_per_cpu: f64) -> Result<Shape> {
-    // The service and its guests may be restricted to a subset of the CPUs.
-    let cpus = std::thread::available_parallelism().map_or(cores, |most| cores.min(usize::from(most) as u32));
-    let text = fs::read_to_string("/proc/meminfo").context("/proc/meminfo")?;
-    let total =
-        text.lines().find_map(|line| line.strip_prefix("MemTotal:")?.split_whitespace().next()?.parse().ok());
-    let total_kib: u64 = total.ok_or(io::ErrorKind::NotFound).context("MemTotal in /proc/meminfo")?;
-    Ok(Shape { vcpus: (f64::from(cpus) * vcpus_per_cpu) as u32, memory_mib: total_kib / 1024 * 9 / 10 })
 }

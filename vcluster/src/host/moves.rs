@@ -2,14 +2,13 @@
 
 use super::allocations::Entry;
 use super::park::{check_cpu, cpu_file};
-use super::{Host, create_dir, libvirt, xml};
+use super::{Host, xml};
 use crate::error::{Context as _, Error, Result};
 use crate::locked;
+use crate::machine::{Machine, Write};
 use crate::order::{Allocation, Arrival, HostState};
 use crate::record::NodeState;
-use std::fs;
 use std::sync::Arc;
-use trimtab_client::host::host_cpu;
 
 /// The first libvirt that we know to migrate virtiofs (`qemuMigrationSrcIsAllowed`); 9.0 refuses.
 const MIGRATES_VIRTIOFS: u64 = 11;
@@ -50,31 +49,33 @@ impl Host {
                 "nodes with shared directories can move only with libvirt 11 or later",
             ));
         }
-        let cluster = &allocation.cluster;
+        let (cluster, Machine { files, system, .. }) = (&allocation.cluster, &*self.machine);
         let take = |node: &str| {
             let host =
                 arrival.saved_by.as_deref().filter(|host| !host.contains('/') && !host.starts_with('.'));
             let host = host.ok_or(Error::BadRequest("not a host name"))?;
             let (from, to) =
                 (self.memory_file(host, cluster, node)?, self.memory_file(&self.name, cluster, node)?);
-            if !from.exists() && !to.exists() {
+            if !files.exists(&from) && !files.exists(&to) {
                 return Err(Error::key(
                     "park.dir",
                     format!("not shared with {host}, which has saved {node}"),
                 ));
             }
-            to.parent().map(create_dir).transpose()?;
-            if to.exists() {
+            to.parent().map(|dir| files.create_dir(dir)).transpose()?;
+            if files.exists(&to) {
                 return Ok(());
             }
-            check_cpu(&from, &host_cpu(), self.config.accel.is_kvm())
+            check_cpu(files.load(&cpu_file(&from)).as_ref(), &system.cpu(), self.config.accel.is_kvm())
                 .map_err(|why| Error::OtherCpu { node: node.to_owned(), why })?;
             // The node has not run here, so a third host has to compare itself with the first.
-            if cpu_file(&from).exists() {
-                fs::copy(cpu_file(&from), cpu_file(&to)).context(to.display())?;
+            if files.exists(&cpu_file(&from)) {
+                let note = files.read(&cpu_file(&from));
+                note.and_then(|note| files.write(&cpu_file(&to), &note, Write::Plain))
+                    .context(to.display())?;
             }
-            fs::rename(&from, &to).context(from.display())?;
-            super::delete(&cpu_file(&from));
+            files.rename(&from, &to).context(from.display())?;
+            files.delete(&cpu_file(&from));
             Ok(())
         };
         locked(&self.allocations).receive(self.now_ms(), allocation, arrival, take)?;
@@ -121,10 +122,11 @@ impl Host {
             task.consoles.remove(&index);
         }
         set(NodeState::Away)?;
-        let gone =
-            self.libvirt.running().await.and_then(|guests| {
-                if guests.contains(&libvirt::path(uuid)) { Err(is_here()) } else { Ok(()) }
-            });
+        let gone = self
+            .libvirt
+            .active()
+            .await
+            .and_then(|guests| if guests.contains(uuid) { Err(is_here()) } else { Ok(()) });
         if gone.is_err() {
             return set(state).and(gone);
         }

@@ -3,17 +3,18 @@
 //!
 //! Every step follows from a node's recorded state and from what libvirt has, so it can be repeated after any crash.
 
+use super::Host;
 use super::allocations::Entry;
-use super::{Host, create_dir, delete};
 use crate::error::{Context as _, Error, Result};
 use crate::locked;
+use crate::machine::Write;
 use crate::order::{Directive, Goal, HostState};
 use crate::record::NodeState;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-use trimtab_client::host::{Cpu, host_cpu};
+use trimtab_client::host::Cpu;
 
 /// What a saved node takes besides its memory: libvirt's header and the state of devices.
 const OVERHEAD_MIB: u64 = 8;
@@ -26,8 +27,8 @@ pub(super) fn cpu_file(memory: &Path) -> PathBuf {
 }
 
 /// Checks that a node which another host has saved finds here all of the CPU that it had there.
-pub(super) fn check_cpu(memory: &Path, own: &Cpu, is_kvm: bool) -> std::result::Result<(), String> {
-    match std::fs::read(cpu_file(memory)).ok().and_then(|bytes| serde_json::from_slice::<Cpu>(&bytes).ok()) {
+pub(super) fn check_cpu(saved: Option<&Cpu>, own: &Cpu, is_kvm: bool) -> std::result::Result<(), String> {
+    match saved {
         Some(saved) => saved.fits(own),
         None if is_kvm => {
             Err("the CPU that it ran on is not recorded, so only its own host can restore it".to_owned())
@@ -53,7 +54,7 @@ impl Host {
     /// Checks that the disk has room for a cluster's nodes, and for those that are being saved already.
     pub(super) fn check_park(&self, cluster: &str) -> Result<()> {
         let (dir, entry) = (self.park_dir(&self.name)?, self.entry(cluster)?);
-        create_dir(&dir.join(cluster))?;
+        self.machine.files.create_dir(&dir.join(cluster))?;
         let size = |entry: &Entry| {
             let unsaved = entry.count(&[NodeState::Up, NodeState::Paused]) as u64;
             unsaved * (entry.allocation.shape.memory_mib + OVERHEAD_MIB)
@@ -61,8 +62,7 @@ impl Host {
         let allocations = locked(&self.allocations);
         let others = allocations.entries().filter(|other| other.goal() != Goal::Running);
         let needed_mib = others.chain([&entry]).map(size).sum();
-        let disk = rustix::fs::statvfs(&dir).context(dir.display())?;
-        let free_mib = disk.f_bavail.saturating_mul(disk.f_frsize) >> 20;
+        let free_mib = self.machine.files.free_mib(&dir).context(dir.display())?;
         if free_mib < needed_mib {
             return Err(Error::DiskTooSmall { dir: self.config.park.dir.clone(), needed_mib, free_mib });
         }
@@ -76,7 +76,7 @@ impl Host {
         if was_parked && !is_parked && before.present() > 0 {
             self.check_not_stopping()?;
             self.reserve(&before.allocation, before.present()).await?;
-            tokio::spawn(self.clone().renew_reservation(cluster.to_owned()));
+            self.machine.spawn(self.clone().renew_reservation(cluster.to_owned()));
         }
         let begins_parking = before.goal() == Goal::Running && directive.goal != Goal::Running;
         locked(&self.allocations).direct(cluster, directive)?;
@@ -102,7 +102,7 @@ impl Host {
         exists: bool,
         can_start: bool,
     ) -> Result<NodeState> {
-        let (uuid, state) = (&entry.uuids[index], entry.status.nodes[index].0);
+        let (uuid, state, files) = (&entry.uuids[index], entry.status.nodes[index].0, &self.machine.files);
         let file = self.memory_file(&self.name, &entry.allocation.cluster, &entry.allocation.nodes[index]);
         match (state, exists, entry.goal()) {
             (NodeState::Up, true, _) => {
@@ -112,18 +112,20 @@ impl Host {
             }
             (NodeState::Paused, true, Goal::Running) => {
                 self.libvirt.resume(uuid).await?;
-                file.iter().flat_map(|file| [cpu_file(file), file.clone()]).for_each(|file| delete(&file));
+                file.iter()
+                    .flat_map(|file| [cpu_file(file), file.clone()])
+                    .for_each(|file| files.delete(&file));
                 Ok(NodeState::Up)
             }
             (NodeState::Paused, true, Goal::Saved | Goal::Parked) => {
                 let file = file?;
-                file.parent().map(create_dir).transpose()?;
-                let (note, cpu) = (cpu_file(&file), serde_json::json!(host_cpu()).to_string());
-                std::fs::write(&note, cpu).context(note.display())?;
+                file.parent().map(|dir| files.create_dir(dir)).transpose()?;
+                let (note, cpu) = (cpu_file(&file), serde_json::json!(self.machine.system.cpu()).to_string());
+                files.write(&note, cpu.as_bytes(), Write::Plain).context(note.display())?;
                 self.libvirt.save(uuid, &file).await.map(|()| NodeState::Saved)
             }
             // A save has finished without us. libvirt refuses to restore a file that is incomplete.
-            (NodeState::Paused, false, _) if file.as_ref().is_ok_and(|file| file.exists()) => {
+            (NodeState::Paused, false, _) if file.as_ref().is_ok_and(|file| files.exists(file)) => {
                 Ok(NodeState::Saved)
             }
             (NodeState::Paused, false, _) => Ok(NodeState::Down),
@@ -158,13 +160,10 @@ mod tests {
 
     #[test]
     fn a_saved_node_needs_all_of_the_cpu_that_it_had() {
-        let dir = tempfile::tempdir().unwrap();
-        let memory = dir.path().join("n.save");
         let [old, new] =
             ["sse", "sse avx512_vnni"].map(|flags| Cpu::parse(&format!("model : 85\nflags : {flags}")));
-        assert!(check_cpu(&memory, &new, true).is_err() && check_cpu(&memory, &new, false).is_ok());
-        std::fs::write(cpu_file(&memory), serde_json::to_vec(&new).unwrap()).unwrap();
-        assert_eq!(check_cpu(&memory, &new, true), Ok(()));
-        assert!(check_cpu(&memory, &old, true).unwrap_err().contains("lacks avx512_vnni"));
+        assert!(check_cpu(None, &new, true).is_err() && check_cpu(None, &new, false).is_ok());
+        assert_eq!(check_cpu(Some(&new), &new, true), Ok(()));
+        assert!(check_cpu(Some(&new), &old, true).unwrap_err().contains("lacks avx512_vnni"));
     }
 }

@@ -2,22 +2,19 @@
 
 use super::allocations::Entry;
 use super::console::Console;
-use super::{Host, create_dir, delete, libvirt, xml};
+use super::{Host, xml};
 use crate::error::{Context as _, Error, Result};
-use crate::image::Blob;
 use crate::locked;
+use crate::machine::{ConsoleOutput, Held, Write};
 use crate::order::{Allocation, BootConfig, Goal};
 use crate::record::NodeState;
+use futures_util::StreamExt as _;
 use futures_util::future::{join, join_all};
-use std::fs::{File, OpenOptions};
-use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncReadExt as _;
-use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -50,6 +47,7 @@ impl Host {
                     }
                 };
                 let fetched = tokio::select! {
+                    biased;
                     () = ending => return,
                     fetched = self.fetch_image(&entry.allocation) => fetched,
                 };
@@ -88,9 +86,9 @@ impl Host {
             locked(&self.allocations).update(cluster, |entry| entry.status.error = None);
             return Ok(false);
         }
-        let guests = self.libvirt.running().await?;
+        let guests = self.libvirt.active().await?;
         let step = async |index: usize| {
-            let exists = guests.contains(&libvirt::path(&entry.uuids[index]));
+            let exists = guests.contains(&entry.uuids[index]);
             let state = match entry.status.nodes[index].0 {
                 NodeState::Up if !exists => NodeState::Down,
                 NodeState::Expected | NodeState::Arriving => self.expect(&entry, index, exists).await?,
@@ -135,7 +133,7 @@ impl Host {
     }
 
     /// Downloads missing image files and verifies all of them. The returned handles protect them from removal.
-    async fn fetch_image(&self, allocation: &Allocation) -> Result<Vec<File>> {
+    async fn fetch_image(&self, allocation: &Allocation) -> Result<Vec<Held>> {
         let mut held = Vec::new();
         let (total, mut received) = (allocation.image.size().max(1), 0);
         let progress = |received: u64| {
@@ -144,14 +142,14 @@ impl Host {
                 .update(&allocation.cluster, |entry| entry.status.image_percent = percent);
         };
         for blob in allocation.image.blobs() {
-            let file = match self.hold(blob).await {
+            let file = match self.machine.images.hold(blob).await {
                 Ok(file) => file,
                 Err(why) => {
                     tracing::info!(cluster = allocation.cluster, %why, "fetches a file of its image");
                     // Report 100 % only after verification.
                     let almost = |have: u64| progress((received + have).min(total - 1));
-                    self.transfers.get(&blob, &allocation.sources, almost).await?;
-                    self.hold(blob).await?
+                    self.machine.images.download(blob, &allocation.sources, &almost).await?;
+                    self.machine.images.hold(blob).await?
                 }
             };
             held.push(file);
@@ -161,11 +159,6 @@ impl Host {
         Ok(held)
     }
 
-    async fn hold(&self, blob: Blob) -> Result<File> {
-        let store = self.store.clone();
-        tokio::task::spawn_blocking(move || store.hold(&blob)).await.context("cannot verify the image")?
-    }
-
     fn shared(&self, entry: &Entry) -> &[PathBuf] {
         if entry.allocation.shared { &self.config.shared } else { &[] }
     }
@@ -173,14 +166,14 @@ impl Host {
     /// Writes the boot files, readable only by their owner. libvirt hands them over to qemu's user.
     pub(super) fn write_boot_files(self: &Arc<Self>, cluster: &str, boot_config: &BootConfig) {
         let Some(entry) = self.entry(cluster).ok().filter(|entry| entry.status.needs_boot) else { return };
-        let (dir, files) = (self.dirs.run.join(cluster), boot_files(boot_config, self.shared(&entry)));
+        let (dir, files) =
+            (self.machine.dirs.run.join(cluster), boot_files(boot_config, self.shared(&entry)));
         let write = |(name, bytes): &(&str, Vec<u8>)| {
             let path = dir.join(name);
-            delete(&path);
-            let file = OpenOptions::new().write(true).create_new(true).mode(0o400).open(&path);
-            file.and_then(|mut file| file.write_all(bytes)).context(path.display())
+            self.machine.files.delete(&path);
+            self.machine.files.write(&path, bytes, Write::Secret).context(path.display())
         };
-        let written = create_dir(&dir).and_then(|()| files.iter().try_for_each(write));
+        let written = self.machine.files.create_dir(&dir).and_then(|()| files.iter().try_for_each(write));
         locked(&self.allocations).update(cluster, |entry| match written {
             Ok(()) => entry.status.needs_boot = false,
             Err(why) if entry.count(&[NodeState::Pending]) > 0 => entry.status.fault = Some(why.to_string()),
@@ -213,9 +206,9 @@ impl Host {
             config: &self.config,
             files: &files,
             shared: self.shared(entry),
-            dir: &self.dirs.run.join(cluster),
+            dir: &self.machine.dirs.run.join(cluster),
         };
-        let prepare = || self.listen(entry, index).map(|()| xml::domain(&node, image, &self.store));
+        let prepare = || self.listen(entry, index).map(|()| xml::domain(&node, image, &*self.machine.images));
         if let Err(why) = self.libvirt.create(Duration::from_secs(self.config.boot_s), prepare).await {
             let down = (NodeState::Down, why.to_string());
             locked(&self.allocations).update(cluster, |entry| entry.status.nodes[index] = down);
@@ -230,26 +223,26 @@ impl Host {
         if task.consoles.contains_key(&index) {
             return Ok(());
         }
-        let dir = self.dirs.run.join(cluster);
+        let dir = self.machine.dirs.run.join(cluster);
         let path = dir.join(format!("{}.console", entry.allocation.nodes[index]));
-        create_dir(&dir)?;
-        delete(&path);
-        let socket = UnixListener::bind(&path).context(path.display())?;
+        self.machine.files.create_dir(&dir)?;
+        self.machine.files.delete(&path);
+        let mut socket = self.machine.system.listen(&path).context(path.display())?;
         let (host, cluster) = (self.clone(), cluster.clone());
         let accept = async move {
-            while let Ok((stream, _)) = socket.accept().await {
+            while let Some(stream) = socket.next().await {
                 let mut following = pin!(host.follow_console(&cluster, index, stream));
                 if timeout(Duration::from_secs(host.config.boot_s) / 2, &mut following).await.is_err() {
                     join(following, host.reset_if_hung(&cluster, index)).await;
                 }
             }
         };
-        task.consoles.insert(index, Listener { task: tokio::spawn(accept), is_connected: false });
+        task.consoles.insert(index, Listener { task: self.machine.spawn(accept), is_connected: false });
         Ok(())
     }
 
     /// Follows a console until its qemu exits.
-    async fn follow_console(&self, cluster: &str, index: usize, mut stream: UnixStream) {
+    async fn follow_console(&self, cluster: &str, index: usize, mut stream: ConsoleOutput) {
         let set_connected = |is_connected| {
             let mut tasks = locked(&self.tasks);
             if let Some(console) = tasks.get_mut(cluster).and_then(|task| task.consoles.get_mut(&index)) {

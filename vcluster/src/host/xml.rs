@@ -3,7 +3,8 @@
 use super::cores::NumaNode;
 use crate::address::mac;
 use crate::config::Config;
-use crate::image::{Image, Store};
+use crate::image::Image;
+use crate::machine::Images;
 use crate::network::Network;
 use crate::order::Leave;
 use crate::record::Shape;
@@ -42,8 +43,8 @@ pub(super) struct Node<'a> {
 }
 
 /// The XML of a domain.
-pub(super) fn domain(node: &Node<'_>, image: &Image, store: &Store) -> String {
-    let blob = |blob| escape(store.path(blob));
+pub(super) fn domain(node: &Node<'_>, image: &Image, images: &dyn Images) -> String {
+    let blob = |blob| escape(images.path(blob));
     let dir = escape(node.dir);
     let (kind, cpu) =
         if node.config.accel.is_kvm() { ("kvm", "<cpu mode='host-passthrough'>") } else { ("qemu", "<cpu>") };

@@ -35,9 +35,7 @@ impl Peers {
         let hosts =
             join_all(candidates).await.into_iter().flatten().chain(ask_local.then(String::new)).collect();
         let node = (name, f64::from(shape.vcpus) / config.vcpus_per_cpu, shape.memory_mib);
-        let ask = |host: String, commit| async move {
-            self.orders().await.ok()?.make_room(&host, node, commit).await.ok()
-        };
+        let ask = |host: String, commit| async move { self.trimtabd.make_room(&host, node, commit).await };
         negotiate(hosts, missing as usize, POLL_INTERVAL, ask).await
     }
 }

@@ -4,7 +4,6 @@ use super::Peers;
 use crate::config::Config;
 use crate::record::Shape;
 use std::time::Duration;
-use trimtab_client::proxy::ClusterProxy;
 
 /// Pause between requests. A trimtabd that has just started promises no room for this long, too.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
@@ -19,10 +18,7 @@ impl Peers {
         loop {
             let rooms = self.rooms(config).await;
             let missing = rooms.iter().fold(nodes, |left, room| left.saturating_sub(room.free.fits(shape)));
-            let ask = async {
-                ClusterProxy::new(&self.connection).await?.wake_for(cores, shape.memory_mib, missing).await
-            };
-            let is_waking = missing > 0 && ask.await.is_ok();
+            let is_waking = missing > 0 && self.trimtabd.wake_for(cores, shape.memory_mib, missing).await;
             has_waited |= is_waking;
             if has_waited {
                 tokio::time::sleep(POLL_INTERVAL).await;

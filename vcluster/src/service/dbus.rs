@@ -1,11 +1,9 @@
 //! Server side of `org.trimtab1.VCluster`, including authorization. The methods' doc comments appear in the introspection data.
 
-use super::Service;
-use super::lifecycle::ENDED_BY_USER;
+use super::{Handle, Service};
 use crate::api::{NAME, PATH, URGENT};
-use crate::locked;
 use crate::order::Call;
-use crate::record::{Record, Request, Stage};
+use crate::record::Request;
 use nix::unistd::User;
 use serde::Serialize;
 use std::sync::Arc;
@@ -24,12 +22,11 @@ struct VCluster {
     auth: Authorizer,
 }
 
-/// Registers the service on its bus.
+/// Registers the service on a bus.
 ///
 /// # Errors
 /// The bus name is taken, or the bus has failed.
-pub async fn serve(service: Arc<Service>, auth: Authorizer) -> zbus::Result<()> {
-    let bus = service.bus.clone();
+pub async fn serve(service: Arc<Service>, bus: &Connection, auth: Authorizer) -> zbus::Result<()> {
     bus.object_server().at(PATH, VCluster { service, auth }).await?;
     bus.request_name_with_flags(NAME, RequestNameFlags::DO_NOT_QUEUE).await.map(drop)
 }
@@ -55,9 +52,9 @@ impl VCluster {
         name: &str,
         bus: &Connection,
         header: &Header<'_>,
-    ) -> Result<Arc<super::Cluster>, Error> {
+    ) -> Result<Handle, Error> {
         let (cluster, uid) = (self.service.cluster(name)?, uid(bus, header).await?);
-        if uid == 0 || uid == cluster.record.borrow().owner {
+        if uid == 0 || uid == cluster.record().owner {
             return Ok(cluster);
         }
         Err(Error::NotAuthorized(format!("{name} belongs to another user")))
@@ -79,7 +76,7 @@ impl VCluster {
         let (request, uid) = (self::request(request)?, uid(bus, &header).await?);
         if request.slurm {
             // A Slurm node holds the munge key.
-            let user = User::from_name(&self.service.config.slurm.user).ok().flatten();
+            let user = User::from_name(&self.service.own.config.slurm.user).ok().flatten();
             if uid != 0 && user.is_none_or(|user| user.uid.as_raw() != uid) {
                 return Err(Error::NotAuthorized("only SlurmUser may start nodes for Slurm".to_owned()));
             }
@@ -97,10 +94,7 @@ impl VCluster {
     /// Errors: InvalidArgs, also if there will never be room; NotFound; Conflict.
     #[zbus(out_args("plan"))]
     async fn plan(&self, request: &str) -> Result<String, Error> {
-        let request = self::request(request)?;
-        super::check(&request)?;
-        self.service.store.find(&request.image)?;
-        json(&self.service.plan(&request, &[]).await?)
+        json(&self.service.plan(&self::request(request)?).await?)
     }
 
     /// Return a cluster as JSON once its revision differs from seen, or after 10 s.
@@ -108,18 +102,15 @@ impl VCluster {
     #[zbus(out_args("record"))]
     async fn watch(&self, name: &str, seen: u64) -> Result<String, Error> {
         let cluster = self.service.cluster(name)?;
-        let mut record = cluster.record.subscribe();
         // On timeout, return the unchanged record.
-        drop(tokio::time::timeout(WATCH_TIMEOUT, record.wait_for(|record| record.revision != seen)).await);
-        json(&*cluster.record.borrow())
+        drop(tokio::time::timeout(WATCH_TIMEOUT, cluster.changed(seen)).await);
+        json(&cluster.record())
     }
 
     /// List the existing clusters that were started from this host or are coordinated by it, as JSON.
     #[zbus(out_args("records"))]
     fn list(&self) -> Result<String, Error> {
-        let records: Vec<Record> =
-            locked(&self.service.clusters).values().map(|cluster| cluster.record.borrow().clone()).collect();
-        json(&records.into_iter().filter(|record| record.stage != Stage::Gone).collect::<Vec<_>>())
+        json(&self.service.list())
     }
 
     /// Shut down one of the caller's clusters. Returns at once; Watch tells when it is gone.
@@ -131,14 +122,8 @@ impl VCluster {
         #[zbus(header)] header: Header<'_>,
     ) -> Result<(), Error> {
         let cluster = self.owned_cluster(name, bus, &header).await?;
-        // A mirror keeps passing this on, even if its coordinator is silent now.
-        cluster.stop.send_replace(Some(ENDED_BY_USER.to_owned()));
-        match self.service.call(&cluster, Call::End(ENDED_BY_USER.to_owned())).await {
-            Err(why @ crate::error::Error::HostLost(..)) => {
-                Err(Error::Failed(format!("{name} will end when its coordinator is back; {why}")))
-            }
-            _ => Ok(()),
-        }
+        let ended = self.service.end(&cluster).await;
+        ended.map_err(|why| Error::Failed(format!("{name} will end when its coordinator is back; {why}")))
     }
 
     /// Stop one of the caller's clusters and save it to files. Returns at once; Watch reports the stage parked, or ready with a failure.
@@ -175,8 +160,7 @@ impl VCluster {
         #[zbus(header)] header: Header<'_>,
     ) -> Result<(), Error> {
         let cluster = self.owned_cluster(name, bus, &header).await?;
-        *locked(&cluster.caller) = header.sender().map(ToString::to_string);
-        Ok(self.service.call(&cluster, Call::Attach).await?)
+        Ok(self.service.attach(&cluster, header.sender().map(ToString::to_string)).await?)
     }
 
     /// Return the private and public ssh key for root on the nodes of one of the caller's clusters.
@@ -188,6 +172,6 @@ impl VCluster {
         #[zbus(connection)] bus: &Connection,
         #[zbus(header)] header: Header<'_>,
     ) -> Result<(String, String), Error> {
-        Ok(self.owned_cluster(name, bus, &header).await?.key.clone())
+        Ok(self.owned_cluster(name, bus, &header).await?.key())
     }
 }

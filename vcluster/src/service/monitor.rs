@@ -1,249 +1,217 @@
-//! Polls a cluster's hosts, decides the next step of parking or moving, and sends each host what it lacks.
+//! Polls a cluster's hosts, has `lifecycle` decide the next step of parking or moving, and sends each host what it lacks.
 //!
 //! Each round starts from the hosts' reports and the saved intent, so a restart or a lost order only delays things.
 
-use super::attempts::Attempts;
-use super::{Cluster, Placement, Service};
+use super::coordinator::Coordinator;
+use super::handover;
+use super::registry::Handle;
 use crate::error::{Error, Result};
-use crate::locked;
-use crate::order::{Answer, Directive, Goal, Order, Status};
-use crate::record::{NodeState, Record, Stage};
-use futures_util::future::join_all;
-use std::collections::BTreeMap;
+use crate::lifecycle::cluster::{Cluster, check_parkable};
+use crate::lifecycle::intent::{Intent, Move, Reason};
+use crate::lifecycle::moves::{self, Moves};
+use crate::lifecycle::orders::{self, Directions};
+use crate::lifecycle::parking::{self, Attempt, Parking};
+use crate::lifecycle::polling::{Polling, Reports};
+use crate::lifecycle::time::Timer;
+use crate::order::{Directive, Goal, Order};
+use crate::record::{Request, Stage};
+use futures_util::future::{join_all, try_join_all};
 use std::time::Duration;
-use tokio::time::{Instant, timeout};
 
 /// How often hosts are polled while nodes boot, or are being parked or unparked.
 const BUSY_POLL: Duration = Duration::from_millis(200);
 /// How often hosts are polled otherwise.
 const IDLE_POLL: Duration = Duration::from_secs(1);
-/// A host with running nodes that is silent for this long counts as lost.
-pub(super) const HOST_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The reports of one round of polling, by host. Silent hosts are missing.
-pub(super) struct Reports {
-    pub places: Vec<Placement>,
-    pub statuses: BTreeMap<String, Status>,
+/// The rounds of one cluster, for as long as this host coordinates it.
+pub(super) struct Monitor<'a> {
+    own: &'a Coordinator,
+    handle: &'a Handle,
+    id: String,
+    polling: Polling,
+    moves: Moves,
+    parking: Parking,
+    handover: Timer,
+    /// The intent and the revision in the cluster's file.
+    saved: Option<(Intent, u64)>,
 }
 
-impl Reports {
-    /// A node's index on a host.
-    pub(super) fn index(&self, host: &str, node: &str) -> Option<usize> {
-        self.places.iter().find(|place| place.host == host)?.nodes.iter().position(|name| name == node)
+impl<'a> Monitor<'a> {
+    pub(super) fn new(own: &'a Coordinator, handle: &'a Handle) -> Self {
+        let (polling, moves, parking, handover) = Default::default();
+        Self { own, handle, id: handle.id(), polling, moves, parking, handover, saved: None }
     }
 
-    /// What a host says about a node.
-    pub(super) fn state(&self, host: &str, node: &str) -> Option<NodeState> {
-        Some(self.statuses.get(host)?.nodes.get(self.index(host, node)?)?.0)
-    }
-}
-
-impl Service {
-    /// Looks after a cluster until something fails or it is handed over.
-    pub(super) async fn monitor(&self, cluster: &Cluster) -> Result<()> {
-        let (mut silent_since, mut attempts) = (BTreeMap::new(), Attempts::default());
-        let (mut booting, mut saved) = (None, None);
+    /// Looks after the cluster until something fails or it is handed over.
+    pub(super) async fn run(mut self) -> Result<()> {
+        let Self { own, handle, .. } = self;
         loop {
-            let reports = self.poll(cluster, &mut silent_since).await?;
-            cluster.update(|record| apply_statuses(record, &reports));
-            let is_job = cluster.request.lifetime_s.is_none() || cluster.intent().has_job;
-            fatal_error(&cluster.record.borrow(), &reports, is_job).map_or(Ok(()), Err)?;
-            let stage = cluster.record.borrow().stage;
+            let places = handle.read(|cluster| cluster.places().to_vec());
+            let answers = own.hosts.poll(&self.id, &places).await;
+            let reports = handle
+                .change(|cluster| self.polling.observe(cluster, answers, own.config.boot_s, own.now()))?;
             let mut has_ordered = false;
-            if stage >= Stage::Ready {
-                self.advance_move(cluster, &reports, &mut attempts).await;
-                self.advance_parking(cluster, &reports, &mut attempts).await;
-                if self.begin_handover(cluster, &mut attempts).await {
+            if handle.read(Cluster::is_up) {
+                self.advance_move(&reports).await;
+                self.advance_parking(&reports).await;
+                if handover::begin(own, handle, &mut self.handover).await {
                     return Ok(());
                 }
-                self.begin_move(cluster, &reports, &mut attempts).await;
-                let state = Some((cluster.intent(), cluster.record.borrow().revision));
-                if saved != state && self.save(cluster) {
-                    saved = state;
-                }
-                has_ordered = self.direct(cluster, &reports, &attempts).await;
+                self.begin_move(&reports).await;
+                self.save();
+                has_ordered = self.direct(&reports).await;
             }
-            let since = *booting.get_or_insert_with(Instant::now);
-            match stage {
-                Stage::Image => booting = None,
-                Stage::Boot if since.elapsed().as_secs() >= self.config.boot_s => {
-                    return Err(boot_timeout(&cluster.record.borrow(), self.config.boot_s));
-                }
-                _ => {}
-            }
-            let is_idle = !has_ordered && (cluster.is(Stage::Ready) || cluster.is(Stage::Parked));
-            drop(timeout(if is_idle { IDLE_POLL } else { BUSY_POLL }, cluster.wake.notified()).await);
+            let is_idle = !has_ordered && handle.read(|it| it.is(Stage::Ready) || it.is(Stage::Parked));
+            handle.rest(if is_idle { IDLE_POLL } else { BUSY_POLL }).await;
         }
     }
 
-    /// Asks every host for its status, which also renews the leases.
-    async fn poll(&self, cluster: &Cluster, silent_since: &mut BTreeMap<String, Instant>) -> Result<Reports> {
-        let places = locked(&cluster.places).clone();
-        let answers =
-            join_all(places.iter().map(|place| self.send(&place.host, Order::Status(cluster.id.clone()))));
-        let mut statuses = BTreeMap::new();
-        for (Placement { host, .. }, answer) in places.iter().zip(answers.await) {
-            // Hosts without nodes, or with parked ones, may be rebooting.
-            let may_be_silent = !cluster.is_on(host) || cluster.record.borrow().parked.is_some();
-            if answer.is_ok() || may_be_silent {
-                silent_since.remove(host);
+    fn save(&mut self) {
+        self.handle.read(|cluster| {
+            let state = Some((cluster.intent().clone(), cluster.record().revision));
+            if self.saved != state && self.own.saved.save(cluster) {
+                self.saved = state;
             }
-            match answer {
-                Ok(Answer::Status(status)) => drop(statuses.insert(host.clone(), status)),
-                Ok(other) if cluster.is_on(host) => return Err(other.into_error().on(host)),
-                Err(why)
-                    if silent_since.entry(host.clone()).or_insert_with(Instant::now).elapsed()
-                        > HOST_TIMEOUT =>
-                {
-                    return Err(Error::HostLost(host.clone(), why.into()));
+        });
+    }
+
+    fn moving(&self) -> Option<Move> {
+        self.handle.read(|cluster| cluster.intent().moving.clone())
+    }
+
+    /// Chooses a target for the next node whose host is being evacuated.
+    async fn begin_move(&mut self, reports: &Reports) {
+        let Self { own, handle, .. } = *self;
+        let Some(leaver) = handle.read(|cluster| self.moves.leaver(cluster, reports, own.now())) else {
+            return;
+        };
+        let request = Request { nodes: 1, ..handle.read(|cluster| cluster.request.clone()) };
+        match own.hosts.plan(&own.config, &request, &leaver.excluded).await {
+            Ok(plan) => {
+                for (host, _) in plan {
+                    handle.change(|cluster| self.moves.start(cluster, reports, &leaver.node, &host));
                 }
-                _ => {}
+                self.hurry_move();
             }
+            Err(why) => self.moves.block(&why),
         }
-        Ok(Reports { places, statuses })
+    }
+
+    /// If a move has just begun, has its target told in a round that begins at once.
+    fn hurry_move(&self) {
+        if let Some(Move { node, from, to, .. }) = self.moving() {
+            tracing::info!(node, from, to, "is to move");
+            self.handle.wake();
+        }
+    }
+
+    /// Does what is due in this round for the node that is moving.
+    async fn advance_move(&mut self, reports: &Reports) {
+        let Self { own, handle, .. } = *self;
+        let Some(it) = self.moving() else { return };
+        let is_unannounced = handle.read(|cluster| moves::is_unannounced(cluster, reports));
+        let announced = if is_unannounced { self.announce(&it).await } else { Ok(()) };
+        if let Some(recall) =
+            handle.change(|cluster| self.moves.advance(cluster, reports, announced, own.now()))
+        {
+            let vacated = own.hosts.order(&it.to, Order::Vacate(self.id.clone(), recall.index)).await;
+            handle.change(|cluster| recall.conclude(cluster, vacated.is_ok()));
+        }
+        if self.moving().is_none()
+            && let Some(node) = handle.record().nodes.iter().find(|node| node.name == it.node)
+        {
+            let outcome = if node.host == it.to { "has moved" } else { "has not moved" };
+            tracing::info!(node = it.node, host = node.host, "{outcome}");
+        }
+    }
+
+    /// Has the target make room for a node.
+    async fn announce(&self, it: &Move) -> Result<()> {
+        let own = self.own;
+        let sources = own.hosts.peers.sources(std::slice::from_ref(&it.from), own.config.port);
+        let order = self.handle.read(|cluster| orders::receive(cluster, it, sources, own.now()))?;
+        own.hosts.order(&it.to, order).await
+    }
+
+    /// Does what is due in this round to park or unpark the cluster.
+    async fn advance_parking(&mut self, reports: &Reports) {
+        let Self { own, handle, .. } = *self;
+        let (stage, state) = (handle.read(|cluster| cluster.record().stage), own.hosts.own.state());
+        if let Some(attempt) =
+            handle.change(|cluster| self.parking.advance(cluster, reports, state, own.now()))
+        {
+            let done = match &attempt {
+                Attempt::Park(reason) => self.begin_parking(reason).await,
+                Attempt::Unpark { .. } | Attempt::Return => self.begin_unparking(reports).await,
+            };
+            handle.change(|cluster| attempt.conclude(cluster, done));
+        }
+        if !handle.read(|cluster| cluster.is(stage)) {
+            let record = handle.record();
+            tracing::info!(cluster = record.name, failure = record.failure, "{record}");
+        }
+    }
+
+    async fn begin_parking(&self, reason: &Reason) -> Result<()> {
+        let Self { own, handle, .. } = *self;
+        handle.read(|cluster| check_parkable(cluster.record(), &own.config.park))?;
+        let hosts = handle.read(Cluster::hosts);
+        try_join_all(hosts.iter().map(|host| own.hosts.order(host, Order::CheckPark(self.id.clone()))))
+            .await?;
+        handle.change(|cluster| {
+            parking::begin(cluster, reason, own.config.park.limit_s(), own.now());
+            own.saved.try_save(cluster).inspect_err(|_| parking::undo_begin(cluster))
+        })
+    }
+
+    /// Reserves room for all nodes, or first gives one to a host that has some.
+    async fn begin_unparking(&mut self, reports: &Reports) -> Result<()> {
+        let Self { own, handle, .. } = *self;
+        handle.read(|cluster| parking::check_present(cluster, reports))?;
+        let hosts = handle.read(Cluster::hosts);
+        let mut rooms = own.hosts.rooms(&own.config).await;
+        // trimtabd's summaries lag behind, so the nodes' own hosts get the chance to refuse.
+        own.hosts.use_allocated(&mut rooms, |host| hosts.contains(host)).await;
+        if !handle.change(|cluster| parking::rehouse(cluster, &mut self.moves, reports, rooms))? {
+            self.hurry_move();
+            return Ok(());
+        }
+        let reserve = Order::Set(self.id.clone(), Directive { goal: Goal::Saved, ..Directive::default() });
+        let reserved = join_all(hosts.iter().map(|host| own.hosts.order(host, reserve.clone()))).await;
+        let refusal =
+            hosts.into_iter().zip(reserved).find_map(|(host, reserved)| Some((host, reserved.err()?)));
+        handle.change(|cluster| self.parking.reserved(cluster, &mut self.moves, refusal, own.now()));
+        Ok(())
     }
 
     /// Sends each host what its report lacks, to all at the same moment. Returns whether a directive was taken.
-    async fn direct(&self, cluster: &Cluster, reports: &Reports, attempts: &Attempts) -> bool {
-        let (id, intent, stage) = (&cluster.id, &cluster.intent(), cluster.record.borrow().stage);
-        let direct = async |Placement { host, nodes }: &Placement| {
-            let Some(status) = reports.statuses.get(host) else { return Ok(false) };
-            let is_target = intent.moving.as_ref().is_some_and(|it| it.to == *host);
-            if status.needs_boot && (is_target || cluster.is_on(host) && intent.goal != Goal::Parked) {
-                self.send(host, self.boot_order(cluster)?).await?;
-            }
-            for (index, (name, (state, _))) in nodes.iter().zip(&status.nodes).enumerate() {
-                if *state != NodeState::Away && !belongs(&cluster.record.borrow(), name, host) {
-                    self.order(host, Order::Vacate(id.clone(), index)).await?;
-                }
-            }
-            let goal = if is_target || cluster.is_on(host) { intent.goal } else { Goal::Running };
-            let wanted = Directive { goal, leave: attempts.leave(cluster, reports, host) };
-            if status.directive == wanted {
-                return Ok(false);
-            }
-            let set = self.order(host, Order::Set(id.clone(), wanted)).await;
-            if let (Err(why @ Error::OnHost(..)), Stage::Parking) = (&set, stage) {
-                locked(&cluster.intent).park = None;
-                cluster.update(|record| record.failure = Some(why.to_string()));
-            }
-            set.map(|()| true)
-        };
-        let log = |why: &Error| tracing::debug!(cluster = id, %why, "an order will be repeated");
-        let taken = join_all(reports.places.iter().map(direct)).await;
+    async fn direct(&self, reports: &Reports) -> bool {
+        let all =
+            self.handle.read(|cluster| orders::directions(cluster, &self.moves, reports, self.own.now()));
+        let log = |why: &Error| tracing::debug!(cluster = self.id, %why, "an order will be repeated");
+        let taken = join_all(all.into_iter().map(|directions| self.direct_host(directions))).await;
         taken
             .into_iter()
             .filter_map(|taken| taken.inspect_err(log).ok())
             .fold(false, |any, taken| any | taken)
     }
-}
 
-/// Whether a node is on a host, or on its way there.
-fn belongs(record: &Record, name: &str, host: &str) -> bool {
-    let node = record.nodes.iter().find(|node| node.name == name);
-    node.is_some_and(|node| node.host == host || node.moving_to.as_deref() == Some(host))
-}
-
-/// Merges the hosts' status reports into the record and advances its stage.
-fn apply_statuses(record: &mut Record, reports: &Reports) {
-    let mut reported = BTreeMap::new();
-    for Placement { host, nodes } in &reports.places {
-        let states = reports.statuses.get(host).into_iter().flat_map(|status| &status.nodes);
-        reported.extend(nodes.iter().map(|name| (host, name)).zip(states));
-    }
-    // A node that moves is gone from its host before it runs on the next.
-    for node in record.nodes.iter_mut().filter(|node| node.moving_to.is_none()) {
-        if let Some((state, last_line)) = reported.get(&(&node.host, &node.name)) {
-            (node.state, node.last_line) = (*state, last_line.clone());
+    async fn direct_host(
+        &self,
+        Directions { host, needs_boot, vacate, directive }: Directions,
+    ) -> Result<bool> {
+        let Self { own, handle, .. } = *self;
+        if needs_boot {
+            own.hosts.send(&host, handle.read(|cluster| own.boot_order(cluster))?).await?;
         }
-    }
-    let percent = reports.statuses.values().map(|status| status.image_percent).min();
-    if let Some(percent) = percent.filter(|_| record.stage < Stage::Ready) {
-        record.image_percent = percent;
-    }
-    let is_ready = record.up() == record.nodes.len();
-    record.stage = match record.stage {
-        Stage::Image if record.image_percent == 100 => Stage::Boot,
-        Stage::Boot if is_ready => Stage::Ready,
-        stage => stage,
-    };
-}
-
-/// The failure that ends the cluster, if any. Once ready, a cluster survives losing a node unless it exists for a job.
-fn fatal_error(record: &Record, reports: &Reports, is_job: bool) -> Option<Error> {
-    let is_starting = record.stage < Stage::Ready;
-    let fault = reports.statuses.iter().find_map(|(host, status)| Some((host, status.fault.clone()?)));
-    if let Some((host, why)) = fault.filter(|_| is_starting) {
-        return Some(Error::Remote(why).on(host));
-    }
-    let dead = record.nodes.iter().find(|node| node.state == NodeState::Down);
-    let dead = dead.filter(|_| is_job || is_starting)?.clone();
-    Some(Error::NodeDown { node: dead.name, host: dead.host, reason: dead.last_line })
-}
-
-fn boot_timeout(record: &Record, seconds: u64) -> Error {
-    let silent = record.nodes.iter().filter(|node| node.state != NodeState::Up);
-    let nodes = silent.map(|node| format!("{} on {} ({})", node.name, node.host, node.last_line)).collect();
-    Error::BootTimeout { seconds, nodes }
-}
-
-#[cfg(test)]
-pub(super) mod tests {
-    use super::*;
-    use crate::record::Shape;
-    use crate::service::lifecycle::node_records;
-
-    /// Reports about the node x-1 on host a, and x-2 on b.
-    pub(in crate::service) fn reports(all: [Option<Status>; 2]) -> Reports {
-        let place =
-            |host: &str, name: &str| Placement { host: host.to_owned(), nodes: vec![name.to_owned()] };
-        let statuses =
-            ["a", "b"].into_iter().zip(all).filter_map(|(host, status)| Some((host.to_owned(), status?)));
-        Reports { places: vec![place("a", "x-1"), place("b", "x-2")], statuses: statuses.collect() }
-    }
-
-    pub(in crate::service) fn record(stage: Stage) -> Record {
-        Record {
-            name: "x".into(),
-            revision: 1,
-            owner: 0,
-            stage,
-            image: "mpi@1".into(),
-            image_percent: 0,
-            shape: Shape { vcpus: 1, memory_mib: 128 },
-            nodes: node_records(&reports([None, None]).places),
-            until: None,
-            why: None,
-            slurm: false,
-            shared: false,
-            locks: false,
-            coordinator: "a".into(),
-            started: 0,
-            parked: None,
-            failure: None,
+        for index in vacate {
+            own.hosts.order(&host, Order::Vacate(self.id.clone(), index)).await?;
         }
-    }
-
-    #[test]
-    fn a_cluster_is_ready_when_all_nodes_are_up() {
-        let mut record = record(Stage::Image);
-        let status = |image_percent, state| {
-            Some(Status { image_percent, nodes: vec![(state, "hi".into())], ..Status::default() })
-        };
-        let mut poll = |all| {
-            let reports = reports(all);
-            apply_statuses(&mut record, &reports);
-            (
-                record.stage,
-                record.to_string(),
-                fatal_error(&record, &reports, true).map(|error| error.to_string()),
-            )
-        };
-        let (boots, up, down) = (NodeState::Booting, NodeState::Up, NodeState::Down);
-        assert_eq!(poll([status(100, boots), status(60, boots)]), (Stage::Image, "image 60 %".into(), None));
-        assert_eq!(poll([status(100, boots), status(100, boots)]), (Stage::Boot, "boot 0/2".into(), None));
-        assert_eq!(poll([None, status(100, up)]), (Stage::Boot, "boot 1/2".into(), None));
-        assert_eq!(poll([status(100, up), status(100, up)]), (Stage::Ready, "ready".into(), None));
-        assert_eq!(poll([status(100, up), status(100, down)]).2.as_deref(), Some("x-2 on b: hi"));
+        let Some(directive) = directive else { return Ok(false) };
+        let set = own.hosts.order(&host, Order::Set(self.id.clone(), directive)).await;
+        if let Err(why @ Error::OnHost(..)) = &set {
+            handle.change(|cluster| parking::refused(cluster, why));
+        }
+        set.map(|()| true)
     }
 }

@@ -1,0 +1,114 @@
+//! Decides whether a user may have a new cluster. Every limit on requests belongs here.
+
+use super::cluster::{Cluster, check_parkable};
+use super::time::Now;
+use crate::config::Config;
+use crate::error::{Error, Result};
+use crate::image::{self, Tag};
+use crate::record::{Record, Request, Stage};
+
+/// How many characters of a cluster's name go into its id.
+const ID_PREFIX_LEN: usize = 20;
+
+/// A user's request for a cluster.
+pub(crate) struct Application<'a> {
+    pub request: &'a Request,
+    /// The user's uid.
+    pub owner: u32,
+    /// The image that the request has selected.
+    pub image: &'a Tag,
+    /// The host that is asked.
+    pub host: &'a str,
+    /// A random number for the name, should the request have none.
+    pub nonce: u32,
+}
+
+impl Application<'_> {
+    /// The first record of the new cluster. `others` are all that this host knows.
+    ///
+    /// # Errors
+    /// The user's quota is used up, the name is taken, or the cluster could not be parked as it offers to be.
+    pub(crate) fn admit(&self, config: &Config, others: &[&Cluster], now: Now) -> Result<Record> {
+        let Self { request, owner, .. } = *self;
+        let others = || others.iter().filter(|other| !other.is(Stage::Gone));
+        if !request.slurm {
+            let own = others().filter(|other| other.record().owner == owner);
+            config.quota.check(request, own.map(|other| &other.request))?;
+        }
+        let name = request.name.clone().unwrap_or_else(|| unique_name("run", self.nonce));
+        if others().any(|other| other.record().name == name) {
+            return Err(Error::NameTaken("cluster", name));
+        }
+        let is_shared = request.slurm || request.dir.as_deref().is_some_and(|dir| config.is_shared(dir));
+        let record = Record {
+            name,
+            revision: 1,
+            owner,
+            stage: Stage::Placing,
+            image: self.image.to_string(),
+            image_percent: 0,
+            shape: request.shape,
+            nodes: Vec::new(),
+            until: request.lifetime_s.map(|lifetime| now.unix_s.saturating_add(lifetime)),
+            why: None,
+            slurm: request.slurm,
+            shared: is_shared && !config.shared.is_empty(),
+            locks: config.shared_locks,
+            coordinator: self.host.to_owned(),
+            started: now.unix_s,
+            parked: None,
+            failure: None,
+        };
+        if request.may_park {
+            check_parkable(&record, &config.park)?;
+        }
+        Ok(record)
+    }
+}
+
+/// The id of a new cluster with this name.
+pub(crate) fn id(name: &str, nonce: u32) -> String {
+    unique_name(name.get(..ID_PREFIX_LEN).unwrap_or(name), nonce)
+}
+
+fn unique_name(prefix: &str, nonce: u32) -> String {
+    format!("{prefix}-{nonce:08x}")
+}
+
+/// Validates a request's name and sizes.
+pub(crate) fn check(request: &Request) -> Result<()> {
+    if let Some(name) = &request.name {
+        image::name(name)?;
+        if !request.slurm && image::name(&format!("{name}-{}", request.nodes)).is_err() {
+            return Err(Error::BadRequest("the name is too long: NAME-NUMBER must fit into 32 characters"));
+        }
+    }
+    let rules = [
+        ((1..=1000).contains(&request.nodes), "a cluster has 1 to 1000 nodes"),
+        ((1..=1024).contains(&request.shape.vcpus), "a node has 1 to 1024 vCPUs"),
+        (request.shape.memory_mib >= 96, "a node needs at least 96 MiB"),
+        (!(request.urgent && (request.may_park || request.slurm)), "this kind of cluster cannot be urgent"),
+    ];
+    rules.iter().find(|(holds, _)| !holds).map_or(Ok(()), |(_, rule)| Err(Error::BadRequest(rule)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::record::Shape;
+
+    #[test]
+    fn a_request_has_bounds() {
+        let shape = Shape { vcpus: 1, memory_mib: 128 };
+        let image = "mpi".parse().unwrap();
+        let good = Request::new(1, shape, image);
+        check(&good).unwrap();
+        let bad = [
+            Request { nodes: 0, ..good.clone() },
+            Request { shape: Shape { memory_mib: 64, ..shape }, ..good.clone() },
+            Request { name: Some("../x".to_owned()), ..good.clone() },
+            Request { name: Some("a".repeat(31)), ..good },
+        ];
+        assert!(bad.iter().all(|request| check(request).is_err()));
+    }
+}

@@ -1,0 +1,96 @@
+//! What the coordinator is working towards, and why.
+
+use crate::order::Goal;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// What the coordinator is working towards. It is saved before any host hears of it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Intent {
+    /// Why it should be parked; `None` if it should run.
+    pub park: Option<Reason>,
+    /// The step of parking that the hosts are to reach.
+    pub goal: Goal,
+    /// The node that is changing hosts.
+    pub moving: Option<Move>,
+    /// Whether `trimtab-vc run` has started a job on it.
+    pub has_job: bool,
+    /// How often it has been handed to another coordinator.
+    pub handovers: u32,
+    /// The last handover has not been confirmed.
+    pub is_handing_over: bool,
+}
+
+/// Why a cluster should be parked.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Reason {
+    /// See [`crate::record::Parked::why`].
+    pub why: String,
+    /// See [`crate::record::Parked::returns`].
+    pub returns: bool,
+}
+
+impl Reason {
+    pub(super) fn by_user() -> Self {
+        Self { why: "by its user".to_owned(), returns: false }
+    }
+
+    pub(super) fn shutdown(host: &str) -> Self {
+        Self { why: format!("for the shutdown of {host}"), returns: true }
+    }
+}
+
+/// A node that is changing hosts.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Move {
+    pub node: String,
+    pub from: String,
+    pub to: String,
+    pub step: Step,
+}
+
+/// How far a move has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Step {
+    /// The target is getting ready.
+    Preparing,
+    /// trimtabd may migrate the node.
+    Released,
+    /// The release is being taken back.
+    Cancelling,
+}
+
+/// Why a cluster ends. Records and orders carry its text.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Cause {
+    User,
+    ServiceStops,
+    TimeUp,
+    ParkedTooLong,
+    ClientGone,
+    /// A failure, or the words of another host.
+    Other(String),
+}
+
+impl fmt::Display for Cause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::User => "its user has ended it",
+            Self::ServiceStops => "trimtab-vcd stops",
+            Self::TimeUp => "its time is up",
+            Self::ParkedTooLong => "it was parked for too long (park.days)",
+            Self::ClientGone => "its user's program has ended",
+            Self::Other(why) => why,
+        })
+    }
+}
+
+/// Decodes the text in a record or an order.
+impl From<String> for Cause {
+    fn from(text: String) -> Self {
+        let known = [Self::User, Self::ServiceStops, Self::TimeUp, Self::ParkedTooLong, Self::ClientGone];
+        known.into_iter().find(|cause| cause.to_string() == text).unwrap_or(Self::Other(text))
+    }
+}

@@ -1,0 +1,24 @@
+//! The life of a cluster as plain data: what its coordinator knows, and what follows from each report, call and timeout.
+//!
+//! ```text
+//! placing ─> image ─> boot ─> ready ─> parking ─> parked ─> unparking ─> ready ...
+//!
+//! any stage ─(failure, `down`, client exit, end of lifetime)─> ending ─> gone
+//! ```
+//!
+//! No lock, clock or I/O: time and the hosts' answers are arguments. `service` sends the orders and writes the files.
+//! [`cluster::Cluster`] is saved and handed over; the other types hold timers and refusals, which a restart may forget.
+
+pub(crate) mod admission;
+pub(crate) mod cluster;
+pub(crate) mod handover;
+pub(crate) mod intent;
+pub(crate) mod moves;
+pub(crate) mod orders;
+pub(crate) mod parking;
+pub(crate) mod placing;
+pub(crate) mod polling;
+mod quota;
+#[cfg(test)]
+mod tests;
+pub(crate) mod time;

@@ -1,0 +1,208 @@
+//! Moves a cluster's nodes, one at a time: running ones off hosts that are being evacuated, saved ones to hosts with room.
+//!
+//! For a running node the target gets the image and the boot files first. Then the node's metadata lets trimtabd migrate it there.
+
+use super::cluster::{Cluster, Placement};
+use super::intent::{Move, Step};
+use super::polling::Reports;
+use super::time::{HOST_TIMEOUT, Now, Timer};
+use crate::error::{Error, Result};
+use crate::order::{HostState, Leave};
+use crate::record::{NodeState, Stage};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Pause before looking for a target again.
+const PLAN_RETRY: Duration = Duration::from_secs(10);
+/// If trimtabd has not begun a migration by then, the evacuations of other hosts stop waiting for it.
+const STUCK: Duration = Duration::from_secs(60);
+/// If it still has not by then, the target is given up and chosen anew.
+const START_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// What has been tried lately to move a cluster's nodes.
+#[derive(Default)]
+pub(crate) struct Moves {
+    /// The hosts that would not take a node, with the reason.
+    pub(super) refusals: BTreeMap<String, String>,
+    /// Why no node can leave.
+    blocked: Option<String>,
+    plan: Timer,
+    /// The target does not report the node.
+    silent: Timer,
+    /// The node is on neither host.
+    missing: Timer,
+    /// The node is released, but its migration has not begun.
+    unmoved: Timer,
+}
+
+/// A node that needs a new host.
+pub(crate) struct Leaver {
+    pub node: String,
+    /// The hosts that need not be asked.
+    pub excluded: Vec<String>,
+}
+
+/// A move that is given up as soon as its target is sure that the node is not coming.
+pub(crate) struct Recall {
+    it: Move,
+    /// The node's index on the target, which is to be told to vacate it.
+    pub index: usize,
+    is_target_silent: bool,
+}
+
+impl Recall {
+    /// Takes in whether the target has vacated.
+    pub(crate) fn conclude(&self, cluster: &mut Cluster, has_vacated: bool) {
+        if has_vacated || self.is_target_silent {
+            finish(cluster, &self.it, &self.it.from);
+        }
+    }
+}
+
+impl Moves {
+    /// The next node whose host is being evacuated, if it is time to look for a target.
+    pub(crate) fn leaver(&mut self, cluster: &Cluster, reports: &Reports, now: Now) -> Option<Leaver> {
+        if !cluster.is(Stage::Ready) || cluster.intent.moving.is_some() || cluster.intent.park.is_some() {
+            return None;
+        }
+        let is_evacuating = |host: &String| reports.is(host, HostState::Evacuating);
+        let mut nodes = cluster.record().nodes.iter();
+        let Some(node) = nodes.find(|it| it.state == NodeState::Up && is_evacuating(&it.host)) else {
+            (self.blocked, self.plan, self.refusals) = Default::default();
+            return None;
+        };
+        let excluded = reports.statuses.keys().filter(|host| is_evacuating(host)).chain(self.refusals.keys());
+        let leaver = Leaver { node: node.name.clone(), excluded: excluded.cloned().collect() };
+        self.plan.is_due(now, PLAN_RETRY).then_some(leaver)
+    }
+
+    /// Notes that no host has room for the node that should leave.
+    pub(crate) fn block(&mut self, why: &Error) {
+        self.blocked = Some(self.explain(why).to_string());
+    }
+
+    /// Adds the refusals to the reason why there is no room. Those hosts are asked again next time.
+    pub(super) fn explain(&mut self, why: &Error) -> Error {
+        let refusals = std::mem::take(&mut self.refusals);
+        let refusals: String = refusals.values().map(|refusal| format!("{refusal}; ")).collect();
+        Error::NoRoom { details: format!("{refusals}{why}"), is_final: false }
+    }
+
+    /// Records that a node is to move. The target hears of it in the next round, when this is saved.
+    pub(crate) fn start(&mut self, cluster: &mut Cluster, reports: &Reports, node: &str, to: &str) {
+        // The node has only just left that host, whose old report would look like its arrival.
+        if reports.state(to, node).is_some_and(|state| state != NodeState::Away) {
+            self.plan = Timer::default();
+            return;
+        }
+        let Some(at) = cluster.record().nodes.iter().position(|it| it.name == node) else { return };
+        match cluster.places.iter_mut().find(|place| place.host == to) {
+            Some(place) if place.nodes.iter().any(|name| name == node) => {}
+            Some(place) => place.nodes.push(node.to_owned()),
+            None => cluster.places.push(Placement { host: to.to_owned(), nodes: vec![node.to_owned()] }),
+        }
+        cluster.update(|record| record.nodes[at].moving_to = Some(to.to_owned()));
+        let (node, from, to) = (node.to_owned(), cluster.record().nodes[at].host.clone(), to.to_owned());
+        cluster.intent.moving = Some(Move { node, from, to, step: Step::Preparing });
+        (self.blocked, self.plan, self.silent, self.missing, self.unmoved) = Default::default();
+    }
+
+    /// Takes the next step for the node that is moving. `announced` is the target's answer, if the move [`is_unannounced`].
+    pub(crate) fn advance(
+        &mut self,
+        cluster: &mut Cluster,
+        reports: &Reports,
+        announced: Result<()>,
+        now: Now,
+    ) -> Option<Recall> {
+        let it = cluster.intent.moving.clone()?;
+        match (reports.state(&it.to, &it.node), announced) {
+            (Some(NodeState::Up | NodeState::Down | NodeState::Saved), _) => finish(cluster, &it, &it.to),
+            (Some(NodeState::Arriving), _) => (self.missing, self.unmoved) = Default::default(),
+            // A saved node may be with a silent target already, so only a refusal ends its move.
+            (_, Err(why @ (Error::OnHost(..) | Error::BadRequest(_)))) => {
+                self.refusals.insert(it.to.clone(), why.to_string());
+                finish(cluster, &it, &it.from);
+            }
+            _ if cluster.is(Stage::Parked) => {}
+            _ => return self.await_migration(cluster, reports, it, now),
+        }
+        None
+    }
+
+    /// Releases a running node when its target is ready, and takes that back if either side has changed its mind.
+    fn await_migration(
+        &mut self,
+        cluster: &mut Cluster,
+        reports: &Reports,
+        it: Move,
+        now: Now,
+    ) -> Option<Recall> {
+        let (here, there) = (reports.state(&it.from, &it.node), reports.state(&it.to, &it.node));
+        let (source, target) = (reports.statuses.get(&it.from), reports.statuses.get(&it.to));
+        // Reports lag behind, so a node may seem to be nowhere for a moment.
+        if self.missing.has_lasted(now, here == Some(NodeState::Down), 2 * HOST_TIMEOUT) {
+            finish(cluster, &it, &it.from);
+            return None;
+        }
+        let is_target_silent =
+            self.silent.has_lasted(now, matches!(there, None | Some(NodeState::Away)), HOST_TIMEOUT);
+        let refusal = match target {
+            _ if is_target_silent => Some("does not answer".to_owned()),
+            Some(status) if status.host != HostState::Open => Some("takes no guests".to_owned()),
+            status => status.and_then(|status| status.fault.clone()),
+        };
+        let is_unwanted = cluster.intent.park.is_some()
+            || source.is_some_and(|status| status.host != HostState::Evacuating)
+            || self.unmoved.has_lasted(now, it.step == Step::Released, START_TIMEOUT);
+        let is_ready = there == Some(NodeState::Expected)
+            && target.is_some_and(|it| it.image_percent == 100 && !it.needs_boot);
+        let step = match it.step {
+            Step::Cancelling => {
+                // Only once the node's metadata holds it again.
+                let is_held = source.is_some_and(|it| !matches!(it.directive.leave, Leave::To(..)));
+                let index =
+                    reports.index(&it.to, &it.node).filter(|_| is_held && here == Some(NodeState::Up));
+                return index.map(|index| Recall { it, index, is_target_silent });
+            }
+            _ if refusal.is_some() || is_unwanted => Step::Cancelling,
+            Step::Preparing if is_ready => Step::Released,
+            step => step,
+        };
+        self.refusals.extend(refusal.map(|why| (it.to.clone(), format!("{}: {why}", it.to))));
+        cluster.intent.moving = Some(Move { step, ..it });
+        None
+    }
+
+    /// What the metadata of a host's nodes should say about migrating them.
+    pub(super) fn leave(&self, cluster: &Cluster, reports: &Reports, host: &str, now: Now) -> Leave {
+        if !reports.is(host, HostState::Evacuating) || !cluster.is(Stage::Ready) || !cluster.is_on(host) {
+            return Leave::No;
+        }
+        match (&cluster.intent.moving, &self.blocked) {
+            (Some(Move { node, from, to, step: Step::Released }), _) => match reports.index(host, node) {
+                Some(index) if from == host => Leave::To(index, to.clone()),
+                _ if !self.unmoved.has_run_for(now, STUCK) => Leave::Pending,
+                _ => Leave::Blocked(format!("waits for {node} to leave {from} first")),
+            },
+            (None, Some(why)) => Leave::Blocked(why.clone()),
+            _ => Leave::Pending,
+        }
+    }
+}
+
+/// Whether the target of a move has yet to make room for the node.
+pub(crate) fn is_unannounced(cluster: &Cluster, reports: &Reports) -> bool {
+    let is_unknown = |it: &Move| matches!(reports.state(&it.to, &it.node), None | Some(NodeState::Away));
+    cluster.intent.moving.as_ref().is_some_and(|it| it.step == Step::Preparing && is_unknown(it))
+}
+
+/// Ends a move, with the node on this host. The other host is told to vacate with its next directions.
+fn finish(cluster: &mut Cluster, it: &Move, host: &str) {
+    cluster.intent.moving = None;
+    cluster.update(|record| {
+        for node in record.nodes.iter_mut().filter(|node| node.name == it.node) {
+            (node.host, node.moving_to) = (host.to_owned(), None);
+        }
+    });
+}

@@ -1,0 +1,104 @@
+//! What a cluster's hosts are told.
+
+use super::cluster::{Cluster, Placement};
+use super::intent::Move;
+use super::moves::Moves;
+use super::polling::Reports;
+use super::time::Now;
+use crate::error::{Error, Result};
+use crate::order::{
+    Allocation, Arrival, BootConfig, Directive, Goal, HostsFile, Order, Slurm, User, hosts_text,
+};
+use crate::record::{NodeState, Stage};
+use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, SocketAddr};
+
+/// Hosts drop an allocation that has not been polled for this long.
+const LEASE_S: u64 = 60;
+
+/// One host's share of a cluster. It fetches the image from `sources`.
+pub(crate) fn allocation(
+    cluster: &Cluster,
+    place: &Placement,
+    sources: Vec<SocketAddr>,
+    now: Now,
+) -> Result<Allocation> {
+    let old = Error::BadRequest("its cluster was started by an older trimtab-vcd");
+    Ok(Allocation {
+        cluster: cluster.id.clone(),
+        nodes: place.nodes.clone(),
+        shape: cluster.request.shape,
+        image: cluster.image.clone().ok_or(old)?,
+        sources,
+        shared: cluster.record().shared,
+        lease_s: LEASE_S,
+        slurm_s: cluster.request.slurm.then_some(now.unix_s),
+    })
+}
+
+/// The boot order. The hosts file is packed only if necessary, since older hosts cannot unpack it.
+pub(crate) fn boot(cluster: &Cluster, slurm: Option<Slurm>, user: Option<User>) -> Order {
+    let record = cluster.record();
+    let addresses: &Vec<Ipv4Addr> = &record.nodes.iter().filter_map(|node| node.address).collect();
+    let names = record.nodes.iter().map(|node| node.name.clone());
+    let hosts = HostsFile::Text(hosts_text(addresses.iter().copied().zip(names)));
+    let (key, authorized_keys) = cluster.key.clone();
+    let mut boot_config = BootConfig { hosts, key, authorized_keys, slurm, user };
+    if !record.slurm && !Order::Boot(cluster.id.clone(), boot_config.clone()).fits() {
+        boot_config.hosts = HostsFile::packed(&record.name, addresses);
+    }
+    Order::Boot(cluster.id.clone(), boot_config)
+}
+
+/// The order that has the target of a move make room for the node.
+pub(crate) fn receive(cluster: &Cluster, it: &Move, sources: Vec<SocketAddr>, now: Now) -> Result<Order> {
+    let place = cluster.places.iter().find(|place| place.host == it.to);
+    let place = place.ok_or_else(|| Error::NoCluster(cluster.id.clone()))?;
+    let addresses: BTreeMap<_, _> =
+        cluster.record().nodes.iter().filter_map(|node| Some((&node.name, node.address?))).collect();
+    let arrival = Arrival {
+        index: place.nodes.iter().take_while(|name| **name != it.node).count(),
+        addresses: place.nodes.iter().filter_map(|name| addresses.get(name).copied()).collect(),
+        saved_by: cluster.is(Stage::Parked).then(|| it.from.clone()),
+    };
+    let order = Order::Receive(allocation(cluster, place, sources, now)?, arrival);
+    if !order.fits() {
+        return Err(Error::OrderTooLarge { host: it.to.clone(), count: place.nodes.len() }.on(&it.to));
+    }
+    Ok(order)
+}
+
+/// What a host's report lacks, in the order in which it is sent.
+pub(crate) struct Directions {
+    pub host: String,
+    pub needs_boot: bool,
+    /// The indices of nodes that are elsewhere now.
+    pub vacate: Vec<usize>,
+    /// `None` if it has the right one.
+    pub directive: Option<Directive>,
+}
+
+/// The directions for each host that has reported.
+pub(crate) fn directions(cluster: &Cluster, moves: &Moves, reports: &Reports, now: Now) -> Vec<Directions> {
+    let intent = &cluster.intent;
+    let direct = |Placement { host, nodes }: &Placement| {
+        let status = reports.statuses.get(host)?;
+        let is_target = intent.moving.as_ref().is_some_and(|it| it.to == *host);
+        let belongs = |name: &String| {
+            let node = cluster.record().nodes.iter().find(|node| node.name == *name);
+            node.is_some_and(|node| node.host == *host || node.moving_to.as_ref() == Some(host))
+        };
+        let states = nodes.iter().zip(&status.nodes).enumerate();
+        let strays = states.filter(|(_, (name, (state, _)))| *state != NodeState::Away && !belongs(name));
+        let goal = if is_target || cluster.is_on(host) { intent.goal } else { Goal::Running };
+        let wanted = Directive { goal, leave: moves.leave(cluster, reports, host, now) };
+        Some(Directions {
+            host: host.clone(),
+            needs_boot: status.needs_boot
+                && (is_target || cluster.is_on(host) && intent.goal != Goal::Parked),
+            vacate: strays.map(|(index, _)| index).collect(),
+            directive: Some(wanted).filter(|wanted| status.directive != *wanted),
+        })
+    };
+    reports.places.iter().filter_map(direct).collect()
+}

@@ -1,0 +1,158 @@
+//! Turns a round of the hosts' answers into the cluster's record, and notices what ends it: a lost host, a dead node, a late boot.
+
+use super::cluster::{Cluster, Placement};
+use super::time::{HOST_TIMEOUT, Now, Timer};
+use crate::error::{Error, Result};
+use crate::order::{Answer, HostState, Status};
+use crate::record::{NodeState, Record, Stage};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The reports of one round of polling, by host. Silent hosts are missing.
+pub(crate) struct Reports {
+    /// The cluster's places when the round began.
+    pub places: Vec<Placement>,
+    pub statuses: BTreeMap<String, Status>,
+}
+
+impl Reports {
+    /// A node's index on a host.
+    pub(super) fn index(&self, host: &str, node: &str) -> Option<usize> {
+        self.places.iter().find(|place| place.host == host)?.nodes.iter().position(|name| name == node)
+    }
+
+    /// What a host says about a node.
+    pub(super) fn state(&self, host: &str, node: &str) -> Option<NodeState> {
+        Some(self.statuses.get(host)?.nodes.get(self.index(host, node)?)?.0)
+    }
+
+    /// Whether a host says that it is in this state.
+    pub(super) fn is(&self, host: &str, state: HostState) -> bool {
+        self.statuses.get(host).is_some_and(|status| status.host == state)
+    }
+}
+
+/// How long hosts have been silent, and nodes have been booting.
+#[derive(Default)]
+pub(crate) struct Polling {
+    silent_since: BTreeMap<String, Duration>,
+    booting: Timer,
+}
+
+impl Polling {
+    /// Takes in the answers to `Status`, in the order of the cluster's places.
+    ///
+    /// # Errors
+    /// The cluster has to end.
+    pub(crate) fn observe(
+        &mut self,
+        cluster: &mut Cluster,
+        answers: Vec<Result<Answer>>,
+        boot_s: u64,
+        now: Now,
+    ) -> Result<Reports> {
+        let reports = self.collect(cluster, answers, now)?;
+        cluster.update(|record| apply_statuses(record, &reports));
+        let is_job = cluster.request.lifetime_s.is_none() || cluster.intent.has_job;
+        fatal_error(cluster.record(), &reports, is_job).map_or(Ok(()), Err)?;
+        if self.booting.has_lasted(now, cluster.is(Stage::Boot), Duration::from_secs(boot_s)) {
+            return Err(boot_timeout(cluster.record(), boot_s));
+        }
+        Ok(reports)
+    }
+
+    fn collect(&mut self, cluster: &Cluster, answers: Vec<Result<Answer>>, now: Now) -> Result<Reports> {
+        let mut statuses = BTreeMap::new();
+        for (Placement { host, .. }, answer) in cluster.places.iter().zip(answers) {
+            // Hosts without nodes, or with parked ones, may be rebooting.
+            let may_be_silent = !cluster.is_on(host) || cluster.record().parked.is_some();
+            if answer.is_ok() || may_be_silent {
+                self.silent_since.remove(host);
+            }
+            match answer {
+                Ok(Answer::Status(status)) => drop(statuses.insert(host.clone(), status)),
+                Ok(other) if cluster.is_on(host) => return Err(other.into_error().on(host)),
+                Ok(_) => {}
+                Err(why) => {
+                    if now.since(*self.silent_since.entry(host.clone()).or_insert(now.uptime)) > HOST_TIMEOUT
+                    {
+                        return Err(Error::HostLost(host.clone(), why.into()));
+                    }
+                }
+            }
+        }
+        Ok(Reports { places: cluster.places.clone(), statuses })
+    }
+}
+
+/// Merges the hosts' status reports into the record and advances its stage.
+fn apply_statuses(record: &mut Record, reports: &Reports) {
+    let mut reported = BTreeMap::new();
+    for Placement { host, nodes } in &reports.places {
+        let states = reports.statuses.get(host).into_iter().flat_map(|status| &status.nodes);
+        reported.extend(nodes.iter().map(|name| (host, name)).zip(states));
+    }
+    // A node that moves is gone from its host before it runs on the next.
+    for node in record.nodes.iter_mut().filter(|node| node.moving_to.is_none()) {
+        if let Some((state, last_line)) = reported.get(&(&node.host, &node.name)) {
+            (node.state, node.last_line) = (*state, last_line.clone());
+        }
+    }
+    let percent = reports.statuses.values().map(|status| status.image_percent).min();
+    if let Some(percent) = percent.filter(|_| record.stage < Stage::Ready) {
+        record.image_percent = percent;
+    }
+    let is_ready = record.up() == record.nodes.len();
+    record.stage = match record.stage {
+        Stage::Image if record.image_percent == 100 => Stage::Boot,
+        Stage::Boot if is_ready => Stage::Ready,
+        stage => stage,
+    };
+}
+
+/// The failure that ends the cluster, if any. Once ready, a cluster survives losing a node unless it exists for a job.
+fn fatal_error(record: &Record, reports: &Reports, is_job: bool) -> Option<Error> {
+    let is_starting = record.stage < Stage::Ready;
+    let fault = reports.statuses.iter().find_map(|(host, status)| Some((host, status.fault.clone()?)));
+    if let Some((host, why)) = fault.filter(|_| is_starting) {
+        return Some(Error::Remote(why).on(host));
+    }
+    let dead = record.nodes.iter().find(|node| node.state == NodeState::Down);
+    let dead = dead.filter(|_| is_job || is_starting)?.clone();
+    Some(Error::NodeDown { node: dead.name, host: dead.host, reason: dead.last_line })
+}
+
+fn boot_timeout(record: &Record, seconds: u64) -> Error {
+    let silent = record.nodes.iter().filter(|node| node.state != NodeState::Up);
+    let nodes = silent.map(|node| format!("{} on {} ({})", node.name, node.host, node.last_line)).collect();
+    Error::BootTimeout { seconds, nodes }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::lifecycle::tests::{record, reports};
+
+    #[test]
+    fn a_cluster_is_ready_when_all_nodes_are_up() {
+        let mut record = record(Stage::Image);
+        let status = |image_percent, state| {
+            Some(Status { image_percent, nodes: vec![(state, "hi".into())], ..Status::default() })
+        };
+        let mut poll = |all| {
+            let reports = reports(all);
+            apply_statuses(&mut record, &reports);
+            (
+                record.stage,
+                record.to_string(),
+                fatal_error(&record, &reports, true).map(|error| error.to_string()),
+            )
+        };
+        let (boots, up, down) = (NodeState::Booting, NodeState::Up, NodeState::Down);
+        assert_eq!(poll([status(100, boots), status(60, boots)]), (Stage::Image, "image 60 %".into(), None));
+        assert_eq!(poll([status(100, boots), status(100, boots)]), (Stage::Boot, "boot 0/2".into(), None));
+        assert_eq!(poll([None, status(100, up)]), (Stage::Boot, "boot 1/2".into(), None));
+        assert_eq!(poll([status(100, up), status(100, up)]), (Stage::Ready, "ready".into(), None));
+        assert_eq!(poll([status(100, up), status(100, down)]).2.as_deref(), Some("x-2 on b: hi"));
+    }
+}

@@ -1,0 +1,187 @@
+//! The files of the service: saved state, boot files, and what lies beside saved memory.
+
+use crate::error::{Context as _, Result};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use tempfile::NamedTempFile;
+
+/// How a file is written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Write {
+    /// Created or overwritten, with the usual mode.
+    Plain,
+    /// Created with mode 0400; it must not exist.
+    Secret,
+    /// Replaced atomically, with mode 0600, and on the disk when the call returns.
+    Durable,
+}
+
+/// What is known of a file or directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Metadata {
+    /// Whether it is a directory.
+    pub is_dir: bool,
+    /// Unix time of its last change.
+    pub modified_s: u64,
+}
+
+/// A file system.
+pub trait Files: Send + Sync {
+    /// The contents of a file.
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
+    /// Writes a file into a directory that exists.
+    fn write(&self, path: &Path, bytes: &[u8], how: Write) -> io::Result<()>;
+    /// Renames a file.
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
+    /// Removes a file.
+    fn remove_file(&self, path: &Path) -> io::Result<()>;
+    /// Removes a directory with all that is in it.
+    fn remove_dir_all(&self, path: &Path) -> io::Result<()>;
+    /// Creates a directory and its parents, which qemu can traverse but not list.
+    fn create_dir_all(&self, path: &Path) -> io::Result<()>;
+    /// The paths in a directory; none if it cannot be read.
+    fn list(&self, dir: &Path) -> Vec<PathBuf>;
+    /// `None` if the path does not exist.
+    fn metadata(&self, path: &Path) -> Option<Metadata>;
+    /// The free space of a directory's file system.
+    fn free_mib(&self, dir: &Path) -> io::Result<u64>;
+}
+
+impl dyn Files {
+    pub(crate) fn exists(&self, path: &Path) -> bool {
+        self.metadata(path).is_some()
+    }
+
+    /// The files in a directory that have this extension.
+    pub(crate) fn find(&self, dir: &Path, extension: &str) -> Vec<PathBuf> {
+        self.list(dir).into_iter().filter(|file| file.extension().is_some_and(|it| it == extension)).collect()
+    }
+
+    /// [`Files::create_dir_all`], with the path in the error.
+    pub(crate) fn create_dir(&self, path: &Path) -> Result<()> {
+        self.create_dir_all(path).context(path.display())
+    }
+
+    /// Writes a JSON file, as [`Write::Durable`].
+    pub(crate) fn save(&self, path: &Path, value: &impl Serialize) -> Result<()> {
+        let dir = path.parent().unwrap_or(Path::new("/"));
+        if !self.exists(dir) {
+            self.create_dir(dir)?;
+        }
+        let json = serde_json::to_vec(value).context(path.display())?;
+        self.write(path, &json, Write::Durable).context(path.display())
+    }
+
+    /// Reads a JSON file; `None` if it is missing or unreadable.
+    pub(crate) fn load<T: DeserializeOwned>(&self, path: &Path) -> Option<T> {
+        serde_json::from_slice(&self.read(path).ok()?).ok()
+    }
+
+    /// Removes a file that need not exist.
+    pub(crate) fn delete(&self, path: &Path) {
+        log_unless_missing(path, self.remove_file(path));
+    }
+
+    /// Removes a directory that need not exist.
+    pub(crate) fn delete_dir(&self, path: &Path) {
+        log_unless_missing(path, self.remove_dir_all(path));
+    }
+}
+
+fn log_unless_missing(path: &Path, removed: io::Result<()>) {
+    match removed {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            tracing::error!("{}: {error}", path.display());
+        }
+        _ => {}
+    }
+}
+
+/// This host's file systems.
+pub(super) struct Disk(());
+
+impl Disk {
+    /// Creates the runtime directory, unless systemd has.
+    pub(super) fn open(run_dir: &Path) -> Result<Self> {
+        fs::create_dir_all(run_dir).context(run_dir.display()).map(Self)
+    }
+}
+
+impl Files for Disk {
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        fs::read(path)
+    }
+
+    fn write(&self, path: &Path, bytes: &[u8], how: Write) -> io::Result<()> {
+        match how {
+            Write::Plain => fs::write(path, bytes),
+            Write::Secret => {
+                OpenOptions::new().write(true).create_new(true).mode(0o400).open(path)?.write_all(bytes)
+            }
+            Write::Durable => {
+                let dir = path.parent().unwrap_or(Path::new("/"));
+                let mut file = NamedTempFile::new_in(dir)?;
+                file.write_all(bytes)?;
+                file.as_file().sync_all()?;
+                file.persist(path)?;
+                File::open(dir)?.sync_all()
+            }
+        }
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        fs::rename(from, to)
+    }
+
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
+        fs::remove_file(path)
+    }
+
+    fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
+        fs::remove_dir_all(path)
+    }
+
+    fn create_dir_all(&self, path: &Path) -> io::Result<()> {
+        fs::DirBuilder::new().recursive(true).mode(0o711).create(path)?;
+        fs::set_permissions(path, fs::Permissions::from_mode(0o711))
+    }
+
+    fn list(&self, dir: &Path) -> Vec<PathBuf> {
+        fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
+    }
+
+    fn metadata(&self, path: &Path) -> Option<Metadata> {
+        let found = fs::metadata(path).ok()?;
+        Some(Metadata { is_dir: found.is_dir(), modified_s: found.mtime().try_into().unwrap_or_default() })
+    }
+
+    fn free_mib(&self, dir: &Path) -> io::Result<u64> {
+        let disk = rustix::fs::statvfs(dir)?;
+        Ok(disk.f_bavail.saturating_mul(disk.f_frsize) >> 20)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_are_written_for_their_owner_alone() {
+        let top = tempfile::tempdir().unwrap();
+        let files: Box<dyn Files> = Box::new(Disk::open(top.path()).unwrap());
+        let dir = top.path().join("cluster");
+        let (state, key) = (dir.join("c.json"), dir.join("key"));
+        files.save(&state, &[1, 2]).unwrap();
+        files.write(&key, b"secret", Write::Secret).unwrap();
+        assert!(files.write(&key, b"other", Write::Secret).is_err());
+        let mode = |path: &PathBuf| fs::metadata(path).unwrap().mode() & 0o777;
+        assert_eq!([&dir, &state, &key].map(mode), [0o711, 0o600, 0o400]);
+        assert_eq!((files.load(&state), files.find(&dir, "json")), (Some([1, 2]), vec![state]));
+        files.delete_dir(&dir);
+        assert!(!files.exists(&dir));
+    }
+}

@@ -1,0 +1,84 @@
+//! The images that nodes boot, as the service uses them: the store, and transfers between hosts.
+
+use crate::error::{Context as _, Result};
+use crate::image::{Blob, Image, Selector, Store, Tag};
+use crate::transfer::Transfers;
+use async_trait::async_trait;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+use std::sync::Arc;
+use tokio::net::TcpListener;
+
+/// Protects a blob from removal until it is dropped.
+pub type Held = Box<dyn Send + Sync>;
+
+/// A host's images.
+#[async_trait]
+pub trait Images: Send + Sync {
+    /// See [`Store::find`].
+    fn find(&self, wanted: &Selector) -> Result<(Tag, Image)>;
+    /// See [`Store::path`].
+    fn path(&self, blob: &Blob) -> PathBuf;
+    /// See [`Store::hold`].
+    async fn hold(&self, blob: Blob) -> Result<Held>;
+    /// See [`Transfers::get`].
+    async fn download(
+        &self,
+        blob: Blob,
+        sources: &[SocketAddr],
+        progress: &(dyn Fn(u64) + Sync),
+    ) -> Result<()>;
+    /// Begins to serve blobs to other hosts.
+    async fn serve(&self, port: u16);
+    /// See [`Store::evict`].
+    fn evict(&self, limit: u64) -> Result<()>;
+}
+
+/// A store that is filled from other hosts.
+pub(super) struct Cache {
+    store: Store,
+    transfers: Arc<Transfers>,
+}
+
+impl Cache {
+    pub(super) fn new(store: Store) -> Self {
+        Self { transfers: Arc::new(Transfers::new(store.clone())), store }
+    }
+}
+
+#[async_trait]
+impl Images for Cache {
+    fn find(&self, wanted: &Selector) -> Result<(Tag, Image)> {
+        self.store.find(wanted)
+    }
+
+    fn path(&self, blob: &Blob) -> PathBuf {
+        self.store.path(blob)
+    }
+
+    async fn hold(&self, blob: Blob) -> Result<Held> {
+        let store = self.store.clone();
+        let file = tokio::task::spawn_blocking(move || store.hold(&blob)).await;
+        Ok(Box::new(file.context("cannot verify the image")??))
+    }
+
+    async fn download(
+        &self,
+        blob: Blob,
+        sources: &[SocketAddr],
+        progress: &(dyn Fn(u64) + Sync),
+    ) -> Result<()> {
+        self.transfers.get(&blob, sources, progress).await
+    }
+
+    async fn serve(&self, port: u16) {
+        match TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).await {
+            Ok(listener) => drop(tokio::spawn(self.transfers.clone().serve(listener))),
+            Err(error) => tracing::error!("port {port}: {error}; no other host gets images from here"),
+        }
+    }
+
+    fn evict(&self, limit: u64) -> Result<()> {
+        self.store.evict(limit)
+    }
+}

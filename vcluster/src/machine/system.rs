@@ -1,0 +1,107 @@
+//! What the service needs of its operating system: the wall clock, tasks, randomness, accounts, keys and consoles.
+
+use super::credentials;
+use crate::config;
+use crate::error::{Context as _, Result};
+use crate::order::{Slurm, User, now_s};
+use async_trait::async_trait;
+use futures_util::future::BoxFuture;
+use futures_util::stream::{BoxStream, unfold};
+use std::io;
+use std::path::Path;
+use tokio::io::AsyncRead;
+use tokio::net::UnixListener;
+use tokio::process::Command;
+use tokio::task::JoinHandle;
+use trimtab_client::host::{Cpu, host_cpu, random};
+use zbus::Connection;
+use zbus::fdo::DBusProxy;
+
+/// What one qemu writes to its console. It ends when that qemu exits.
+pub type ConsoleOutput = Box<dyn AsyncRead + Send + Unpin>;
+
+/// An operating system.
+#[async_trait]
+pub trait System: Send + Sync {
+    /// The wall clock.
+    fn unix_s(&self) -> u64;
+    /// Starts a task that ends with the process at the latest.
+    fn spawn(&self, task: BoxFuture<'static, ()>) -> JoinHandle<()>;
+    /// A number that nobody can guess.
+    fn random(&self) -> Result<u32>;
+    /// The host's CPU.
+    fn cpu(&self) -> Cpu;
+    /// The account and groups of a user of this host.
+    fn user(&self, uid: u32) -> Result<User>;
+    /// What slurmd needs to join the site's Slurm.
+    fn slurm(&self, config: &config::Slurm) -> Result<Slurm>;
+    /// A new ssh key pair: (private, public).
+    async fn generate_key(&self) -> Result<(String, String)>;
+    /// Whether a user's program is still connected to the bus under this name.
+    async fn is_connected(&self, caller: &str) -> bool;
+    /// Opens a socket for consoles, and yields each connection. Dropping the stream closes the socket.
+    fn listen(&self, path: &Path) -> io::Result<BoxStream<'static, ConsoleOutput>>;
+}
+
+/// The system that this process runs on.
+pub(super) struct Linux {
+    pub bus: Connection,
+}
+
+#[async_trait]
+impl System for Linux {
+    fn unix_s(&self) -> u64 {
+        now_s()
+    }
+
+    fn spawn(&self, task: BoxFuture<'static, ()>) -> JoinHandle<()> {
+        tokio::spawn(task)
+    }
+
+    fn random(&self) -> Result<u32> {
+        random().map(u32::from_be_bytes).context("cannot read random numbers")
+    }
+
+    fn cpu(&self) -> Cpu {
+        host_cpu()
+    }
+
+    fn user(&self, uid: u32) -> Result<User> {
+        credentials::user(uid)
+    }
+
+    fn slurm(&self, config: &config::Slurm) -> Result<Slurm> {
+        credentials::slurm(config)
+    }
+
+    async fn generate_key(&self) -> Result<(String, String)> {
+        let failed = "cannot generate an ssh key";
+        let dir = tempfile::tempdir().context(failed)?;
+        let file = dir.path().join("key");
+        let mut make = Command::new("ssh-keygen");
+        make.args(["-q", "-t", "ed25519", "-N", "", "-C", "", "-f"]).arg(&file);
+        let made = make.output().await.context(failed)?;
+        if !made.status.success() {
+            return Err(io::Error::other(String::from_utf8_lossy(&made.stderr).trim())).context(failed);
+        }
+        let read = |file| std::fs::read_to_string(file).context(failed);
+        Ok((read(file.clone())?, read(file.with_extension("pub"))?))
+    }
+
+    async fn is_connected(&self, caller: &str) -> bool {
+        let there = async {
+            let bus = DBusProxy::new(&self.bus).await?;
+            bus.name_has_owner(caller.try_into()?).await.map_err(zbus::Error::from)
+        };
+        // Bus errors can be ignored: the service exits when it loses the bus.
+        there.await.unwrap_or(true)
+    }
+
+    fn listen(&self, path: &Path) -> io::Result<BoxStream<'static, ConsoleOutput>> {
+        let accept = |socket: UnixListener| async move {
+            let (stream, _) = socket.accept().await.ok()?;
+            Some((Box::new(stream) as ConsoleOutput, socket))
+        };
+        Ok(Box::pin(unfold(UnixListener::bind(path)?, accept)))
+    }
+}

@@ -1,0 +1,123 @@
+//! What the tasks of all clusters share. Carries out what users and other coordinators ask of a cluster, or forwards it to the
+//! cluster's coordinator.
+
+use super::hosts::Hosts;
+use super::persist::Saved;
+use super::registry::{Handle, Registry};
+use crate::config::Config;
+use crate::error::{Error, Result};
+use crate::lifecycle::cluster::{Applied, Cluster};
+use crate::lifecycle::time::Now;
+use crate::lifecycle::{handover, orders};
+use crate::machine::Machine;
+use crate::order::{Answer, Call, CoordinatorOrder, Order};
+use crate::place::Parkable;
+use std::sync::Arc;
+
+/// A host lists no more clusters than fit into an answer.
+const MAX_LISTED_BYTES: usize = 14 << 10;
+
+/// This host as a coordinator.
+pub(super) struct Coordinator {
+    pub config: Config,
+    pub machine: Arc<Machine>,
+    pub hosts: Hosts,
+    pub clusters: Registry,
+    pub saved: Saved,
+}
+
+impl Coordinator {
+    pub(super) fn name(&self) -> &str {
+        &self.machine.name
+    }
+
+    pub(super) fn now(&self) -> Now {
+        self.machine.now()
+    }
+
+    /// Whether this host coordinates the cluster, rather than mirroring it.
+    pub(super) fn coordinates(&self, handle: &Handle) -> bool {
+        handle.read(|cluster| cluster.is_coordinated_by(self.name()))
+    }
+
+    /// Whether the user's program on this host is still connected to the bus.
+    pub(super) async fn has_client(&self, handle: &Handle) -> bool {
+        let Some(caller) = handle.read(|cluster| cluster.caller.clone()) else { return false };
+        self.machine.system.is_connected(&caller).await
+    }
+
+    /// The boot order, with the accounts that the cluster's nodes need.
+    pub(super) fn boot_order(&self, cluster: &Cluster) -> Result<Order> {
+        let (system, record) = (&self.machine.system, cluster.record());
+        let slurm = cluster.request.slurm.then(|| system.slurm(&self.config.slurm)).transpose()?;
+        let is_user = record.shared && slurm.is_none() && record.owner != 0;
+        let user = is_user.then(|| system.user(record.owner)).transpose()?;
+        Ok(orders::boot(cluster, slurm, user))
+    }
+
+    /// Asks a coordinator, which may be this one.
+    pub(super) async fn ask(&self, host: &str, order: CoordinatorOrder) -> Result<Answer> {
+        if host == self.name() {
+            return Ok(self.answer(order));
+        }
+        let answer = self.hosts.peers.send(host, &Order::Coordinator(order)).await;
+        answer.map_err(|why| Error::HostLost(host.to_owned(), why.into()))
+    }
+
+    /// Answers any order but a handover.
+    pub(super) fn answer(&self, order: CoordinatorOrder) -> Answer {
+        let CoordinatorOrder::Call(id, call) = order else { return Answer::Parkable(self.parkable()) };
+        let Some(handle) = self.clusters.filter(|cluster| cluster.id == id).into_iter().next() else {
+            return Answer::Ended;
+        };
+        // A mirror's record names the host to ask next time.
+        let applied = match call {
+            call if self.coordinates(&handle) => self.apply(&handle, call),
+            Call::Show | Call::KeepAlive | Call::End(_) => Ok(()),
+            _ => Err(Error::BadRequest("the cluster is just changing its coordinator; try again")),
+        };
+        match applied {
+            Ok(()) => Answer::Record(Box::new(handle.record()), self.now().unix_s),
+            Err(why) => Answer::Refused(why.to_string()),
+        }
+    }
+
+    /// The clusters coordinated here that may be parked, the youngest first.
+    fn parkable(&self) -> Vec<Parkable> {
+        let mut all: Vec<Parkable> = self.clusters.read(|all| {
+            let own = all.iter().filter(|cluster| cluster.is_coordinated_by(self.name()));
+            own.filter_map(|cluster| cluster.parkable(self.now())).collect()
+        });
+        all.sort_by_key(|it| it.age_s);
+        let mut bytes = 0;
+        all.retain(|it| {
+            bytes += serde_json::to_vec(it).map_or(0, |json| json.len() + 1);
+            bytes <= MAX_LISTED_BYTES
+        });
+        all
+    }
+
+    /// Carries out a user's call, wherever the cluster is coordinated.
+    pub(super) async fn call(&self, handle: &Handle, call: Call) -> Result<()> {
+        if self.coordinates(handle) { self.apply(handle, call) } else { self.forward(handle, call).await }
+    }
+
+    /// Passes a call to the cluster's coordinator, and updates the mirrored record.
+    pub(super) async fn forward(&self, handle: &Handle, call: Call) -> Result<()> {
+        let host = handle.read(|cluster| cluster.record().coordinator.clone());
+        let sent = match self.ask(&host, CoordinatorOrder::Call(handle.id(), call)).await? {
+            Answer::Record(record, sent_s) => (*record, sent_s),
+            other => return Err(other.into_error().on(&host)),
+        };
+        handle.change(|cluster| handover::reflect(cluster, sent, &host, self.name(), self.now()));
+        Ok(())
+    }
+
+    fn apply(&self, handle: &Handle, call: Call) -> Result<()> {
+        if handle.change(|cluster| cluster.apply(call, &self.config.park, self.now()))? == Applied::Changed {
+            handle.read(|cluster| cluster.is_up() && self.saved.save(cluster));
+            handle.wake();
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,111 @@
+//! All hosts as a coordinator sees them, its own among them: their room, and the way to give them orders.
+
+use crate::config::Config;
+use crate::error::{Error, Result};
+use crate::host::Host;
+use crate::lifecycle::cluster::Placement;
+use crate::lifecycle::time::HOST_TIMEOUT;
+use crate::order::{Answer, HostState, Order};
+use crate::peers::Peers;
+use crate::place::{Room, place};
+use crate::record::Request;
+use futures_util::future::join_all;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// This host and its peers.
+pub(super) struct Hosts {
+    pub own: Arc<Host>,
+    pub peers: Arc<Peers>,
+}
+
+impl Hosts {
+    /// Sends an order to a peer, or executes it locally.
+    pub(super) async fn send(&self, host: &str, order: Order) -> Result<Answer> {
+        if host == self.own.name {
+            return Ok(self.own.execute(order).await);
+        }
+        self.peers.send(host, &order).await
+    }
+
+    /// Sends an order that is answered with [`Answer::Done`]. A refusal is an [`Error::OnHost`].
+    pub(super) async fn order(&self, host: &str, order: Order) -> Result<()> {
+        match self.send(host, order).await {
+            Ok(Answer::Done) => Ok(()),
+            Ok(other) => Err(other.into_error().on(host)),
+            Err(why) => Err(Error::HostLost(host.to_owned(), why.into())),
+        }
+    }
+
+    /// Asks a cluster's hosts for their status, which also renews the leases.
+    pub(super) async fn poll(&self, id: &str, places: &[Placement]) -> Vec<Result<Answer>> {
+        join_all(places.iter().map(|place| self.send(&place.host, Order::Status(id.to_owned())))).await
+    }
+
+    /// Removes a cluster from its hosts. Returns whether all have confirmed that.
+    pub(super) async fn tear_down(&self, id: &str, places: &[Placement]) -> bool {
+        !join_all(places.iter().map(|place| self.end(id, &place.host))).await.contains(&false)
+    }
+
+    async fn end(&self, id: &str, host: &str) -> bool {
+        let mut wait = Duration::from_millis(100);
+        // Do not wait forever for a lost host: its lease expires anyway.
+        let end = Instant::now() + HOST_TIMEOUT;
+        loop {
+            match self.send(host, Order::End(id.to_owned())).await {
+                Ok(Answer::Ended) => return true,
+                Err(why) if Instant::now() > end => {
+                    tracing::error!(cluster = id, host, %why, "teardown not confirmed");
+                    return false;
+                }
+                _ => {}
+            }
+            sleep(wait).await;
+            wait = (wait * 2).min(Duration::from_secs(5));
+        }
+    }
+
+    /// The capacity of this host and of all peers that take guests. This host comes first, so it wins ties: it has the image.
+    pub(super) async fn rooms(&self, config: &Config) -> Vec<Room> {
+        let mut rooms = self.peers.rooms(config).await;
+        if self.own.state() == HostState::Open {
+            rooms.insert(0, self.own.room());
+        }
+        rooms
+    }
+
+    /// For the `chosen` hosts, replaces what is free by trimtabd's measurements with what is not allocated to nodes.
+    pub(super) async fn use_allocated(&self, rooms: &mut [Room], chosen: impl Fn(&String) -> bool) {
+        let mut asked = Vec::new();
+        for room in rooms {
+            if chosen(&room.host) {
+                asked.push(async {
+                    if let Ok(Answer::Room(own)) = self.send(&room.host, Order::Room).await {
+                        room.free = own.free;
+                    }
+                });
+            }
+        }
+        join_all(asked).await;
+    }
+
+    /// Returns the number of nodes for each host, skipping those in `full`.
+    pub(super) async fn plan(
+        &self,
+        config: &Config,
+        request: &Request,
+        full: &[String],
+    ) -> Result<Vec<(String, u32)>> {
+        let mut rooms = self.rooms(config).await;
+        rooms.retain(|room| !full.contains(&room.host));
+        let mut counts = place(&rooms, request.nodes, request.shape, request.pack);
+        if let Err(Error::NoRoom { is_final, .. }) = &mut counts {
+            // A host that is missing now may have room later.
+            let is_listed = |name: &String| rooms.iter().any(|room| room.host == *name);
+            *is_final &= full.is_empty() && config.hosts.iter().chain([&self.own.name]).all(is_listed);
+        }
+        let hosts = rooms.into_iter().map(|room| room.host).zip(counts?);
+        Ok(hosts.filter(|(_, count)| *count > 0).collect())
+    }
+}

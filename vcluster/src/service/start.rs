@@ -1,0 +1,137 @@
+//! Places a new cluster's nodes, and has them booted.
+
+use super::coordinator::Coordinator;
+use super::preempt::{let_return, preempt};
+use super::registry::Handle;
+use crate::error::{Error, Result};
+use crate::lifecycle::cluster::Placement;
+use crate::lifecycle::orders;
+use crate::lifecycle::placing::{self, Placing, Remedy};
+use crate::order::{Answer, Order};
+use crate::place::Parkable;
+use crate::record::Request;
+use futures_util::future::join_all;
+use std::net::Ipv4Addr;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// The shortest pause before placement is tried again.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+
+/// Places and boots all nodes. If a host refuses, placement starts over without it.
+pub(super) async fn bring_up(own: &Coordinator, handle: &Handle) -> Result<()> {
+    let (name, request) = (handle.name(), handle.read(|cluster| cluster.request.clone()));
+    let mut search = Search { own, name, request, placing: Placing::default(), preempted: Vec::new() };
+    loop {
+        let plan = search.plan().await?;
+        // Recorded first, so that teardown reaches every host that may have received an order.
+        handle.change(|cluster| placing::assign(cluster, plan));
+        let places = handle.read(|cluster| cluster.places().to_vec());
+        match prepare(own, handle, &places).await {
+            Err(Error::OnHost(host, why)) => {
+                tracing::info!(cluster = search.name, host, %why, "looking for room elsewhere");
+                own.hosts.tear_down(&handle.id(), &places).await;
+                search.placing.refused(host, &why);
+            }
+            addresses => {
+                let_return(own, &search.name, &search.preempted).await;
+                return boot(own, handle, &places, &addresses?).await;
+            }
+        }
+    }
+}
+
+/// The search for room for one cluster.
+struct Search<'a> {
+    own: &'a Coordinator,
+    name: String,
+    request: Request,
+    placing: Placing,
+    /// The clusters that have been parked for it.
+    preempted: Vec<Parkable>,
+}
+
+impl Search<'_> {
+    /// Returns the number of nodes for each host, once all fit.
+    async fn plan(&mut self) -> Result<Vec<(String, u32)>> {
+        'again: loop {
+            let plan = self.own.hosts.plan(&self.own.config, &self.request, &self.placing.full()).await;
+            let Err(Error::NoRoom { details, is_final }) = plan else { return plan };
+            for &remedy in self.placing.remedies(&self.request, is_final) {
+                let has_helped = self.try_remedy(remedy).await?;
+                if self.placing.retry(remedy, has_helped) {
+                    continue 'again;
+                }
+            }
+            return Err(self.placing.give_up(&details, is_final));
+        }
+    }
+
+    /// Returns whether there may be more room now.
+    async fn try_remedy(&mut self, remedy: Remedy) -> Result<bool> {
+        let (own, Request { nodes, shape, .. }, full) = (self.own, &self.request, self.placing.full());
+        let local = own.hosts.own.room();
+        let is_full = full.contains(&local.host);
+        let elsewhere = nodes.saturating_sub(if is_full { 0 } else { local.free.fits(*shape) });
+        Ok(match remedy {
+            Remedy::Preempt => {
+                self.preempted = preempt(own, &self.name, &self.request, &full).await?;
+                !self.preempted.is_empty()
+            }
+            Remedy::Wait => {
+                // Two requests may each have won one host and backed off; the jitter breaks the tie.
+                let jitter_ms = 4 * u64::from(own.machine.system.random()? % 256);
+                sleep(RETRY_DELAY + Duration::from_millis(jitter_ms)).await;
+                true
+            }
+            Remedy::Wake => own.hosts.peers.wake(&own.config, *shape, elsewhere).await,
+            Remedy::MakeRoom => {
+                // This host's share is reserved all or nothing, so one more slot is only sure to help a single node.
+                let ask_local = is_full && *nodes == 1;
+                own.hosts.peers.make_room(&own.config, &self.name, *shape, elsewhere, ask_local).await
+            }
+        })
+    }
+}
+
+/// Sends `Prepare` to every host and returns the nodes' addresses. A refusal is an [`Error::OnHost`].
+async fn prepare(own: &Coordinator, handle: &Handle, places: &[Placement]) -> Result<Vec<Ipv4Addr>> {
+    let hosts: Vec<String> = places.iter().map(|place| place.host.clone()).collect();
+    let mut prepares = Vec::new();
+    // All sizes are checked before any host starts downloading the image.
+    for (at, place) in places.iter().enumerate() {
+        let sources = own.hosts.peers.sources(&hosts[..at], own.config.port);
+        let order =
+            Order::Prepare(handle.read(|cluster| orders::allocation(cluster, place, sources, own.now()))?);
+        if place.host != own.name() && !order.fits() {
+            return Err(Error::OrderTooLarge { host: place.host.clone(), count: place.nodes.len() });
+        }
+        prepares.push(own.hosts.send(&place.host, order));
+    }
+    let mut addresses = Vec::new();
+    for (host, answer) in hosts.iter().zip(join_all(prepares).await) {
+        match answer.map_err(|error| error.on(host))? {
+            Answer::Addresses(more) => addresses.extend(more),
+            other => return Err(other.into_error().on(host)),
+        }
+    }
+    Ok(addresses)
+}
+
+/// Records the nodes' addresses and tells every host to boot.
+async fn boot(
+    own: &Coordinator,
+    handle: &Handle,
+    places: &[Placement],
+    addresses: &[Ipv4Addr],
+) -> Result<()> {
+    handle.change(|cluster| placing::set_addresses(cluster, addresses));
+    let order = handle.read(|cluster| own.boot_order(cluster))?;
+    for Placement { host, .. } in places {
+        match own.hosts.send(host, order.clone()).await.map_err(|error| error.on(host))? {
+            Answer::Status(_) => {}
+            other => return Err(other.into_error().on(host)),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,90 @@
+//! The task that manages one cluster from placement to teardown.
+//!
+//! Either all nodes come up or all are removed. A cluster is gone only when every reachable host has confirmed its teardown.
+
+use super::coordinator::Coordinator;
+use super::monitor::Monitor;
+use super::registry::Handle;
+use super::{handover, start};
+use crate::lifecycle::cluster::Cluster;
+use crate::lifecycle::intent::Cause;
+use crate::record::Stage;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// Registers a cluster and starts its task.
+pub(super) fn spawn(own: &Arc<Coordinator>, cluster: Cluster) {
+    own.machine.spawn(manage(own.clone(), own.clusters.insert(cluster)));
+}
+
+async fn manage(own: Arc<Coordinator>, handle: Handle) {
+    let cause = loop {
+        let ended = if own.coordinates(&handle) {
+            coordinate(&own, &handle).await
+        } else {
+            handover::mirror(&own, &handle).await
+        };
+        if !own.clusters.contains(&handle) {
+            return;
+        }
+        if let Some(cause) = ended {
+            break cause;
+        }
+    };
+    tracing::info!(cluster = handle.name(), why = cause.to_string(), "ends");
+    let retention = handle.change(|cluster| cluster.begin_ending(&cause));
+    if own.coordinates(&handle) {
+        tear_down(&own, &handle).await;
+    }
+    handle.read(|cluster| own.saved.delete(cluster));
+    handle.change(Cluster::finish_ending);
+    sleep(retention).await;
+    own.clusters.remove(&handle);
+}
+
+/// Runs a cluster until it has to end, and returns the reason; `None` if it has been handed over.
+async fn coordinate(own: &Coordinator, handle: &Handle) -> Option<Cause> {
+    let run = async {
+        // An adopted cluster is already up.
+        if handle.read(|cluster| cluster.record().stage < Stage::Ready) {
+            start::bring_up(own, handle).await?;
+        }
+        Monitor::new(own, handle).run().await
+    };
+    tokio::select! {
+        biased;
+        cause = handle.until(|cluster| cluster.stop.clone()) => Some(cause),
+        cause = wait_until_abandoned(own, handle) => Some(cause),
+        handed_over = run => handed_over.err().map(|error| Cause::Other(error.to_string())),
+    }
+}
+
+/// Waits until the cluster's time is up or its client has been gone for too long.
+async fn wait_until_abandoned(own: &Coordinator, handle: &Handle) -> Cause {
+    handle.change(|cluster| cluster.see_user(own.now()));
+    loop {
+        // Poll, so that changes of the wall clock are noticed.
+        sleep(Duration::from_secs(1)).await;
+        if let Some(cause) = handle.read(|cluster| cluster.expiry(own.now())) {
+            return cause;
+        }
+        if !handle.read(Cluster::needs_client) || own.has_client(handle).await {
+            handle.change(|cluster| cluster.see_user(own.now()));
+        } else if handle.read(|cluster| cluster.is_abandoned(own.config.grace_s, own.now())) {
+            return Cause::ClientGone;
+        }
+    }
+}
+
+/// Removes a cluster from all its hosts. Those with a long lease are reminded until they confirm.
+async fn tear_down(own: &Coordinator, handle: &Handle) {
+    let (id, places) = (handle.id(), handle.read(|cluster| cluster.places().to_vec()));
+    if handle.read(Cluster::has_long_lease) {
+        own.saved.save_unconfirmed(&id, &places);
+        handle.read(|cluster| own.saved.delete(cluster));
+    }
+    if own.hosts.tear_down(&id, &places).await {
+        own.saved.save_unconfirmed(&id, &[]);
+    }
+}

@@ -10,6 +10,7 @@
 
 pub mod address;
 pub mod api;
+mod clock;
 pub mod config;
 pub mod error;
 pub mod host;

@@ -7,6 +7,8 @@
 //! While a cluster runs, the coordinator compares each [`Status`] with what it wants and sends what is missing, so any order may be lost.
 //! Orders are idempotent and never contain paths. An allocation that is no longer polled expires.
 
+pub use crate::clock::now_s;
+
 use crate::error::{Error, Result};
 use crate::image::Image;
 use crate::is_default;
@@ -14,7 +16,6 @@ use crate::place::{Parkable, Room};
 use crate::record::{NodeState, Record, Shape};
 use serde::{Deserialize, Serialize};
 use std::net::{Ipv4Addr, SocketAddr};
-use std::time::SystemTime;
 
 /// A request from the coordinating host. The strings are cluster ids.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -349,11 +350,6 @@ pub struct Slurm {
     pub munge_key: Vec<u8>,
     /// SlurmUser's line of /etc/passwd: slurmd needs that account, with the same uid as on the controller.
     pub passwd: Option<String>,
-}
-
-/// The current Unix time.
-pub fn now_s() -> u64 {
-    SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
 impl std::fmt::Debug for BootConfig {

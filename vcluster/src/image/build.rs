@@ -73,7 +73,7 @@ fn import(store: &Store, name: &str, out: &Path) -> Result<Tag> {
         kernel: store.add(&out.join("vmlinuz"))?,
         initrd: store.add(&out.join("initrd"))?,
         root: store.add(&out.join("root.squashfs"))?,
-        made: crate::order::now_s(),
+        made: crate::clock::now_s(),
         packages,
     };
     store.publish(name, &image)

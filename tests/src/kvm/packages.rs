@@ -74,7 +74,7 @@ pub(super) fn purge(host: &Host) -> Result<()> {
     BURNER.work(&host.machine, &[BURN])?;
     host.run(&format!(
         "printf '[rule.less]\\nguests = \"{}\"\\ncpu_max = 0.5\\n' > /etc/trimtab/rules.d/less.toml; \
-         trimtabctl reload; trimtabctl mode enforce",
+         trimtabctl reload; trimtabctl mode enforce; systemctl enable trimtab-exporter.socket trimtab-vcd",
         JOB.name
     ))?;
     host.wait_for("the rule limits the guest", 90, || Ok((knobs()? != untouched).then_some(())))?;

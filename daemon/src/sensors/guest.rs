@@ -86,9 +86,10 @@ impl GuestSensor {
         self.age += 1;
         let mut samples = Vec::with_capacity(self.threads.len());
         let task = self.task.as_fd();
+        let is_kvm = self.threads.iter().any(Thread::has_guest_time);
         self.threads.retain_mut(|thread| {
             let dir = if thread.is_kernel_thread { proc_dir } else { task };
-            let sample = thread.sample(dir, self.with_io, context, perf, budget);
+            let sample = thread.sample(dir, self.with_io, is_kvm, context, perf, budget);
             self.lost |= sample.is_none();
             let lives = sample.is_some();
             samples.extend(sample);

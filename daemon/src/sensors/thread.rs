@@ -91,12 +91,18 @@ impl Thread {
         self.sched_stat.is_none() && self.stat.is_none()
     }
 
+    /// Whether it is a vCPU that KVM has run.
+    pub(super) fn has_guest_time(&self) -> bool {
+        self.guest_ns.is_some()
+    }
+
     /// Samples the thread, whose directory is in `dir`. `None` if it has exited; values that are unreadable for other reasons are left
-    /// empty.
+    /// empty. `is_kvm`: a vCPU of its guest has guest time, so one that was just plugged in will have some, too.
     pub(super) fn sample(
         &mut self,
         dir: BorrowedFd<'_>,
         with_io: bool,
+        is_kvm: bool,
         context: &Context,
         perf: &mut PerfSensor,
         budget: &mut Budget,
@@ -126,7 +132,7 @@ impl Thread {
             self.starved = stat.runnable;
         }
         sample.starved = self.starved;
-        if self.stat_due(sample.slices, stalled, context)
+        if self.stat_due(sample.slices, stalled, is_kvm, context)
             && let Some(stat) = files.read::<1024, _>(&mut self.stat, "stat", STAT_SHARE, parse::stat)?
         {
             self.stat_slices = sample.slices;
@@ -186,12 +192,12 @@ impl Thread {
     }
 
     /// Whether `stat` has to be read at this tick (see guest.rs for the reasons).
-    fn stat_due(&self, slices: Option<u64>, stalled: bool, context: &Context) -> bool {
+    fn stat_due(&self, slices: Option<u64>, stalled: bool, is_kvm: bool, context: &Context) -> bool {
         let (Some(slices), Some(then)) = (slices, self.stat_slices) else { return true };
         let is_due =
             context.tick.wrapping_add(u64::from(self.tid.unsigned_abs())).is_multiple_of(context.stat_ticks);
         // A vCPU can keep running without being rescheduled, so `slices` does not tell whether it has run.
-        let has_guest_time = !self.role.is_service() && !stalled && (self.guest_ns.is_some() || is_due);
+        let has_guest_time = !self.role.is_service() && !stalled && (is_kvm || is_due);
         has_guest_time || ((context.has_delay_accounting || is_due) && then != slices)
     }
 }

@@ -105,6 +105,20 @@ fn guest_time_is_read_at_every_tick() {
     assert_eq!(seen[36..], [380, 390, 400].map(Some));
 }
 
+/// It has no guest time until the guest brings it online.
+#[test]
+fn a_plugged_vcpu_has_its_guest_time_at_once() {
+    let host = guest();
+    host.thread(100, 150, "CPU 7/KVM", 1000);
+    let online = std::fs::read_to_string(host.root().join("proc/100/task/150/stat")).unwrap();
+    host.put("proc/100/task/150/stat", &online.replace(" 43 ", " 0 "));
+    let mut sensors = host.sensors();
+    let mut guest_ns = || tick(&mut sensors, 100).iter().find(|thread| thread.tid == 150).unwrap().guest_ns;
+    assert_eq!(guest_ns(), None);
+    host.thread(100, 150, "CPU 7/KVM", 2000);
+    assert!(guest_ns().is_some());
+}
+
 /// The kernel keeps no delays for threads that are older than the switch, and says 0. /proc/PID/io is of mode 0400.
 #[test]
 fn what_the_kernel_does_not_tell_of_a_guest_is_absent() {

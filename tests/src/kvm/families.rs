@@ -1,15 +1,25 @@
 //! The families `memory` and `vcpus` on a KVM guest, seen from inside it.
 
 use super::guest::{BURN, BURNER, JOB, WRITER};
-use super::host::Host;
+use super::host::{Host, sleep_s};
 use crate::scenario::bench::Bound;
 use anyhow::{Context, Result};
 
 /// The host counts as short of memory whatever it has.
 const RECLAIM: &str = "[policy.memory]\nreclaim = true\ntake_below_pct = 100.0";
-const RECLAIM_FILE: &str = "/etc/trimtab/config.d/50-memory.toml";
+/// Watching three emulated guests every second takes half a CPU, and a vCPU is only added where one is free.
+const SELDOM: &str = "[sensors]\ninterval_ms = 4000";
+const RESTART: &str = "systemctl restart trimtabd";
+/// Time for a trial at that interval, in which the test asks nothing.
+const UNDISTURBED_S: u64 = 90;
 /// A smaller difference may be the guest's own doing.
 const NOISE_MIB: f64 = 10.0;
+
+/// Adds settings with the command `apply`. They hold until it is run again.
+fn configure(host: &Host, settings: &str, apply: &str) -> Result<()> {
+    let file = "/etc/trimtab/config.d/60-test.toml";
+    host.run(&format!("echo '{settings}' > {file}; {apply}; rm {file}")).map(drop)
+}
 
 /// An idle guest lends memory, and has it back when tuning ends.
 pub(super) fn memory(host: &Host) -> Result<()> {
@@ -19,7 +29,7 @@ pub(super) fn memory(host: &Host) -> Result<()> {
         said.parse().map(|kib: f64| kib / 1024.0).with_context(|| format!("MemFree is {said:?}"))
     };
     let (before, last) = (free_mib()?, host.last_decision()?);
-    host.run(&format!("echo '{RECLAIM}' > {RECLAIM_FILE}; trimtabctl reload; rm {RECLAIM_FILE}"))?;
+    configure(host, RECLAIM, "trimtabctl reload")?;
     host.run("trimtabctl mode enforce")?;
     host.wait_for("a loan of memory is accepted", 120, || {
         Ok(host.decisions_after(last)?.into_iter().find(|it| it.knob == "memory" && it.verdict == "accepted"))
@@ -48,7 +58,9 @@ pub(super) fn vcpus(host: &Host) -> Result<()> {
     // Stands in for the udev rule by which distributions bring new CPUs online.
     let online = "until echo 1 > /sys/devices/system/cpu/cpu1/online; do sleep 1; done";
     WRITER.work(&host.machine, &[BURN, BURN, online])?;
+    configure(host, SELDOM, RESTART)?;
     host.run("trimtabctl mode enforce")?;
+    sleep_s(UNDISTURBED_S);
     let has = |count: &str| Ok((WRITER.run(&host.machine, "nproc")? == count).then_some(()));
     host.wait_for("a second vCPU is kept", 180, || {
         Ok(host.decisions_after(last)?.into_iter().find(|it| it.knob == "vcpus" && it.verdict == "kept"))
@@ -56,5 +68,6 @@ pub(super) fn vcpus(host: &Host) -> Result<()> {
     host.wait_for("the guest has two vCPUs", 30, || has("2"))?;
     host.run("trimtabctl mode observe")?;
     host.wait_for("the guest has one vCPU again", 90, || has("1"))?;
+    host.run(RESTART)?;
     host.mark(WRITER, "")
 }

@@ -11,7 +11,7 @@ use trimtab_policy::cluster::room::{Cpu, Memory};
 use trimtab_policy::cluster::safety::Request;
 use trimtab_policy::cluster::summary::{Admission, Label, Summary};
 use trimtab_policy::cluster::version::Version;
-use trimtab_policy::cluster::wire::{Dropped, Frame, Keys, MAX_FRAME, Message, VERSION, Wire};
+use trimtab_policy::cluster::wire::{Dropped, Frame, Keys, MAX_FRAME, Message, Wire};
 use trimtab_policy::units::{GuestId, MonoNs};
 
 const OLD: [u8; 32] = [1; 32];
@@ -197,32 +197,17 @@ fn neighbouring_versions_understand_each_other() {
     assert_eq!(Frame::decode(newer), None, "a message that only a newer version knows");
 }
 
-/// A frame as version 1 writes it. Bytes that change are a new version, which still has to read these; a field more at the end is none.
+/// What 0.2.0 has added to the summary. `released_frames.rs` has the frames of earlier releases.
 #[test]
-fn the_format_is_that_of_its_version() {
-    let address: SocketAddr = "192.0.2.1:4160".parse().unwrap();
-    let peer = Peer { host: HostId(300), boot: 2, rejoins: 1, address };
-    let hex =
-        |message| -> String { frame(message).encode().iter().map(|byte| format!("{byte:02x}")).collect() };
-    assert_eq!(VERSION, 1);
-    assert_eq!(
-        [hex(Message::Join(peer, "b".to_owned())), hex(Message::Peers(vec![1, 2, 3])), hex(summary())],
-        [
-            "0102030000ac02020100c0000201c0200162",
-            "010203000103010203",
-            "0102030002066e6f646531370100000000000040400000000000803440000000000000d03f01808008808004000701ce9ee4c9030000000000000000",
-        ]
-    );
-}
-
-#[test]
-fn the_version_follows_all_that_release_0_1_0_reads() {
+fn a_summary_goes_on_with_the_version_and_whether_guests_are_inspected() {
     let Message::Summary(untold) = summary() else { unreachable!() };
-    let told = frame(Message::Summary(Summary { version: Some(Version(0, 2, 0)), ..untold })).encode();
-    let released = "0102030002066e6f646531370100000000000040400000000000803440000000000000d03f01808008808004000701ce9ee4c903000000000000";
-    let hex: String = told.iter().map(|byte| format!("{byte:02x}")).collect();
-    assert!(hex.starts_with(&format!("{released}01000200")), "{hex}");
-    assert_eq!(Frame::decode(told[..released.len() / 2].to_vec()), Some(frame(summary())));
+    let told = Summary { version: Some(Version(0, 2, 0)), inspects: true, ..untold };
+    let hex: String =
+        frame(Message::Summary(told)).encode().iter().map(|byte| format!("{byte:02x}")).collect();
+    let released = include_str!("../../../tests/released/c00ea48/frames.txt");
+    let released =
+        released.lines().find_map(|line| line.strip_prefix("summary ")?.split(' ').next()).unwrap();
+    assert!(hex.starts_with(&format!("{released}0100020001")), "{hex}");
 }
 
 proptest! {

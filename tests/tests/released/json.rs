@@ -1,7 +1,8 @@
 //! Fields of `--json` output and of result files.
 
+use crate::bus::Bus;
 use crate::lists::{compare, field_lines, golden, released, run};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::os::unix::fs::PermissionsExt;
 use trimtab_tests::skip;
 use trimtab_tests::trimtab::program;
@@ -10,6 +11,19 @@ use trimtab_tests::trimtab::program;
 fn json_fields_of_trimtabctl_are_still_there() {
     let documents = golden("json").into_iter().map(|(name, text)| (name.replace("ctl-", ""), text));
     compare("json.txt", &field_lines(documents));
+}
+
+/// The answers that have no golden file.
+#[test]
+fn json_fields_of_the_actions_of_trimtabctl_are_still_there() {
+    let Some(bus) = Bus::start("json_fields_of_the_actions_of_trimtabctl_are_still_there") else { return };
+    let _daemon = bus.trimtabd();
+    let documents = ["mode", "pause", "resume", "reload", "power", "restore --all"].map(|line| {
+        let output = bus.run(&format!("trimtabctl --json {line}"));
+        assert!(output.status.success(), "{line}: {output:?}");
+        (line.split(' ').next().unwrap(), String::from_utf8(output.stdout).unwrap())
+    });
+    compare("json-actions.txt", &field_lines(documents));
 }
 
 #[test]
@@ -61,23 +75,4 @@ fn json_fields_of_trimtab_vc_are_still_there() {
     let documents =
         commands.map(|(name, line)| (name, run(dir.path(), &format!("trimtab-vc --json {line}"))));
     compare("json-vc.txt", &field_lines(documents));
-}
-
-/// trimtab-vcd exchanges these as JSON on D-Bus, and trimtab-vc prints the record.
-#[test]
-fn requests_and_records_of_virtual_clusters_survive_a_round_trip() {
-    use trimtab_vc::record::{NodeState, Record, Request, Stage};
-    #[derive(serde::Serialize, serde::Deserialize)]
-    struct Cluster {
-        request: Request,
-        record: Record,
-        stages: Vec<Stage>,
-        node_states: Vec<NodeState>,
-    }
-    let text = released("cluster.json").1;
-    let old: Value = serde_json::from_str(&text).unwrap();
-    let new = json!(serde_json::from_str::<Cluster>(&text).unwrap());
-    assert_eq!((&new["stages"], &new["node_states"]), (&old["stages"], &old["node_states"]));
-    let [old, new] = [old, new].map(|value| field_lines([("cluster", value.to_string())]));
-    assert!(old.is_subset(&new), "gone: {:?}", Vec::from_iter(old.difference(&new)));
 }

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use trimtab_tests::trimtab::program;
 
+/// Path and content of a file in `tests/released/`.
 pub(crate) fn released(name: &str) -> (PathBuf, String) {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("released").join(name);
     let text = std::fs::read_to_string(&file).unwrap();
@@ -52,9 +53,8 @@ fn fields(value: &Value, place: &str, found: &mut BTreeMap<String, BTreeSet<&'st
 pub(crate) fn field_lines(documents: impl IntoIterator<Item = (impl Display, String)>) -> BTreeSet<String> {
     let mut lines = BTreeSet::new();
     for (name, text) in documents {
-        let value = serde_json::from_str(&text).unwrap_or_else(|error| panic!("{name}: {error}: {text}"));
         let mut found = BTreeMap::new();
-        fields(&value, "", &mut found);
+        fields(&parsed(text), "", &mut found);
         for (place, kinds) in found {
             let kinds: Vec<&str> = if kinds.is_empty() { vec!["null"] } else { kinds.into_iter().collect() };
             lines.insert(format!("{name} {place} {}", kinds.join("/")));
@@ -71,4 +71,30 @@ pub(crate) fn run(dir: &Path, line: &str) -> String {
     command.env("PATH", format!("{}:{}", dir.display(), std::env::var("PATH").unwrap()));
     let output = command.output().unwrap();
     String::from_utf8(if output.stdout.is_empty() { output.stderr } else { output.stdout }).unwrap()
+}
+
+/// Asserts that `new` has everything that `old` has, with the same values. `place` names it in the message.
+pub(crate) fn assert_kept(place: &str, old: &Value, new: &Value) {
+    match (old, new) {
+        (Value::Object(old), Value::Object(_)) => {
+            old.iter().for_each(|(key, old)| assert_kept(&format!("{place}.{key}"), old, &new[key]));
+        }
+        (Value::Array(old), Value::Array(new)) if old.len() == new.len() => {
+            old.iter().zip(new).for_each(|(old, new)| assert_kept(&format!("{place}[]"), old, new));
+        }
+        _ => assert_eq!(new, old, "{place}"),
+    }
+}
+
+/// Parses JSON.
+pub(crate) fn parsed(text: impl AsRef<[u8]>) -> Value {
+    let text = String::from_utf8_lossy(text.as_ref());
+    serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}"))
+}
+
+/// Makes the SQLite file `to` from a released dump.
+pub(crate) fn restore_dump(name: &str, to: &Path) {
+    let database = rusqlite::Connection::open(to).unwrap();
+    // A dump has its tables in the order of their names.
+    database.execute_batch(&format!("PRAGMA foreign_keys = off; {}", released(name).1)).unwrap();
 }

@@ -1,12 +1,15 @@
-//! Checks that the released interfaces listed in `tests/released/` still work: D-Bus members, options, configuration keys, JSON fields,
-//! metadata and journals.
+//! Checks that what releases have offered and stored still works. `tests/released/README.md` says where the lists and files come from.
 //!
-//! The lists only grow. For the daemon they are compared with its golden files, which its own tests keep current.
+//! The daemon's members and JSON fields are taken from its golden files, which its own tests keep current.
 #![expect(clippy::unwrap_used, reason = "a step that fails fails the test")]
 
+mod bus;
 mod config;
 mod dbus;
+mod exit;
 mod json;
 mod lists;
+mod metrics;
 mod options;
 mod stored;
+mod vcluster;

@@ -1,13 +1,20 @@
 //! What releases have stored opens, whole.
 
-use crate::lists::{compare, field_lines, released, run};
+use crate::lists::{assert_kept, compare, field_lines, parsed, released, restore_dump, run};
+use serde_json::json;
 use std::path::Path;
+use std::process::Command;
+use trimtab_policy::cluster::peer::HostId;
+use trimtab_policy::cluster::summary::Admission;
 use trimtab_policy::sample::CpuGroups;
 use trimtab_policy::topology::CpuSet;
-use trimtab_policy::units::GuestId;
+use trimtab_policy::units::{GuestId, UnixMs};
 use trimtab_store::{DecisionFilter, Options, Store};
+use trimtab_tests::trimtab::program;
+use trimtabd::cluster::member::{Host, Member};
 use trimtabd::journal;
 use trimtabd::libvirt::{held, metadata};
+use trimtabd::machine::saved::Saved;
 
 /// Every row of a journal written by an earlier version can still be read.
 #[test]
@@ -23,7 +30,7 @@ fn journals_open_whole() {
         };
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("journal.db");
-        rusqlite::Connection::open(&file).unwrap().execute_batch(&dump).unwrap();
+        restore_dump(name, &file);
         let (store, loaded) = Store::open(Options::new(dir.path())).unwrap();
         assert!(loaded.warnings.is_empty(), "{name}: {:?}", loaded.warnings);
         let (decisions, moves, notes) = store
@@ -42,6 +49,19 @@ fn journals_open_whole() {
         let samples: u32 = journal.query_row("SELECT count(*) FROM samples", [], |row| row.get(0)).unwrap();
         assert_eq!(samples as usize, rows("samples"), "{name}");
     }
+}
+
+#[test]
+fn views_of_the_journal_keep_their_columns() {
+    let dir = tempfile::tempdir().unwrap();
+    drop(Store::open(Options::new(dir.path())).unwrap());
+    let journal = rusqlite::Connection::open(dir.path().join("journal.db")).unwrap();
+    let sql = "SELECT v.name || ' ' || c.name FROM sqlite_schema v, pragma_table_info(v.name) c WHERE v.type = 'view'";
+    let mut columns = journal.prepare(sql).unwrap();
+    compare(
+        "journal-views.txt",
+        &columns.query_map([], |row| row.get(0)).unwrap().map(Result::unwrap).collect(),
+    );
 }
 
 /// Its findings may change with the engine, but nothing that it holds may be lost.
@@ -66,4 +86,64 @@ fn metadata_of_guests_are_still_understood() {
     let holdings = saved.into_holdings();
     assert_eq!((problems, holdings.knobs.len(), holdings.overrides.len()), (Vec::new(), 2, 1));
     assert!(metadata.mark.is_some_and(|mark| mark.autostart && mark.id.boot == 7));
+}
+
+/// The originals of every kind of knob, in the metadata of a virtual cluster's node that is about to move.
+#[test]
+fn every_held_knob_is_read_and_written_back() {
+    let metadata = metadata::of_domain(&released("c00ea48/guest.xml").1).unwrap();
+    let (wishes, problems) = metadata::parse("g", &metadata.settings.unwrap());
+    assert!(problems.is_empty() && wishes.rules.stay && wishes.is_move_pending, "{problems:?}");
+    assert_eq!(wishes.stays_because.as_deref(), Some("another host is being prepared for it"));
+    let (old, cpus) = (metadata.held.unwrap(), CpuSet::first(4));
+    let (saved, problems) = held::parse(GuestId::default(), &old, &cpus, CpuGroups::V1);
+    assert_eq!((problems, saved.holdings().knobs.len()), (Vec::new(), 10));
+    let new = held::to_xml(saved.holdings(), &cpus, CpuGroups::V1);
+    old.lines()
+        .skip(1)
+        .for_each(|element| assert!(new.contains(element.trim()), "{element} is not in {new}"));
+    assert!(new.contains("cpu-groups=\"v1\""), "{new}");
+}
+
+#[test]
+fn a_host_is_still_the_same_member_of_its_cluster() {
+    // Only the later files name their host.
+    for (commit, is_named) in [("6851d0d", false), ("c00ea48", true)] {
+        let start = |name| {
+            let dir = tempfile::tempdir().unwrap();
+            for file in ["cluster.toml", "cluster.key"] {
+                std::fs::copy(released(&format!("{commit}/{file}")).0, dir.path().join(file)).unwrap();
+            }
+            let here = Host { name: Some(name), addresses: Vec::new(), now: UnixMs(0) };
+            Member::start(dir.path(), &here).unwrap().unwrap()
+        };
+        let Member { host, boot, address, known, keys, admission, runs_on, .. } = start("hosta");
+        assert_eq!((host, boot, admission), (HostId(255), 8, Admission::Evacuating), "{commit}");
+        assert_eq!((keys.used, keys.next), ([1; 32], Some([2; 32])), "{commit}");
+        let runs_on_then = json!({ "07070707-0707-0707-0707-070707070707": "00000000000000ff-7-3" });
+        let then = json!(["192.0.2.1:7246", ["192.0.2.2:7246", "[2001:db8::3]:7246"], runs_on_then]);
+        assert_eq!(json!([address, known, runs_on]), then, "{commit}");
+        assert_eq!(start("clone").host != host, is_named, "{commit}");
+    }
+}
+
+/// A file that cannot be read counts as empty, which would open a failing host and forget how to wake the others.
+#[test]
+fn what_is_known_of_the_machine_opens_whole() {
+    let (file, text) = released("c00ea48/machine.json");
+    assert_kept("machine.json", &parsed(text), &json!(Saved::read(file.parent().unwrap(), "hosta")));
+}
+
+/// Today's program prints of the store what the program that made it has printed.
+#[test]
+fn a_store_of_the_lab_opens_whole() {
+    let dir = tempfile::tempdir().unwrap();
+    restore_dump("c00ea48/lab.sql", &dir.path().join("trimtab-lab.sqlite"));
+    for then in released("c00ea48/lab.jsonl").1.lines().map(parsed) {
+        let arguments: Vec<String> = serde_json::from_value(then["arguments"].clone()).unwrap();
+        let mut lab = Command::new(program("trimtab-lab").unwrap());
+        let output = lab.args(&arguments).arg("--json").current_dir(&dir).output().unwrap();
+        assert!(output.status.success(), "{arguments:?}: {output:?}");
+        assert_kept(&arguments.join(" "), &then["printed"], &parsed(output.stdout));
+    }
 }

@@ -9,9 +9,7 @@
 pub mod cluster;
 pub mod constraints;
 mod cpu_set;
-pub mod health;
 pub mod mode;
-pub mod power;
 pub mod section;
 mod serde_text;
 mod sign_kind;
@@ -19,6 +17,7 @@ pub mod topology;
 pub mod tuner;
 pub mod units;
 
+pub use cluster::{health, power};
 pub use tuner::{
     advice, config, decision, engine, family, host, identify, knob, knobs, knowledge, metrics, model,
     objective, propose, rates, rules, sample, trial, tuners,

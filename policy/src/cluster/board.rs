@@ -3,8 +3,8 @@
 //! Each host writes its own notice, and the highest version wins. A host with nothing to say posts none.
 
 use super::peer::HostId;
-use crate::health::HealthNotice;
-use crate::power::{PowerNotice, Sleeper, Stage};
+use crate::cluster::health::HealthNotice;
+use crate::cluster::power::{PowerNotice, Sleeper, Stage};
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
 use serde::{Deserialize, Serialize};

@@ -6,8 +6,8 @@
 //! trimtab-link has network access but no key, so it only ever sees encrypted frames.
 
 use super::wire::MAX_FRAME;
-use crate::health::{Kind, Reading};
-use crate::power::Mac;
+use crate::cluster::health::{Kind, Reading};
+use crate::cluster::power::Mac;
 use core::net::{IpAddr, SocketAddr};
 use serde::{Deserialize, Serialize};
 

@@ -3,6 +3,7 @@
 //! [`node::Node`] combines these state machines for one host. The daemon does the sending and the migrating.
 
 pub mod board;
+pub mod health;
 pub mod link;
 pub mod load;
 pub mod migration;
@@ -11,6 +12,7 @@ pub mod own;
 pub mod peer;
 pub mod peers;
 pub mod plan;
+pub mod power;
 pub mod promise;
 pub mod room;
 pub mod room_search;

@@ -3,8 +3,8 @@
 use super::Node;
 use crate::cluster::peer::HostId;
 use crate::cluster::plan::{Guest, Move};
+use crate::cluster::power::{self, PowerConfig, PowerNotice, Seen, Stage, Survey};
 use crate::cluster::summary::Summary;
-use crate::power::{self, PowerConfig, PowerNotice, Seen, Stage, Survey};
 use crate::units::MonoNs;
 use rand::SeedableRng;
 use rand::rngs::StdRng;

@@ -2,6 +2,8 @@
 //!
 //! Each host writes its own notice, and the highest version wins. A host with nothing to say posts none.
 
+pub use super::network::SPREAD_S;
+
 use super::peer::HostId;
 use crate::cluster::health::HealthNotice;
 use crate::cluster::power::{PowerNotice, Sleeper, Stage};
@@ -10,8 +12,6 @@ use rand::seq::IteratorRandom;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The time in which a notice reaches all hosts. Each second multiplies those that have it by 16.
-pub const SPREAD_S: f64 = 5.0;
 /// Old notices repeated per round, for hosts that missed them.
 const REPEATS: usize = 4;
 /// Space for notices in one frame.

@@ -5,7 +5,7 @@
 //! ```
 //! trimtab-link has network access but no key, so it only ever sees encrypted frames.
 
-use super::wire::MAX_FRAME;
+use super::network::MAX_FRAME;
 use crate::cluster::health::{Kind, Reading};
 use crate::cluster::power::Mac;
 use core::net::{IpAddr, SocketAddr};

@@ -3,10 +3,12 @@
 //! [`node::Node`] combines these state machines for one host. The daemon does the sending and the migrating.
 
 pub mod board;
+mod guest;
 pub mod health;
 pub mod link;
 pub mod load;
 pub mod migration;
+mod network;
 pub mod node;
 pub mod own;
 pub mod peer;

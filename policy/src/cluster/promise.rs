@@ -1,5 +1,7 @@
 //! Promises: capacity reserved for incoming guests, so that two sources never count on the same room.
 
+pub use super::guest::Needs;
+
 use super::peer::HostId;
 use super::plan::{self, Guest};
 use super::summary::Summary;
@@ -40,30 +42,6 @@ pub enum Question {
     Release(MoveId),
     /// Ask what it would cost to make room for a guest; with `true`, make the room. Older versions do not answer.
     MakeRoom(MoveId, Needs, bool),
-}
-
-/// What a guest needs of its new host.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Needs {
-    /// The guest.
-    pub guest: Guest,
-    /// The guest arrives by migration rather than being started. A host accepts one migration at a time.
-    pub copy: bool,
-    /// It is part of an evacuation, so a resulting CPU shortage is acceptable.
-    pub must: bool,
-    /// Predicted duration of the move; 0 if unknown.
-    pub expected_s: f64,
-    /// When room is made for another host's blocker: that host, and what it still has to fit once the blocker has left.
-    pub keep_free: Option<Box<(HostId, Guest)>>,
-    /// The plan expects a slight CPU shortage on the target, and accepts it as long as guests do not wait long.
-    pub shortage_expected: bool,
-}
-
-impl Needs {
-    /// For a guest that is yet to be started.
-    pub fn new_guest(guest: Guest) -> Self {
-        Self { guest, copy: false, must: false, expected_s: 0.0, keep_free: None, shortage_expected: false }
-    }
 }
 
 /// The response to a [`Question`].

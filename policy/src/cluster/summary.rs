@@ -2,11 +2,12 @@
 //!
 //! It names no guests; affinity constraints appear only as hashed labels.
 
+use super::guest::Guest;
 use super::migration::Calibration;
 use super::peer::HostId;
-use super::plan::Guest;
 use super::room::{Cpu, MAX_WAIT_SHARE, Memory};
 use super::version::Version;
+use crate::constraints::Constraints;
 use crate::topology::CpuGroups;
 use crate::units::MonoNs;
 use serde::{Deserialize, Serialize};
@@ -222,6 +223,14 @@ impl Label {
     /// With 50,000 labels in a cluster, one in 100,000 collides with another, which wrongly rules out a target.
     fn of(kind: u8, text: &str) -> Self {
         Self(hash(std::iter::once(kind).chain(text.bytes())))
+    }
+}
+
+impl Constraints {
+    /// The hashed `apart` and `together` labels.
+    pub fn labels(&self) -> impl Iterator<Item = Label> {
+        let apart = self.apart.as_deref().map(Label::apart);
+        apart.into_iter().chain(self.together.as_deref().map(Label::together))
     }
 }
 

@@ -3,7 +3,7 @@
 //! A host that wants to be emptied says so and waits until all have heard it. The lowest id among those that wait goes first.
 
 use super::{Severity, Signs};
-use crate::cluster::board::SPREAD_S;
+use crate::cluster::network::SPREAD_S;
 use crate::cluster::peer::HostId;
 use crate::cluster::summary::Admission;
 use crate::units::MonoNs;

@@ -4,244 +4,33 @@
 //! Each move is judged on the state that the earlier ones leave. See docs/internals/algorithms/cluster.md.
 
 mod evacuation;
+mod host;
 pub mod names;
 mod new_guest;
 mod obstacles;
 mod own;
+mod purpose;
 mod refusal;
+mod result;
 mod target;
 mod unit;
 
-use super::promise::Needs;
-use super::room::{Cpu, Memory};
-use super::summary::{Admission, Label, Summary};
+use super::guest::Needs;
+use super::summary::Summary;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
-use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
-use std::fmt;
 
+pub use super::guest::{Guest, Hold};
 pub use crate::constraints::{Constraints, Obstacles};
+pub use host::Host;
 pub use new_guest::{make_room_for_new, slots, start, start_after_evacuation};
 pub use own::own;
+use purpose::Purpose;
 use refusal::Refusals;
-use target::Purpose;
+pub use result::{Move, MovePlan, Rejected};
 use unit::Unit;
-
-/// The smallest reduction in CPU wait that justifies a move, in cores.
-const MIN_GAIN_CORES: f64 = 0.10;
-/// A move must recoup its cost within this time.
-const PAYBACK_S: f64 = 600.0;
-
-/// A guest as the planner sees it.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Guest {
-    /// The libvirt domain name.
-    pub name: String,
-    /// CPU demand in cores, averaged over the planner's window.
-    pub cores: f64,
-    /// Assigned memory.
-    pub memory_mib: u64,
-    /// Memory it has touched, which is all that a migration copies. `None` if unknown. Not sent to peers.
-    #[serde(skip)]
-    pub used_mib: Option<u64>,
-    /// Data on those of its disks that a migration copies. Not sent to peers.
-    #[serde(skip)]
-    pub disks_mib: u64,
-    /// Where it may run.
-    pub rules: Constraints,
-    /// Why it should not move for now. Evacuations ignore this.
-    pub hold: Option<Hold>,
-}
-
-impl Guest {
-    /// A guest without placement rules.
-    pub fn new(name: impl Into<String>, cores: f64, memory_mib: u64) -> Self {
-        Self {
-            name: name.into(),
-            cores,
-            memory_mib,
-            used_mib: None,
-            disks_mib: 0,
-            rules: Constraints::default(),
-            hold: None,
-        }
-    }
-
-    /// One guest as large as `count` of these together.
-    pub(super) fn times(&self, count: u32) -> Self {
-        Self {
-            cores: self.cores * f64::from(count),
-            memory_mib: self.memory_mib.saturating_mul(count.into()),
-            ..self.clone()
-        }
-    }
-
-    /// The amount of memory that a migration has to transfer.
-    pub fn copied_mib(&self) -> u64 {
-        self.used_mib.map_or(self.memory_mib, |used| used.min(self.memory_mib))
-    }
-}
-
-impl Constraints {
-    /// The hashed `apart` and `together` labels.
-    pub fn labels(&self) -> impl Iterator<Item = Label> {
-        let apart = self.apart.as_deref().map(Label::apart);
-        apart.into_iter().chain(self.together.as_deref().map(Label::together))
-    }
-}
-
-/// Why a movable guest is temporarily left alone.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Hold {
-    /// Someone else has undone a move of Trimtab's.
-    MovedByOther,
-    /// It was moved recently.
-    Rests,
-    /// Its load has not been observed for a full window yet.
-    New,
-}
-
-impl fmt::Display for Hold {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::MovedByOther => "moved by somebody else",
-            Self::Rests => "rests after its last move",
-            Self::New => "not watched for long enough",
-        })
-    }
-}
-
-/// A planned migration, or the placement of a new guest.
-#[derive(Clone, Debug, Default, PartialEq, Serialize)]
-pub struct Move {
-    /// The guest's name.
-    pub guest: String,
-    /// The source host; `None` for a new guest.
-    pub from: Option<String>,
-    /// The target host.
-    pub to: String,
-    /// The reason, as shown to the admin.
-    pub why: String,
-    /// Net reduction in CPU wait on both hosts. Negative if an evacuation overloads the target.
-    pub gain_cores: Option<f64>,
-    /// Predicted duration of the migration.
-    pub predicted_s: Option<f64>,
-    /// Predicted time for which the guest is paused.
-    pub predicted_downtime_ms: Option<f64>,
-}
-
-impl Move {
-    fn new(guest: &Guest, from: &str, to: &Summary, why: String, gain_cores: Option<f64>) -> Self {
-        let copy = to.calibration.predict(guest.copied_mib(), guest.disks_mib, guest.cores);
-        Self {
-            guest: guest.name.clone(),
-            from: Some(from.to_owned()),
-            to: to.name.clone(),
-            why,
-            gain_cores,
-            predicted_s: Some(copy.seconds),
-            predicted_downtime_ms: Some(copy.downtime_s * 1000.0),
-        }
-    }
-}
-
-/// A guest that the plan does not move.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Rejected {
-    /// The guest's name.
-    pub guest: String,
-    /// The reason, as shown to the admin.
-    pub why: String,
-}
-
-/// The planner's result.
-#[derive(Clone, Debug, Default, PartialEq, Serialize)]
-pub struct MovePlan {
-    /// The moves in order; each may depend on those before it.
-    pub moves: Vec<Move>,
-    /// Every guest that stays.
-    pub rejected: Vec<Rejected>,
-    /// Why there are no moves; `None` if there are some.
-    pub why: Option<String>,
-}
-
-impl MovePlan {
-    /// A plan in which all guests stay for the same reason.
-    pub fn nothing(guests: &[Guest], why: &str) -> Self {
-        let rejected = guests.iter().map(|guest| Rejected { guest: guest.name.clone(), why: why.to_owned() });
-        Self { moves: Vec::new(), rejected: rejected.collect(), why: Some(why.to_owned()) }
-    }
-
-    /// Postpones all moves until a peer has made room for the guest `sought`.
-    pub fn postponed_for(mut self, sought: &str, is_made: bool) -> Self {
-        let why = format!("waits until another host has made room for {sought}");
-        let held = self.moves.drain(..).map(|it| Rejected { guest: it.guest, why: why.clone() });
-        self.rejected.extend(held);
-        for it in self.rejected.iter_mut().filter(|it| is_made && it.guest == sought) {
-            "another host makes room for it".clone_into(&mut it.why);
-        }
-        self.why = Some(format!("room is sought for {sought} on other hosts"));
-        self
-    }
-
-    /// Prepends these moves, replacing whatever the plan said about their guests.
-    pub fn with_moves_first(mut self, first: Vec<Move>) -> Self {
-        let moves = |name: &str| first.iter().any(|it| it.guest == name);
-        self.moves.retain(|it| !moves(&it.guest));
-        self.rejected.retain(|it| !moves(&it.guest));
-        self.why = self.why.filter(|_| first.is_empty());
-        self.moves.splice(0..0, first);
-        self
-    }
-}
-
-/// A host and its guests.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Host {
-    /// The host's capacity and load.
-    pub summary: Summary,
-    /// Those of its guests that are known individually.
-    pub guests: Vec<Guest>,
-}
-
-impl Host {
-    /// Builds a host from its capacity and its guests, without measurements.
-    pub fn new(name: String, cores: Option<f64>, memory_mib: Option<u64>, guests: Vec<Guest>) -> Self {
-        let wanted = guests.iter().map(|guest| guest.cores).sum();
-        let used: u64 = guests.iter().map(|guest| guest.memory_mib).sum();
-        let memory = |total_mib: u64| Memory { total_mib, free_mib: total_mib.saturating_sub(used) };
-        let summary = Summary {
-            name,
-            cpu: cores.map(|cores| Cpu::unmeasured(cores, wanted)),
-            memory: memory_mib.map(memory),
-            excess_mib: memory_mib.map_or(0, |total| used.saturating_sub(total)),
-            labels: guests.iter().flat_map(|guest| guest.rules.labels()).collect(),
-            ..Summary::default()
-        };
-        Self { summary, guests }
-    }
-
-    /// The cluster as `hosts[own]` knows it: only its own guests are listed.
-    pub(super) fn from_summaries(hosts: &[Summary], own: usize, guests: &[Guest]) -> Vec<Self> {
-        let host = |(at, summary): (usize, &Summary)| Self {
-            summary: summary.clone(),
-            guests: if at == own { guests.to_vec() } else { Vec::new() },
-        };
-        hosts.iter().enumerate().map(host).collect()
-    }
-
-    /// Marks the host as being evacuated.
-    pub fn evacuate(&mut self) {
-        self.summary.admission = Admission::Evacuating;
-    }
-
-    /// Cordons the host: it accepts no guests and keeps its own.
-    pub fn cordon(&mut self) {
-        self.summary.admission = Admission::Cordoned;
-    }
-}
 
 /// Plans for a whole cluster in which all guests are known: evacuations first, then each host's own problems. Deterministic for a
 /// given seed.

@@ -2,7 +2,8 @@
 
 use super::evacuation::evacuate;
 use super::own::{clear_for, duration_s};
-use super::target::{self, Purpose};
+use super::purpose::Purpose;
+use super::target;
 use super::unit::Unit;
 use super::{Guest, Host, Move, MovePlan};
 use crate::cluster::room::Cpu;

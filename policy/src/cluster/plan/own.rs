@@ -1,10 +1,11 @@
 //! One host's plan for its own guests. Other hosts are known only by their summaries.
 
 use super::evacuation::evacuate;
+use super::purpose::{MIN_GAIN_CORES, PAYBACK_S, Purpose};
 use super::refusal::Refusal;
-use super::target::{self, Purpose, TOP_CANDIDATES, Target};
+use super::target::{self, TOP_CANDIDATES, Target};
 use super::unit::Unit;
-use super::{Guest, Host, MIN_GAIN_CORES, Move, MovePlan, PAYBACK_S, Rejected};
+use super::{Guest, Host, Move, MovePlan, Rejected};
 use crate::cluster::summary::{Admission, Label, Summary};
 use rand::rngs::StdRng;
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! Explains why hosts cannot take a guest, with figures and a possible remedy.
 
 use super::obstacles::{by_reason, list};
-use super::target::Purpose;
+use super::purpose::Purpose;
 use super::unit::Unit;
 use crate::cluster::summary::{Summary, signed};
 use std::collections::BTreeMap;

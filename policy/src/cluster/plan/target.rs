@@ -1,8 +1,8 @@
 //! Chooses the target host for a unit.
 
+use super::purpose::{MIN_GAIN_CORES, PAYBACK_S, Purpose};
 use super::refusal::{Refusal, Refusals};
 use super::unit::Unit;
-use super::{MIN_GAIN_CORES, PAYBACK_S};
 use crate::cluster::room::Cpu;
 use crate::cluster::summary::{Admission, Summary};
 use rand::RngExt;
@@ -10,25 +10,6 @@ use rand::rngs::StdRng;
 
 /// The target is drawn from this many top candidates, so that hosts planning at the same time do not all pick the same one.
 pub(super) const TOP_CANDIDATES: usize = 3;
-
-/// Why a target is needed, which determines how strictly hosts are checked.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Purpose {
-    /// An evacuation: only memory and constraints count.
-    Must,
-    /// A new guest: an overloaded host is better than none.
-    Start,
-    /// An optional move: the target must not end up short of CPU.
-    Room,
-    /// A move off an overloaded host, whose CPU wait drops by this many cores.
-    Relief(f64),
-}
-
-impl Purpose {
-    pub(super) fn is_must(self) -> bool {
-        self == Self::Must
-    }
-}
 
 /// A host that can take the unit.
 #[derive(Clone, Copy)]

@@ -5,9 +5,10 @@
 //!  ^--------+---------------------+----------------+   needed after all, or held up
 //! ```
 
+use super::config::SHORT_S;
 use super::survey::MIN_HOSTS;
-use super::{Mac, PowerConfig, SHORT_S, Size, Sleeper, Stage, Survey};
-use crate::cluster::board::SPREAD_S;
+use super::{Mac, PowerConfig, Size, Sleeper, Stage, Survey};
+use crate::cluster::network::SPREAD_S;
 use crate::cluster::peer::HostId;
 use crate::mode::Mode;
 use crate::units::{MonoNs, UnixMs};

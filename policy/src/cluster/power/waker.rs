@@ -3,7 +3,8 @@
 //! All hosts see the same shortage. The one with the lowest id calls first, and the others only if it lasts. Every host sends magic
 //! packets for every call, since the caller may be on another network than the sleeper.
 
-use super::{Call, PowerConfig, SHORT_S, Size, Sleeper, Stage, Survey};
+use super::config::SHORT_S;
+use super::{Call, PowerConfig, Size, Sleeper, Stage, Survey};
 use crate::cluster::peer::HostId;
 use crate::cluster::plan::Guest;
 use crate::cluster::plan::names::could_match;

@@ -1,8 +1,8 @@
 //! Judges each disk by itself: it is shown to be shared, or it is copied into a file that holds nobody's data, or the guest stays.
 
+use super::reasons::{Reasons, TOO_OLD};
 use super::report::{Disk, DiskCopy, Findings, Layer, Pool, Role, Source};
 use super::sight::{Found, Likeness, Sight};
-use super::{Reasons, TOO_OLD};
 use crate::cluster::migration::Disks;
 use std::collections::BTreeMap;
 

@@ -5,6 +5,7 @@
 
 mod cpu;
 mod disks;
+mod reasons;
 mod report;
 mod sight;
 mod state;
@@ -18,43 +19,7 @@ pub use report::{
 pub use sight::{Found, Likeness, Mount, Server, Sight, Stamp};
 pub use state::own_nvram;
 
-/// Why little can be shown about a host whose daemon has no [`Findings`] to give.
-const TOO_OLD: &str = "trimtabd there is too old to check it: upgrade it";
-/// The most reasons that are spelled out for one guest and host.
-const MAX_REASONS: usize = 4;
-
-/// The reasons that keep a guest, without those that its admin has waived.
-struct Reasons<'a> {
-    guest: &'a Inventory,
-    all: Vec<String>,
-}
-
-impl<'a> Reasons<'a> {
-    fn new(guest: &'a Inventory) -> Self {
-        Self { guest, all: Vec::new() }
-    }
-
-    fn add(&mut self, why: String) {
-        if !self.all.contains(&why) {
-            self.all.push(why);
-        }
-    }
-
-    /// Adds a reason that `<allow>token</allow>` waives.
-    fn unless_allowed(&mut self, token: &str, why: &str) {
-        if !self.guest.allowed.contains(token) {
-            self.add(format!("{why} (to move it anyway: <allow>{token}</allow>)"));
-        }
-    }
-
-    fn end(mut self) -> Result<(), String> {
-        if self.all.len() > MAX_REASONS {
-            let more = self.all.split_off(MAX_REASONS).len();
-            self.all.push(format!("and {more} more"));
-        }
-        if self.all.is_empty() { Ok(()) } else { Err(self.all.join("; ")) }
-    }
-}
+use reasons::{Reasons, TOO_OLD};
 
 /// The part of [`judge`] that needs no target, so that no host is asked about a guest that none could take.
 ///

@@ -3,8 +3,8 @@
 use super::cpu::Cpu;
 use super::sight::Sight;
 use crate::cluster::migration::Disks;
+use crate::cluster::network::MAX_FRAME;
 use crate::cluster::promise::MoveId;
-use crate::cluster::wire::MAX_FRAME;
 use crate::units::GuestId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,9 +1,9 @@
 //! Judges UEFI variables and TPM state. qemu carries both in its stream; the danger is in what happens to their files.
 
 use super::disks::likeness;
+use super::reasons::{Reasons, TOO_OLD};
 use super::report::{Findings, Source};
 use super::sight::{Likeness, Mount, Sight};
-use super::{Reasons, TOO_OLD};
 
 /// libvirt 9.0 deletes a shared TPM state when a move fails, on any file system (`qemuMigrationDstFinishActive`). This version
 /// keeps it on those that it recognises.

@@ -9,6 +9,8 @@
 
 mod replay;
 
+pub use super::network::MAX_FRAME;
+
 use super::board::Posting;
 use super::peer::{HostId, Peer};
 use super::promise::{Answer, Question};
@@ -24,8 +26,6 @@ use std::collections::BTreeMap;
 
 /// Version of the frames that are sent.
 pub const VERSION: u8 = 1;
-/// Largest frame.
-pub const MAX_FRAME: usize = 16 << 10;
 const NONCE: usize = 24;
 /// Zero padding added before decoding, to stand in for fields that an older sender lacks.
 const PADDING: usize = 64;

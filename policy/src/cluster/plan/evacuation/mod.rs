@@ -3,7 +3,8 @@
 mod layout;
 mod search;
 
-use super::target::{self, Purpose};
+use super::purpose::Purpose;
+use super::target;
 use super::unit::Unit;
 use super::{Hold, Host, Move, Rejected};
 use crate::cluster::summary::Summary;

@@ -1,16 +1,24 @@
-//! Joining, peer discovery and the gossip of summaries and notices.
+//! The node's side of the network: joining, peer discovery, encryption, and the gossip of summaries and notices.
 
-use super::{Event, Node, later};
-use crate::cluster::board::{Board, Notice, Posting};
+use crate::cluster::board::Board;
 use crate::cluster::link::LinkCommand;
 use crate::cluster::peer::{HostId, Peer};
-use crate::cluster::peers;
+use crate::cluster::peers::{self, Peers};
+use crate::cluster::plan::MovePlan;
 use crate::cluster::promise::{Answer, MoveId};
-use crate::cluster::wire::Message;
+use crate::cluster::summary::{PeerSummaries, Summary};
+use crate::cluster::wire::{Dropped, Frame, Keys, Message, Wire};
 use crate::units::MonoNs;
 use core::net::SocketAddr;
+use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
+use rand::{RngExt, SeedableRng};
+use std::collections::{BTreeSet, VecDeque};
 
+/// Interval between summaries, unless a large change triggers one early.
+const GOSSIP_EVERY_S: u64 = 5;
+/// How long the previous key is still accepted after a rotation.
+const FORMER_KEY_S: u64 = 600;
 /// Number of random peers that receive each summary.
 const FANOUT: usize = 16;
 /// Number of known addresses that a host without peers contacts per round.
@@ -18,18 +26,102 @@ const DISCOVERY_FANOUT: usize = 3;
 /// Maximum number of peer addresses remembered; plenty for finding the cluster again.
 const MAX_KNOWN_ADDRESSES: usize = 64;
 
-impl Node {
-    /// The encrypted join request for a member of which only the address is known.
-    pub fn join_request(&mut self) -> Vec<u8> {
-        let hello = self.hello();
-        self.seal(None, hello)
+/// Something the daemon needs to know about.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Event {
+    /// A peer has joined.
+    Up(Peer),
+    /// A peer has left or was declared dead.
+    Down(Peer),
+    /// A new plan for the local guests.
+    Plan(MovePlan),
+    /// The next key is now in use.
+    KeyChanged,
+}
+
+/// The arguments of `Node::new`.
+pub struct Setup {
+    /// This daemon's identity.
+    pub own: Peer,
+    /// The host's name.
+    pub name: String,
+    /// The cluster's keys.
+    pub keys: Keys,
+    /// Addresses at which peers were seen before.
+    pub known: BTreeSet<SocketAddr>,
+    /// Length of the window over which load is averaged.
+    pub window_s: f64,
+    /// Must be fresh OS randomness at every start, because nonces derive from it.
+    pub seed: [u8; 32],
+}
+
+/// What a host has heard of the others, and what it has to send.
+pub(super) struct Gossip {
+    pub(super) peers: Peers,
+    pub(super) wire: Wire,
+    pub(super) known: BTreeSet<SocketAddr>,
+    pub(super) summaries: PeerSummaries,
+    pub(super) board: Board,
+    /// The local summary as it was last sent.
+    pub(super) announced: Summary,
+    /// When the previous key stops being accepted.
+    former_key_until: Option<MonoNs>,
+    last_gossip: MonoNs,
+    next_gossip: MonoNs,
+    pub(super) random: StdRng,
+    pub(super) events: VecDeque<Event>,
+    pub(super) outbox: Vec<LinkCommand>,
+}
+
+impl Gossip {
+    pub(super) fn new(now: MonoNs, setup: Setup, announced: Summary) -> Self {
+        let mut random = StdRng::from_seed(setup.seed);
+        Self {
+            peers: Peers::new(setup.own, random.random()),
+            wire: Wire::new(setup.own.host, setup.own.boot, setup.keys),
+            known: setup.known,
+            summaries: PeerSummaries::default(),
+            board: Board::new(setup.own.host, setup.own.boot),
+            announced,
+            former_key_until: None,
+            last_gossip: now,
+            next_gossip: now,
+            random,
+            events: VecDeque::new(),
+            outbox: Vec::new(),
+        }
     }
 
-    /// Handles the answer to [`Node::join_request`], and returns the member that sent it.
-    ///
-    /// # Errors
-    /// The join was refused, or the answer is invalid.
-    pub fn on_join_answer(&mut self, now: MonoNs, bytes: &[u8]) -> Result<Peer, String> {
+    /// All live peers, each with its latest summary.
+    pub(super) fn members(&self) -> impl Iterator<Item = (&Peer, Option<&Summary>)> {
+        self.peers.alive().map(|peer| (peer, self.summaries.last(peer.host)))
+    }
+
+    pub(super) fn next_timeout(&self) -> MonoNs {
+        self.peers.next_timeout().map_or(self.next_gossip, |peers| peers.min(self.next_gossip))
+    }
+
+    /// Runs the probes and the gossip that are due.
+    pub(super) fn tick(&mut self, now: MonoNs, summary: &Summary) {
+        self.peers.tick(now);
+        self.drain_membership();
+        if self.former_key_until.is_some_and(|until| until <= now) {
+            self.former_key_until = None;
+            self.wire.keys.forget_former();
+        }
+        if now >= self.next_gossip {
+            self.last_gossip = now;
+            self.next_gossip = later(now, GOSSIP_EVERY_S);
+            self.send_round(summary);
+        }
+    }
+
+    pub(super) fn set_keys(&mut self, keys: Keys) {
+        (self.wire.keys, self.former_key_until) = (keys, None);
+        self.send_soon();
+    }
+
+    pub(super) fn on_join_answer(&mut self, now: MonoNs, bytes: &[u8]) -> Result<Peer, String> {
         match self.open(now, bytes).map_err(|why| format!("its answer {why}"))?.message {
             Message::Join(peer, _) => {
                 self.peers.meet(now, peer);
@@ -41,9 +133,44 @@ impl Node {
         }
     }
 
+    pub(super) fn open(&mut self, now: MonoNs, bytes: &[u8]) -> Result<Frame, Dropped> {
+        let frame = self.wire.open(bytes)?;
+        self.check_key_switch(now);
+        Ok(frame)
+    }
+
+    /// After a key switch, starts the old key's grace period and notifies the daemon.
+    pub(super) fn check_key_switch(&mut self, now: MonoNs) {
+        if self.wire.keys.has_former() && self.former_key_until.is_none() {
+            self.former_key_until = Some(later(now, FORMER_KEY_S));
+            self.events.push_back(Event::KeyChanged);
+        }
+    }
+
+    pub(super) fn seal(&mut self, to: Option<HostId>, message: Message) -> Vec<u8> {
+        let nonce = self.random.random();
+        self.wire.seal(to, message, nonce)
+    }
+
+    pub(super) fn seal_request(&mut self, host: HostId, question: Message) -> Option<(SocketAddr, Vec<u8>)> {
+        let address = self.peers.find(host)?.address;
+        Some((address, self.seal(Some(host), question)))
+    }
+
+    pub(super) fn peers_without_next_key(&self) -> Vec<String> {
+        let own = self.wire.keys.next_fingerprint();
+        let lacks = |summary: Option<&Summary>| summary.is_none_or(|summary| summary.next_key != own);
+        let name = |(peer, summary): (&Peer, Option<&Summary>)| {
+            summary.map_or_else(|| peer.address.to_string(), |summary| summary.name.clone())
+        };
+        let off = self.board.sleepers().map(|(_, host)| format!("{} (off)", host.name));
+        self.members().filter(|(_, summary)| lacks(*summary)).map(name).chain(off).collect()
+    }
+
     /// Answers a join request. Migration addresses hosts by name, so a duplicate name is refused.
-    pub(super) fn on_join_request(&mut self, now: MonoNs, peer: Peer, name: &str) -> Message {
-        if let Some(same) = self.member_named(name).filter(|same| !name.is_empty() && same.host != peer.host)
+    pub(super) fn on_join_request(&mut self, now: MonoNs, peer: Peer, name: &str, own: &Summary) -> Message {
+        if let Some(same) =
+            self.member_named(name, own).filter(|same| !name.is_empty() && same.host != peer.host)
         {
             let why = format!(
                 "there is a host {name} already, at {}: one of them needs another name",
@@ -54,21 +181,17 @@ impl Node {
         }
         self.peers.meet(now, peer);
         self.drain_membership();
-        self.hello()
+        self.hello(own)
     }
 
     /// The live member, possibly this host, with this name.
-    fn member_named(&self, name: &str) -> Option<Peer> {
+    fn member_named(&self, name: &str, own: &Summary) -> Option<Peer> {
         let is_called = |peer: &&Peer| self.summaries.last(peer.host).is_some_and(|host| host.name == name);
-        if self.summary.name == name {
-            Some(*self.peers.own())
-        } else {
-            self.peers.alive().find(is_called).copied()
-        }
+        if own.name == name { Some(*self.peers.own()) } else { self.peers.alive().find(is_called).copied() }
     }
 
-    fn hello(&self) -> Message {
-        Message::Join(*self.peers.own(), self.summary.truncated().name)
+    pub(super) fn hello(&self, summary: &Summary) -> Message {
+        Message::Join(*self.peers.own(), summary.truncated().name)
     }
 
     /// Turns pending membership events into frames and node events.
@@ -82,7 +205,7 @@ impl Node {
                 peers::Event::Up(peer) => {
                     self.remember_address(peer.address);
                     // A new peer needs this host's summary soon.
-                    self.gossip_soon();
+                    self.send_soon();
                     self.events.push_back(Event::Up(peer));
                 }
                 peers::Event::Down(peer) => {
@@ -102,32 +225,13 @@ impl Node {
         }
     }
 
-    /// The notices of the other hosts.
-    pub fn board(&self) -> &Board {
-        &self.board
-    }
-
-    /// Replaces this host's notice.
-    pub fn post(&mut self, notice: Notice) {
-        if self.board.post(notice) {
-            self.gossip_soon();
-        }
-    }
-
-    /// Takes notices from a peer, or those that this host has saved.
-    pub fn on_notices(&mut self, from: HostId, postings: Vec<Posting>) {
-        if self.board.merge(from, postings) {
-            self.gossip_soon();
-        }
-    }
-
-    pub(super) fn gossip_soon(&mut self) {
+    pub(super) fn send_soon(&mut self) {
         self.next_gossip = self.next_gossip.min(later(self.last_gossip, 1));
     }
 
     /// Sends the summary to some peers, and a join message to known addresses that have no live member. The latter heals
     /// partitions.
-    pub(super) fn gossip(&mut self) {
+    fn send_round(&mut self, summary: &Summary) {
         let own = *self.peers.own();
         let members = self.peers.alive().map(|peer| peer.address).sample(&mut self.random, FANOUT);
         let missed = |address: &SocketAddr| {
@@ -137,7 +241,7 @@ impl Node {
         let known = self.known.iter().copied().sample(&mut self.random, places);
         let places: Vec<_> = known.into_iter().filter(missed).collect();
         if members.is_empty() {
-            self.gossip_soon();
+            self.send_soon();
         } else {
             let notices = self.board.next_round(&mut self.random);
             if !notices.is_empty() {
@@ -147,16 +251,16 @@ impl Node {
                 let to = called.chain(members.iter().copied()).collect();
                 self.send_to_all(to, Message::Notices(notices));
             }
-            self.announced = self.summary.clone();
-            self.send_to_all(members, Message::Summary(self.summary.truncated()));
+            self.announced = summary.clone();
+            self.send_to_all(members, Message::Summary(summary.truncated()));
         }
-        let hello = self.hello();
+        let hello = self.hello(summary);
         self.send_to_all(places, hello);
     }
 
-    pub(super) fn send_summary_to(&mut self, host: HostId) {
+    pub(super) fn send_summary_to(&mut self, host: HostId, summary: &Summary) {
         let address = self.peers.find(host).map(|peer| peer.address);
-        self.send_to_all(Vec::from_iter(address), Message::Summary(self.summary.truncated()));
+        self.send_to_all(Vec::from_iter(address), Message::Summary(summary.truncated()));
     }
 
     fn send_to_all(&mut self, to: Vec<SocketAddr>, message: Message) {
@@ -165,4 +269,8 @@ impl Node {
             self.outbox.extend(to.into_iter().map(|address| LinkCommand::Send(address, frame.clone())));
         }
     }
+}
+
+pub(super) fn later(now: MonoNs, seconds: u64) -> MonoNs {
+    now.after_ms(seconds * 1000)
 }

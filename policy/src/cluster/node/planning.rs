@@ -1,17 +1,20 @@
 //! Runs the planner on the local guests and the peers' summaries, and handles requests to make room.
 
-use super::{Node, later};
+use super::gossip::{Event, Gossip, later};
 use crate::cluster::link::{ASK_LIMIT_MS, LinkCommand};
 use crate::cluster::migration::{Calibration, History};
+use crate::cluster::own::LocalHost;
 use crate::cluster::peer::HostId;
 use crate::cluster::plan::{self, Guest, Host, Move, MovePlan, Rejected};
-use crate::cluster::promise::{Answer, MoveId, Needs, Question, is_temporary};
+use crate::cluster::promise::{Answer, MoveId, Needs, Promises, Question, is_temporary};
 use crate::cluster::room_search::{MAX_ASKED, RoomSearch, Unplaced};
 use crate::cluster::summary::{Label, Summary};
 use crate::cluster::wire::Message;
 use crate::units::MonoNs;
 use std::collections::BTreeMap;
 
+/// Interval between plans.
+const PLAN_EVERY_S: u64 = 10;
 /// Consecutive planning rounds of shortage before any guest is moved.
 const SHORT_ROUNDS: u32 = 3;
 /// Initial back-off after a peer refuses a guest. It doubles with each refusal.
@@ -20,16 +23,71 @@ const MAX_BACK_OFF_S: u64 = 640;
 
 /// Keeps a peer out of the plans for a while after it has refused a guest.
 #[derive(Clone, Debug)]
-pub(super) struct BackOff {
+struct BackOff {
     until: MonoNs,
     seconds: u64,
     why: String,
 }
 
-impl Node {
-    /// The target's id and the reservation for a planned move; `None` if the target or the guest has gone.
-    pub fn needs(&self, now: MonoNs, it: &Move) -> Option<(HostId, Needs)> {
-        let (host, target) = self.targets(now).find(|(_, summary)| summary.name == it.to)?;
+/// The local guests, the room promised to others, and the plans that follow from both.
+pub(super) struct Planner {
+    pub(super) own: LocalHost,
+    pub(super) promises: Promises,
+    /// The local summary, including promises.
+    pub(super) summary: Summary,
+    /// Past migrations to each peer.
+    pub(super) history: BTreeMap<HostId, History>,
+    /// Whether incoming migrations are accepted.
+    pub(super) accepts_migrations: bool,
+    pub(super) next_plan: MonoNs,
+    /// Requests to peers to make room for this host's evacuees.
+    room_search: RoomSearch,
+    back_offs: BTreeMap<HostId, BackOff>,
+    short_rounds: u32,
+    moves: u32,
+}
+
+impl Planner {
+    pub(super) fn new(now: MonoNs, own: LocalHost) -> Self {
+        Self {
+            summary: own.summary(),
+            own,
+            promises: Promises::new(now),
+            history: BTreeMap::new(),
+            accepts_migrations: true,
+            next_plan: later(now, PLAN_EVERY_S),
+            room_search: RoomSearch::default(),
+            back_offs: BTreeMap::new(),
+            short_rounds: 0,
+            moves: 0,
+        }
+    }
+
+    /// Makes a plan, if one is due.
+    pub(super) fn tick(&mut self, gossip: &mut Gossip, now: MonoNs) {
+        if now >= self.next_plan {
+            self.next_plan = later(now, PLAN_EVERY_S);
+            let plan = self.plan(gossip, now).with_obstacles(&self.own.guests());
+            gossip.events.push_back(Event::Plan(plan));
+        }
+    }
+
+    /// Takes a peer's answer about room.
+    pub(super) fn on_answer(&mut self, gossip: &Gossip, now: MonoNs, from: HostId, answer: &Answer) {
+        if let Some(peer) = gossip.summaries.last(from) {
+            self.room_search.note_blockers(from, &peer.name, answer);
+        }
+        match answer {
+            _ if self.room_search.answer(from, answer) => self.plan_soon(now),
+            Answer::Refused(id, _) if self.room_search.is_about(*id) => {}
+            Answer::Refused(id, why) if id.boot != 0 => self.back_off_from(now, from, why),
+            Answer::Promised(_) => drop(self.back_offs.remove(&from)),
+            _ => {}
+        }
+    }
+
+    pub(super) fn needs(&self, gossip: &Gossip, now: MonoNs, it: &Move) -> Option<(HostId, Needs)> {
+        let (host, target) = self.targets(gossip, now).find(|(_, summary)| summary.name == it.to)?;
         let guest = self.own.guests().into_iter().find(|guest| guest.name == it.guest)?;
         let expected_s = it.predicted_s.unwrap_or_default();
         // A guest that moves aside for an evacuee may fill its target, too.
@@ -39,35 +97,55 @@ impl Node {
         Some((*host, Needs { guest, copy: true, must, expected_s, keep_free: None, shortage_expected }))
     }
 
-    /// Backs off from a peer that refused a guest or failed to receive it.
-    pub fn back_off_from(&mut self, now: MonoNs, host: HostId, why: &str) {
+    pub(super) fn back_off_from(&mut self, now: MonoNs, host: HostId, why: &str) {
         // An evacuation keeps polling a busy target.
         let last = self.back_offs.get(&host).filter(|_| !(self.summary.is_evacuating() && is_temporary(why)));
         let seconds = last.map_or(BACK_OFF_S, |last| (last.seconds * 2).min(MAX_BACK_OFF_S));
         self.back_offs.insert(host, BackOff { until: later(now, seconds), seconds, why: why.to_owned() });
     }
 
-    /// Forgets all refusals, so that the next plan considers every host again.
-    pub fn clear_back_offs(&mut self) {
+    pub(super) fn clear_back_offs(&mut self) {
         self.back_offs.clear();
         if self.room_search.sought().is_none() {
             self.room_search = RoomSearch::default();
         }
     }
 
-    /// Whether the next plans may place more guests: peers are being asked to make room, or a target is about to be retried.
-    pub fn is_waiting_for_peers(&self, now: MonoNs) -> bool {
+    pub(super) fn is_waiting_for_peers(&self, now: MonoNs) -> bool {
         self.room_search.sought().is_some()
             || self.back_offs.values().any(|it| it.until > now && it.seconds == BACK_OFF_S)
     }
 
-    /// Answers [`Question::MakeRoom`] with the MiB that remain to be migrated. With `commit`, the next plans make the room.
-    pub fn make_room(&mut self, now: MonoNs, id: MoveId, needs: Needs, commit: bool) -> Answer {
-        self.try_make_room(now, id, needs, commit).unwrap_or_else(|why| Answer::Refused(id, why))
+    pub(super) fn place(&self, gossip: &Gossip, now: MonoNs, guest: &Guest) -> MovePlan {
+        let hosts: Vec<_> =
+            self.hosts(gossip, now, self.summary.clone()).into_iter().map(|(_, host)| host).collect();
+        plan::start(&Host::from_summaries(&hosts, 0, &self.own.guests()), guest, now.0)
     }
 
-    fn try_make_room(
+    pub(super) fn next_move_id(&mut self, gossip: &Gossip) -> MoveId {
+        self.moves += 1;
+        let own = gossip.peers.own();
+        MoveId { host: own.host, boot: own.boot, count: self.moves }
+    }
+
+    pub(super) fn promise(&mut self, gossip: &Gossip, now: MonoNs, question: Question) -> Answer {
+        let answer = self.promises.answer(now, question, &self.own.summary());
+        self.refresh_summary(gossip);
+        answer
+    }
+
+    pub(super) fn plan_soon(&mut self, now: MonoNs) {
+        self.next_plan = self.next_plan.min(now);
+    }
+
+    pub(super) fn refresh_summary(&mut self, gossip: &Gossip) {
+        self.summary = self.promises.with(&self.own.summary());
+        self.summary.next_key = gossip.wire.keys.next_fingerprint();
+    }
+
+    pub(super) fn try_make_room(
         &mut self,
+        gossip: &mut Gossip,
         now: MonoNs,
         id: MoveId,
         needs: Needs,
@@ -83,7 +161,7 @@ impl Node {
             _ => plan::slots(&host, &needs.guest) + 1,
         };
         let (outgoing, guests) = self.own.split_outgoing();
-        let moves = match self.moves_aside(now, id.host, &needs, count) {
+        let moves = match self.moves_aside(gossip, now, id.host, &needs, count) {
             // Blockers go one level deep only.
             Err(_) if needs.must && needs.keep_free.is_none() => {
                 return Ok(Answer::Blocked(id, plan::blockers(&host, &guests, &needs.guest)));
@@ -95,11 +173,11 @@ impl Node {
         let mib = moving.chain(&outgoing).map(|guest| guest.copied_mib().max(1)).sum();
         if commit && mib == 0 && !needs.must {
             // New guests are placed by the summaries, so the room has to show as free.
-            self.promise(now, Question::Release(id));
-            self.gossip_soon();
+            self.promise(gossip, now, Question::Release(id));
+            gossip.send_soon();
         } else if commit {
             self.promises.keep(now, id, needs, count)?;
-            self.refresh_summary();
+            self.refresh_summary(gossip);
             if !moves.is_empty() {
                 self.plan_soon(now);
             }
@@ -110,6 +188,7 @@ impl Node {
     /// The moves, besides one in progress, after which this host can take `count` such guests for `requester`.
     fn moves_aside(
         &mut self,
+        gossip: &mut Gossip,
         now: MonoNs,
         requester: HostId,
         needs: &Needs,
@@ -122,9 +201,9 @@ impl Node {
             own.labels = guests.iter().flat_map(|guest| guest.rules.labels()).collect();
         }
         let (ids, mut hosts): (Vec<_>, Vec<_>) =
-            self.hosts(now, self.promises.with_incoming(&own)).into_iter().unzip();
+            self.hosts(gossip, now, self.promises.with_incoming(&own)).into_iter().unzip();
         if !needs.must {
-            return plan::make_room_for_new(&mut hosts, 0, &guests, &needs.guest, count, &mut self.random);
+            return plan::make_room_for_new(&mut hosts, 0, &guests, &needs.guest, count, &mut gossip.random);
         }
         if let Some((host, guest)) = needs.keep_free.as_deref()
             && let Some(at) = ids.iter().position(|id| id == host)
@@ -135,23 +214,23 @@ impl Node {
         if let Some(at) = ids.iter().skip(1).position(|id| *id == requester) {
             hosts.remove(at + 1);
         }
-        plan::make_room(&hosts, 0, &guests, &needs.guest, &mut self.random)
+        plan::make_room(&hosts, 0, &guests, &needs.guest, &mut gossip.random)
     }
 
     /// Makes the plan for this round.
-    pub(super) fn plan(&mut self, now: MonoNs) -> MovePlan {
+    fn plan(&mut self, gossip: &mut Gossip, now: MonoNs) -> MovePlan {
         let own = self.promises.with(&self.own.steady());
         let short = own.cpu.is_some_and(|cpu| cpu.is_short()) || own.is_short_of_memory();
         let lasts = own.is_short_of_memory() || self.own.is_still_short();
         self.short_rounds = if short && lasts { self.short_rounds + 1 } else { 0 };
         if own.is_evacuating() {
-            return self.plan_evacuation(now, own);
+            return self.plan_evacuation(gossip, now, own);
         }
         self.room_search = RoomSearch::default();
         let guests = self.own.guests();
         // No balancing meanwhile: the guest that room is kept for would count as load.
         if let Some((id, kept)) = self.promises.kept().cloned() {
-            let moves = self.moves_aside(now, id.host, &kept.needs, kept.count).unwrap_or_default();
+            let moves = self.moves_aside(gossip, now, id.host, &kept.needs, kept.count).unwrap_or_default();
             return MovePlan::nothing(
                 &guests,
                 &format!("its host is making room for {}", kept.needs.guest.name),
@@ -161,16 +240,16 @@ impl Node {
         if short && self.short_rounds < SHORT_ROUNDS {
             return MovePlan::nothing(&guests, "its host has been short for a moment only");
         }
-        let mut hosts: Vec<_> = self.hosts(now, own).into_iter().map(|(_, host)| host).collect();
-        plan::own(&mut hosts, 0, &guests, &mut self.random)
+        let mut hosts: Vec<_> = self.hosts(gossip, now, own).into_iter().map(|(_, host)| host).collect();
+        plan::own(&mut hosts, 0, &guests, &mut gossip.random)
     }
 
-    fn plan_evacuation(&mut self, now: MonoNs, own: Summary) -> MovePlan {
+    fn plan_evacuation(&mut self, gossip: &mut Gossip, now: MonoNs, own: Summary) -> MovePlan {
         // The target already counts the outgoing guest. Planning for it again would look for a second place.
         let (outgoing, guests) = self.own.split_outgoing();
-        let (ids, mut hosts): (Vec<_>, Vec<_>) = self.hosts(now, own).into_iter().unzip();
-        let plan = plan::own(&mut hosts, 0, &guests, &mut self.random);
-        let mut plan = self.ask_peers_for_room(plan, &ids, &hosts, &guests);
+        let (ids, mut hosts): (Vec<_>, Vec<_>) = self.hosts(gossip, now, own).into_iter().unzip();
+        let plan = plan::own(&mut hosts, 0, &guests, &mut gossip.random);
+        let mut plan = self.ask_peers_for_room(gossip, plan, &ids, &hosts, &guests);
         if let Some(guest) = outgoing {
             plan.why = plan.why.map(|_| format!("{} is being moved", guest.name));
             plan.rejected.push(Rejected { guest: guest.name, why: "is being moved".to_owned() });
@@ -182,6 +261,7 @@ impl Node {
     /// might use up that room.
     fn ask_peers_for_room(
         &mut self,
+        gossip: &mut Gossip,
         plan: MovePlan,
         ids: &[HostId],
         hosts: &[Summary],
@@ -203,10 +283,10 @@ impl Node {
         });
         let mut left: Vec<Unplaced> = left.collect();
         self.room_search.add_blockers(&mut left, plan.moves.is_empty(), ids, hosts);
-        let id = self.next_move_id();
+        let id = self.next_move_id(gossip);
         for (host, question) in self.room_search.ask(id, &left) {
-            if let Some((to, frame)) = self.seal_request(host, Message::Ask(question)) {
-                self.outbox.push(LinkCommand::Ask { number: 0, to, frame, limit_ms: ASK_LIMIT_MS });
+            if let Some((to, frame)) = gossip.seal_request(host, Message::Ask(question)) {
+                gossip.outbox.push(LinkCommand::Ask { number: 0, to, frame, limit_ms: ASK_LIMIT_MS });
             }
         }
         let Some((name, is_made)) = self.room_search.sought() else { return plan };
@@ -218,27 +298,26 @@ impl Node {
         plan
     }
 
-    /// Chooses a host, possibly this one, for a new guest.
-    pub fn place(&self, now: MonoNs, guest: &Guest) -> MovePlan {
-        let hosts: Vec<_> = self.hosts(now, self.summary.clone()).into_iter().map(|(_, host)| host).collect();
-        plan::start(&Host::from_summaries(&hosts, 0, &self.own.guests()), guest, now.0)
-    }
-
     /// The planner's input: this host first, then the possible targets with their calibrations, then the unavailable peers.
-    pub(super) fn hosts(&self, now: MonoNs, own: Summary) -> Vec<(HostId, Summary)> {
+    pub(super) fn hosts(&self, gossip: &Gossip, now: MonoNs, own: Summary) -> Vec<(HostId, Summary)> {
         let known = |(host, summary): (&HostId, &Summary)| {
             let calibration = self.history.get(host).map_or_else(Calibration::default, History::calibration);
             (*host, Summary { calibration, ..summary.clone() })
         };
-        let others = self.targets(now).map(known);
-        let mut hosts: Vec<_> = std::iter::once((self.peers.own().host, own)).chain(others).collect();
-        hosts.extend(self.unavailable(now, &hosts));
+        let others = self.targets(gossip, now).map(known);
+        let mut hosts: Vec<_> = std::iter::once((gossip.peers.own().host, own)).chain(others).collect();
+        hosts.extend(self.unavailable(gossip, now, &hosts));
         hosts
     }
 
     /// Peers that are not among the `targets`, but that the plan has to know: they have refused a guest, or a local guest's rules
     /// refer to them. Otherwise the rest of a `together` group would go elsewhere.
-    fn unavailable(&self, now: MonoNs, targets: &[(HostId, Summary)]) -> Vec<(HostId, Summary)> {
+    fn unavailable(
+        &self,
+        gossip: &Gossip,
+        now: MonoNs,
+        targets: &[(HostId, Summary)],
+    ) -> Vec<(HostId, Summary)> {
         let groups: Vec<Label> =
             self.own.rules().filter_map(|rules| rules.together.as_deref()).map(Label::together).collect();
         let only: Vec<&String> = self.own.rules().flat_map(|rules| &rules.only).collect();
@@ -256,15 +335,19 @@ impl Node {
             };
             Some((*id, Summary { unavailable: Some(why), ..host.clone() }))
         };
-        self.summaries.all().filter_map(unavailable).collect()
+        gossip.summaries.all().filter_map(unavailable).collect()
     }
 
     /// Peers with a fresh summary and no back-off. Migration addresses hosts by name, so duplicate names are excluded.
-    fn targets(&self, now: MonoNs) -> impl Iterator<Item = (&HostId, &Summary)> {
+    fn targets<'a>(
+        &'a self,
+        gossip: &'a Gossip,
+        now: MonoNs,
+    ) -> impl Iterator<Item = (&'a HostId, &'a Summary)> {
         let mut names: BTreeMap<&str, u32> = BTreeMap::from([(self.summary.name.as_str(), 1)]);
-        self.summaries.fresh(now).for_each(|(_, summary)| *names.entry(&summary.name).or_default() += 1);
+        gossip.summaries.fresh(now).for_each(|(_, summary)| *names.entry(&summary.name).or_default() += 1);
         let open = move |host: &HostId| self.back_offs.get(host).is_none_or(|back_off| back_off.until <= now);
-        let fresh = self.summaries.fresh(now);
+        let fresh = gossip.summaries.fresh(now);
         fresh.filter(move |(host, summary)| open(host) && names.get(summary.name.as_str()) == Some(&1))
     }
 }

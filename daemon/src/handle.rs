@@ -1,20 +1,19 @@
 //! The interface between the control loop and the D-Bus server: a snapshot to read and a queue for requests.
 
-use serde::{Deserialize, Serialize};
+pub use trimtab_policy::cluster::command::{ClusterCommand, KeyStep, PowerCommand};
+pub use trimtab_policy::cluster::view::{ClusterView, EvacuationView, MoveView, PeerView};
+
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use trimtab_client::records::{GuestRecord, ManagerRecord, NoteRecord, SpeedRecord};
 use trimtab_policy::advice::Advice;
 use trimtab_policy::cluster::peer::HostId;
 use trimtab_policy::cluster::plan::{Guest, MovePlan};
-use trimtab_policy::cluster::summary::{Admission, Summary};
 use trimtab_policy::cluster::wire::Message;
 use trimtab_policy::decision::{Decision, DecisionId, Mode};
 use trimtab_policy::metrics::Catalogue;
 use trimtab_policy::model::CpuUse;
-use trimtab_policy::power::Size;
 use trimtab_policy::rates::Rates;
 use trimtab_policy::units::{GuestId, UnixMs};
 
@@ -40,89 +39,6 @@ pub struct View {
     pub policy_toml: String,
     /// State of the cluster.
     pub cluster: ClusterView,
-}
-
-/// The cluster as this host sees it.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct ClusterView {
-    /// `alone`, `ok`, or why the other hosts are unreachable.
-    pub state: String,
-    /// This host's cluster address.
-    pub address: Option<SocketAddr>,
-    /// The other hosts that are alive.
-    pub peers: BTreeMap<HostId, PeerView>,
-    /// Planned moves of this host's guests.
-    pub plan: Arc<MovePlan>,
-    /// Whether this host is open, cordoned or evacuating.
-    pub admission: Admission,
-    /// Why it takes no guests, if a reason is known.
-    pub reason: Option<String>,
-    /// Moves in progress.
-    pub moves: Vec<MoveView>,
-    /// `None` unless this host is being evacuated.
-    pub evacuation: Option<EvacuationView>,
-}
-
-/// The progress of an evacuation.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct EvacuationView {
-    /// Every guest has left, or the remaining ones cannot be moved for now.
-    pub ended: bool,
-    /// Each guest that has not left, with the reason.
-    pub remaining: Vec<(String, String)>,
-    /// Why `remaining` may be incomplete.
-    pub error: Option<String>,
-    /// What stays besides running guests, one line each: guests that are shut off or saved, and old copies of disks.
-    pub left_behind: Vec<String>,
-}
-
-/// A migration to or from this host. The journal stores it in this form.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct MoveView {
-    /// ID of the move, the same on both hosts.
-    pub id: String,
-    /// UUID of the guest.
-    pub uuid: GuestId,
-    /// Name of the guest.
-    pub guest: String,
-    /// Source host.
-    pub from: String,
-    /// Destination host.
-    pub to: String,
-    /// The reason; empty if this host does not know it.
-    pub why: String,
-    /// Current stage, or the result.
-    pub state: String,
-    /// When it began.
-    pub began: UnixMs,
-    /// How long it took; absent while it is under way.
-    pub seconds: Option<f64>,
-    /// Predicted duration.
-    pub expected_s: Option<f64>,
-    /// Downtime of the guest, as measured by the source host.
-    pub downtime_s: Option<f64>,
-    /// Predicted downtime.
-    pub expected_downtime_s: Option<f64>,
-    /// The migration marker in the guest's metadata.
-    pub mark: String,
-    /// Memory that was copied at least once. Calibrates the prediction for later moves.
-    pub memory_mib: u64,
-    /// Data on disks that were copied. Calibrates the prediction for later moves.
-    #[serde(default)]
-    pub disks_mib: u64,
-    /// CPU usage of the guest. Calibrates the prediction for later moves.
-    pub cores: f64,
-}
-
-/// Another host.
-#[derive(Clone, Debug, PartialEq)]
-pub struct PeerView {
-    /// Its cluster address.
-    pub address: SocketAddr,
-    /// Its latest load report, if one has arrived.
-    pub summary: Option<Summary>,
-    /// Why it takes no guests, if a reason is known.
-    pub reason: Option<String>,
 }
 
 /// Selects entries of the journal.
@@ -239,59 +155,6 @@ pub enum OrderRequest {
     Release(String, Reply<()>),
     /// Ask a peer, or this host, what it would cost to make room for a new guest; with `true`, to make it.
     MakeRoom(Option<HostId>, Guest, bool, oneshot::Sender<Result<Message, String>>),
-}
-
-/// An admin's command that changes the cluster membership.
-#[derive(Debug)]
-pub enum ClusterCommand {
-    /// Create a new cluster with this host as its only member.
-    Init {
-        /// The address to advertise to peers.
-        address: SocketAddr,
-    },
-    /// Join an existing cluster.
-    Join {
-        /// The address of any member.
-        to: SocketAddr,
-        /// The address to advertise to peers.
-        address: SocketAddr,
-        /// The contents of the cluster's key file.
-        keys: String,
-    },
-    /// Leave the cluster and delete its key.
-    Leave,
-    /// Perform one step of a key rotation.
-    RotateKey(KeyStep),
-    /// Open, cordon or evacuate this host, optionally with the admin's reason.
-    Admit(Admission, Option<String>),
-    /// Switch a host off or on.
-    Power(PowerCommand),
-}
-
-/// A command about hosts that are, or could be, off.
-#[derive(Debug)]
-pub enum PowerCommand {
-    /// Have this host prove that it wakes.
-    Test,
-    /// Wake the host of this name.
-    Wake(String),
-    /// Wake enough hosts for this many new guests of this size.
-    WakeFor(Size, u32),
-    /// Forget the host of this name.
-    Forget(String),
-}
-
-/// The steps of a key rotation.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum KeyStep {
-    /// On the first host: make the next key, if there is none.
-    Make,
-    /// On the other hosts: install the first host's key file, given as text.
-    Take(String),
-    /// On the first host: use the next key, which all others have by then.
-    Use,
-    /// Use the next key even though that cuts off the hosts that lack it.
-    CutOff,
 }
 
 /// Gives other tasks access to the control loop.

@@ -7,7 +7,7 @@ mod history;
 
 use crate::actuators::{Actuator, Turned};
 use crate::cluster::link::{Link, LinkEvent};
-use crate::cluster::member::Member;
+use crate::cluster::member::{Member, MemberFiles as _};
 use crate::config::Config;
 use crate::control_loop::guests::{GuestMetadata, GuestQuery};
 use crate::control_loop::{ControlLoop, Work};

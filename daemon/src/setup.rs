@@ -3,7 +3,7 @@
 use crate::actuators::Actuator;
 use crate::cli::Cli;
 use crate::cluster::addresses;
-use crate::cluster::member::{Host, Member, real_hostname};
+use crate::cluster::member::{Host, Member, MemberFiles as _, real_hostname};
 use crate::config::{self, Config, ConfigErrors};
 use crate::control_loop::cluster::{self, Cluster};
 use crate::control_loop::legacy::Legacy;

@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::ops::RangeInclusive;
+use std::path::Path;
 
 /// An invalid configuration value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -100,4 +101,9 @@ macro_rules! config_section {
 /// The error text for a value outside its range. NaN is outside every range.
 pub fn check_range<T: Copy + PartialOrd + Display>(value: T, range: &RangeInclusive<T>) -> Option<String> {
     (!range.contains(&value)).then(|| format!("{value} is outside {}..={}", range.start(), range.end()))
+}
+
+/// The error text for a path that is not absolute.
+pub fn check_absolute(dir: &Path) -> Option<String> {
+    dir.is_relative().then(|| "is not an absolute path".to_owned())
 }

@@ -92,3 +92,12 @@ impl Topology {
         }
     }
 }
+
+/// A guest's disk and the device that backs it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskPlace {
+    /// Its name, `vda`.
+    pub target: String,
+    /// The device of the host, `sda`, or the address of a server.
+    pub device: String,
+}

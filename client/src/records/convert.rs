@@ -1,8 +1,9 @@
-//! Converts the policy's decisions and plans to records.
+//! Converts the policy's decisions, plans and moves to records.
 
 use super::round::share;
-use super::{ChangeRecord, DecisionRecord, GuestSpeedRecord, MoveRecord, PlanRecord};
+use super::{ChangeRecord, DecisionRecord, GuestSpeedRecord, MigrationRecord, MoveRecord, PlanRecord};
 use trimtab_policy::cluster::plan::{Move, MovePlan};
+use trimtab_policy::cluster::view::MoveView;
 use trimtab_policy::decision::{Decision, GuestSpeed, Step};
 
 impl From<&Step> for ChangeRecord {
@@ -66,6 +67,24 @@ impl From<&MovePlan> for PlanRecord {
             moves: plan.moves.iter().map(record).collect(),
             stays: plan.rejected.iter().map(|it| (it.guest.clone(), it.why.clone())).collect(),
             why: plan.why.clone(),
+        }
+    }
+}
+
+impl From<&MoveView> for MigrationRecord {
+    fn from(it: &MoveView) -> Self {
+        Self {
+            id: it.id.clone(),
+            guest: it.guest.clone(),
+            from: it.from.clone(),
+            to: it.to.clone(),
+            why: Some(it.why.clone()).filter(|why| !why.is_empty()),
+            state: it.state.clone(),
+            began: it.began.0,
+            seconds: it.seconds,
+            expected_s: it.expected_s,
+            downtime_s: it.downtime_s,
+            expected_downtime_s: it.expected_downtime_s,
         }
     }
 }

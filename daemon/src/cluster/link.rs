@@ -5,6 +5,8 @@
 //! ```
 //! Sending never blocks; frames are dropped when the queue is full.
 
+pub use trimtab_policy::cluster::link::LinkEvent;
+
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -18,15 +20,6 @@ use trimtab_policy::cluster::link::{LinkCommand, Report, length, pack, unpack};
 const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 /// Capacity of the queue in each direction.
 const QUEUE_LEN: usize = 256;
-
-/// An event on the connection.
-#[derive(Debug)]
-pub enum LinkEvent {
-    /// A message from trimtab-link.
-    Report(Report),
-    /// The connection failed for this reason and will be retried.
-    Disconnected(String),
-}
 
 /// A self-reconnecting connection. Dropping it makes trimtab-link exit.
 #[derive(Debug)]

@@ -4,99 +4,23 @@
 //! `cluster.toml` is specific to this host. Both are replaced atomically.
 
 pub use trimtab_client::host::random;
+pub use trimtab_policy::cluster::member::{Keys, Member, real_hostname};
 
 use super::addresses::nearest;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::{self, Write as _};
+use std::fmt;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
-use std::str::FromStr;
 use trimtab_policy::cluster::peer::HostId;
 use trimtab_policy::cluster::summary::{Admission, hash};
-use trimtab_policy::cluster::wire;
 use trimtab_policy::units::UnixMs;
 
 const MEMBER: &str = "cluster.toml";
 const KEYS: &str = "cluster.key";
-
-/// This host's persistent cluster state.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Member {
-    /// Chosen at random when the host joined.
-    pub host: HostId,
-    /// The host name when the files were written. A mismatch means that they were cloned from another host.
-    pub name: Option<String>,
-    /// Increases with every start. It is at least the Unix time, so it also increases after a restore from backup.
-    pub boot: u32,
-    /// Where other hosts reach it.
-    pub address: SocketAddr,
-    /// Addresses at which peers have been seen.
-    pub known: BTreeSet<SocketAddr>,
-    /// The cluster's keys.
-    pub keys: Keys,
-    /// Whether the host is open, cordoned or evacuating.
-    pub admission: Admission,
-    /// Guest UUID to move id, for guests that kept running here after a failed move, which makes the target's instance stale.
-    /// Persisted, because a reboot removes the guest and its mark.
-    pub runs_on: BTreeMap<String, String>,
-}
-
-/// The cluster keys. `Display` and `FromStr` use the format of the key file.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Keys {
-    /// The key that outgoing frames are encrypted with.
-    pub used: [u8; 32],
-    /// The next key of a rotation: accepted, but not used yet.
-    pub next: Option<[u8; 32]>,
-}
-
-impl fmt::Debug for Keys {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Keys(..)")
-    }
-}
-
-impl fmt::Display for Keys {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for key in [Some(&self.used), self.next.as_ref()].into_iter().flatten() {
-            key.iter().try_for_each(|byte| write!(f, "{byte:02x}"))?;
-            f.write_char('\n')?;
-        }
-        Ok(())
-    }
-}
-
-impl FromStr for Keys {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let mut keys = Vec::new();
-        for (at, line) in text.lines().enumerate() {
-            let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
-            let digits = line.trim().as_bytes();
-            let key: Option<Vec<u8>> = digits.chunks(2).map(byte).collect();
-            let key =
-                key.filter(|_| digits.iter().all(u8::is_ascii_hexdigit)).and_then(|key| key.try_into().ok());
-            keys.push(key.ok_or_else(|| format!("line {}: not a key of 64 hex digits", at + 1))?);
-        }
-        match keys[..] {
-            [used] => Ok(Self { used, next: None }),
-            [used, next] => Ok(Self { used, next: Some(next) }),
-            _ => Err(format!("holds {} keys, not one or two", keys.len())),
-        }
-    }
-}
-
-impl Keys {
-    /// The ciphers for these keys.
-    pub fn ciphers(&self) -> wire::Keys {
-        wire::Keys::new(&self.used, self.next.as_ref())
-    }
-}
 
 /// The contents of `cluster.toml`.
 #[derive(Serialize, Deserialize)]
@@ -125,17 +49,29 @@ pub struct Host<'a> {
     pub now: UnixMs,
 }
 
-/// The host name, unless it is a placeholder such as `localhost`.
-pub fn real_hostname(name: &str) -> Option<&str> {
-    Some(name).filter(|name| !name.is_empty() && !name.starts_with("localhost"))
-}
-
-impl Member {
+/// The files of a [`Member`].
+pub trait MemberFiles: Sized {
     /// Loads the membership and advances the boot number; `None` if the host is in no cluster.
     ///
     /// # Errors
     /// Names the file that cannot be read or written.
-    pub fn start(dir: &Path, here: &Host<'_>) -> Result<Option<Self>, String> {
+    fn start(dir: &Path, here: &Host<'_>) -> Result<Option<Self>, String>;
+
+    /// Writes both files.
+    ///
+    /// # Errors
+    /// Names the file that cannot be written.
+    fn save(&self, dir: &Path) -> Result<(), String>;
+
+    /// Removes both files when the host leaves its cluster.
+    ///
+    /// # Errors
+    /// Names the file that cannot be removed.
+    fn forget(dir: &Path) -> Result<(), String>;
+}
+
+impl MemberFiles for Member {
+    fn start(dir: &Path, here: &Host<'_>) -> Result<Option<Self>, String> {
         let file = dir.join(MEMBER);
         let message = |file: &Path, error: &dyn fmt::Display| format!("{}: {error}", file.display());
         let text = match fs::read_to_string(&file) {
@@ -156,35 +92,14 @@ impl Member {
         if let Some(name) = here.name
             && let Some(other) = member.name.replace(name.to_owned()).filter(|other| other != name)
         {
-            member.derive_identity(&other, name, &here.addresses);
+            derive_identity(&mut member, &other, name, &here.addresses);
         }
         // Frame counters restart at every boot. If a boot number were reused, peers would drop frames as replays.
         member.save(dir)?;
         Ok(Some(member))
     }
 
-    /// Derives a separate id and address for a host cloned from another's image or backup. The result is the same on every boot
-    /// from that image.
-    fn derive_identity(&mut self, other: &str, name: &str, addresses: &[IpAddr]) {
-        let mark = |first: &str, second: &str| u64::from(hash([first, "\0", second].concat().bytes()));
-        let id = self.host.to_string();
-        self.host = HostId(mark(&id, name) << 32 | mark(name, &id));
-        self.known.insert(self.address);
-        if let Some(address) = nearest(addresses, self.address.ip()) {
-            self.address.set_ip(address);
-        }
-        self.runs_on.clear();
-        let Self { host, address, .. } = self;
-        tracing::warn!(
-            "the files of this host in its cluster are those of {other}: it is {host} at {address} now"
-        );
-    }
-
-    /// Writes both files.
-    ///
-    /// # Errors
-    /// Names the file that cannot be written.
-    pub fn save(&self, dir: &Path) -> Result<(), String> {
+    fn save(&self, dir: &Path) -> Result<(), String> {
         let record = Record {
             host: self.host.to_string(),
             name: self.name.clone(),
@@ -199,11 +114,7 @@ impl Member {
         replace(&dir.join(MEMBER), &record)
     }
 
-    /// Removes both files when the host leaves its cluster.
-    ///
-    /// # Errors
-    /// Names the file that cannot be removed.
-    pub fn forget(dir: &Path) -> Result<(), String> {
+    fn forget(dir: &Path) -> Result<(), String> {
         for file in [dir.join(MEMBER), dir.join(KEYS)] {
             match fs::remove_file(&file) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -214,6 +125,23 @@ impl Member {
         }
         Ok(())
     }
+}
+
+/// Derives a separate id and address for a host cloned from another's image or backup. The result is the same on every boot
+/// from that image.
+fn derive_identity(member: &mut Member, other: &str, name: &str, addresses: &[IpAddr]) {
+    let mark = |first: &str, second: &str| u64::from(hash([first, "\0", second].concat().bytes()));
+    let id = member.host.to_string();
+    member.host = HostId(mark(&id, name) << 32 | mark(name, &id));
+    member.known.insert(member.address);
+    if let Some(address) = nearest(addresses, member.address.ip()) {
+        member.address.set_ip(address);
+    }
+    member.runs_on.clear();
+    let Member { host, address, .. } = member;
+    tracing::warn!(
+        "the files of this host in its cluster are those of {other}: it is {host} at {address} now"
+    );
 }
 
 /// Replaces a file atomically, with mode 0600.
@@ -301,16 +229,5 @@ mod tests {
         image();
         let (a, c) = (start("a", "10.0.0.1"), start("c", "10.0.0.3"));
         assert!(a.host == HostId(255) && b.host != a.host && c.host != a.host && c.host != b.host);
-    }
-
-    #[test]
-    fn keys_are_read_as_they_are_written() {
-        let text = format!("{}\n{}\n", "0a".repeat(32), "ff".repeat(32));
-        let keys: Keys = text.parse().unwrap();
-        assert_eq!((keys.used, keys.next, keys.to_string()), ([10; 32], Some([255; 32]), text));
-        for (bad, message) in [("", "holds 0 keys"), ("+1", "line 1"), ("zz", "line 1")] {
-            let error = bad.parse::<Keys>().unwrap_err();
-            assert!(error.starts_with(message), "{error}");
-        }
     }
 }

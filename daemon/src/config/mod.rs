@@ -16,10 +16,8 @@ mod sections;
 mod tests;
 
 pub use error::{ConfigError, ConfigErrors};
-pub use sections::{
-    ClusterMode, ClusterSection, Config, DbusSection, HealthSection, LibvirtSection, SensorsSection,
-    StoreSection,
-};
+pub use sections::{Config, DbusSection, LibvirtSection, SensorsSection, StoreSection};
+pub use trimtab_policy::cluster::config::{ClusterMode, ClusterSection, HealthSection};
 
 use layers::Fragment;
 use std::collections::BTreeSet;

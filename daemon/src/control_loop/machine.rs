@@ -2,7 +2,7 @@
 
 use super::{ControlLoop, Work};
 use crate::config::Config;
-use crate::machine::saved::Saved;
+use crate::machine::saved::{Saved, SavedFile as _};
 use crate::machine::{Job, MachineEvent};
 use crate::sensors::{Energy, Hardware};
 use std::path::Path;

@@ -1,11 +1,11 @@
 //! Converts the control loop's types to D-Bus records, and method arguments to the loop's types.
 
-use crate::handle::{Filter, MoveView, View};
+use crate::handle::{Filter, View};
 use std::collections::HashMap;
 use std::sync::Arc;
 use trimtab_client::proxy::{CLUSTER_PATH, Error, GUEST_PATH};
 use trimtab_client::records::round::{cpus, share};
-use trimtab_client::records::{CpuLoadRecord, DemandRecord, GuestRecord, MigrationRecord};
+use trimtab_client::records::{CpuLoadRecord, DemandRecord, GuestRecord};
 use trimtab_policy::cluster::peer::HostId;
 use trimtab_policy::decision::{Decision, Mode};
 use trimtab_policy::model::CpuUse;
@@ -51,24 +51,6 @@ pub(super) fn cpu_load(CpuUse { load, guests }: &CpuUse, view: &View) -> CpuLoad
         over_committed: load.is_over_committed(),
         has_room: load.is_idle(),
         guests: guests.iter().map(demand).collect(),
-    }
-}
-
-impl From<&MoveView> for MigrationRecord {
-    fn from(it: &MoveView) -> Self {
-        Self {
-            id: it.id.clone(),
-            guest: it.guest.clone(),
-            from: it.from.clone(),
-            to: it.to.clone(),
-            why: Some(it.why.clone()).filter(|why| !why.is_empty()),
-            state: it.state.clone(),
-            began: it.began.0,
-            seconds: it.seconds,
-            expected_s: it.expected_s,
-            downtime_s: it.downtime_s,
-            expected_downtime_s: it.expected_downtime_s,
-        }
     }
 }
 

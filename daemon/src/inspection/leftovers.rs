@@ -1,22 +1,11 @@
 //! Keeps account of what moves leave on a host, and names it.
 
 use super::ledger::{Entry, Prepared, State};
-use super::{Inspector, Result, explain};
+use super::{Ending, Inspector, Result, explain};
 use crate::libvirt::lookups::{Listed, Lookups};
 use trimtab_policy::cluster::peer::HostId;
 use trimtab_policy::cluster::promise::MoveId;
 use trimtab_policy::cluster::safety::{Found, Inventory, OldCopy, Passage};
-
-/// How a move has ended for this host.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ending {
-    /// The guest runs on the target.
-    Moved,
-    /// The guest has never stopped being the source's.
-    Stayed,
-    /// Neither is certain.
-    Unclear,
-}
 
 impl<L: Lookups> Inspector<L> {
     /// Records that a target is about to create files for a move.

@@ -15,10 +15,9 @@ mod target;
 #[cfg(test)]
 mod tests;
 
-pub use leftovers::Ending;
-pub use source::Conditions;
 pub use target::nearly_full;
 pub use trimtab_client::host::{Cpu, host_cpu};
+pub use trimtab_policy::cluster::domain::{Conditions, Ending};
 
 use crate::libvirt::LibvirtError;
 use crate::libvirt::lookups::Lookups;

@@ -2,7 +2,7 @@
 
 use super::domain::{Domain, layer};
 use super::poison::SAFE_QEMU;
-use super::{Inspector, Result, explain, host_cpu};
+use super::{Conditions, Inspector, Result, explain, host_cpu};
 use crate::libvirt::lookups::{Listed, Lookups};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -13,15 +13,6 @@ use trimtab_policy::units::GuestId;
 
 /// A guest tells no sizes while another query has its monitor, so it is asked this often, with this pause.
 const SIZE_TRIES: (u32, Duration) = (8, Duration::from_millis(150));
-
-/// The settings that decide what a move needs of a guest.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Conditions {
-    /// `cluster.disks`.
-    pub disks: Disks,
-    /// `cluster.migrate_uri` says `rdma://`.
-    pub is_rdma: bool,
-}
 
 impl<L: Lookups> Inspector<L> {
     /// Everything that a running guest has. Also returns what its XML said, for [`Self::is_unchanged`].

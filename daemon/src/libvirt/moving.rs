@@ -5,6 +5,8 @@
 
 pub use super::metadata::MARK_NAMESPACE as NAMESPACE;
 
+pub use trimtab_policy::cluster::domain::{Act, Activity, DomainStatus, Migration};
+
 use super::limits::Subject;
 use super::link::{Link, connect_proxy, domain_proxy, guest_of};
 use super::proxies::{AFFECT_LIVE, LIST_ACTIVE, METADATA_ELEMENT, Parameters};
@@ -12,16 +14,14 @@ use super::relocate::relocated;
 use super::{LibvirtError, errors, metadata, online_cpus, stats};
 use std::path::Path;
 use std::sync::Arc;
-use trimtab_policy::cluster::safety::Passage;
-use trimtab_policy::cluster::settle::Mark;
-use trimtab_policy::cluster::transfer::{Limits, Progress};
+use trimtab_policy::cluster::transfer::Progress;
 use trimtab_policy::family::priority;
 use trimtab_policy::sample::CpuGroups;
 use trimtab_policy::topology::CpuSet;
 use trimtab_policy::units::GuestId;
 use zbus::Variant;
 
-/// XML prefix of the element that holds a guest's [`Mark`].
+/// XML prefix of the element that holds a guest's mark.
 const PREFIX: &str = "trimtab-move";
 
 /// `virDomainState`.
@@ -62,117 +62,40 @@ const XML_INACTIVE: u32 = 2;
 /// The children of `cputune` that set CPU affinity.
 const PINS: [&str; 3] = ["vcpupin", "emulatorpin", "iothreadpin"];
 
-/// A domain's run state, as far as migration cares.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Activity {
-    /// It runs.
-    #[default]
-    Running,
-    /// Paused on request. A fully received guest also waits in this state.
-    PausedByUser,
-    /// Paused by a migration: on the source for the final transfer, on the target until the transfer completes.
-    PausedByMigration,
-    /// Paused for another reason, such as an I/O error.
-    Stopped,
-    /// Starting up or shutting down.
-    Changing,
+/// The `VIR_MIGRATE_PARAM_*` that are set. libvirt checks each one's type.
+fn parameters<'a>(
+    migration: &'a Migration,
+    live: Option<&'a str>,
+    defined: Option<&'a str>,
+) -> Vec<(&'static str, Variant<'a>)> {
+    let network = Some(migration.migrate_uri.as_str()).filter(|uri| !uri.is_empty());
+    let throttle = migration.limits.first_throttle_percent().map(u32::cast_signed);
+    let all = [
+        ("destination_xml", live.map(Variant::from)),
+        ("persistent_xml", defined.map(Variant::from)),
+        ("migrate_uri", network.map(Variant::from)),
+        ("bandwidth", migration.limits.bandwidth_mib_per_s.map(|rate| u64::from(rate).into())),
+        ("auto_converge.initial", throttle.map(Variant::from)),
+    ];
+    // Without a list, libvirt copies every writable disk, and so a shared one onto itmigration.
+    let copies = migration.passage.copies.iter();
+    let sparse =
+        copies.clone().filter(|copy| copy.keeps_holes).map(|copy| ("migrate_disks_detect_zeroes", copy));
+    let disks = copies
+        .map(|copy| ("migrate_disks", copy))
+        .chain(sparse)
+        .map(|(name, copy)| (name, copy.disk.as_str().into()));
+    all.into_iter().filter_map(|(name, value)| Some((name, value?))).chain(disks).collect()
 }
 
-/// What libvirt reports about an active domain.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DomainStatus {
-    /// libvirt's domain id.
-    pub domain: u32,
-    /// The run state.
-    pub activity: Activity,
-    /// A job is active.
-    pub busy: bool,
-    /// The active job is an outgoing migration.
-    pub is_migrating_out: bool,
-    /// The job's statistics.
-    pub progress: Progress,
-    /// The domain has a persistent definition.
-    pub persistent: bool,
-    /// The domain starts when the host boots.
-    pub autostart: bool,
-    /// The move that it belongs to.
-    pub mark: Option<Mark>,
-}
-
-/// The parameters of libvirt's migration call.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Migration {
-    /// The target's libvirt URI.
-    pub uri: String,
-    /// The URI for the migration stream; empty for libvirt's default.
-    pub migrate_uri: String,
-    /// Which disks are copied, and where.
-    pub passage: Passage,
-    /// Move the persistent definition as well.
-    pub persistent: bool,
-    /// The cgroup versions of source and target.
-    pub cpu_groups: [CpuGroups; 2],
-    /// What it may cost.
-    pub limits: Limits,
-    /// Send memory and disks through TLS.
-    pub encrypted: bool,
-    /// The guest's writes to copied disks wait for the target. They hang while the link is down, even after an abort.
-    pub synchronous_writes: bool,
-}
-
-impl Migration {
-    /// The `VIR_MIGRATE_PARAM_*` that are set. libvirt checks each one's type.
-    fn parameters<'a>(
-        &'a self,
-        live: Option<&'a str>,
-        defined: Option<&'a str>,
-    ) -> Vec<(&'static str, Variant<'a>)> {
-        let network = Some(self.migrate_uri.as_str()).filter(|uri| !uri.is_empty());
-        let throttle = self.limits.first_throttle_percent().map(u32::cast_signed);
-        let all = [
-            ("destination_xml", live.map(Variant::from)),
-            ("persistent_xml", defined.map(Variant::from)),
-            ("migrate_uri", network.map(Variant::from)),
-            ("bandwidth", self.limits.bandwidth_mib_per_s.map(|rate| u64::from(rate).into())),
-            ("auto_converge.initial", throttle.map(Variant::from)),
-        ];
-        // Without a list, libvirt copies every writable disk, and so a shared one onto itself.
-        let copies = self.passage.copies.iter();
-        let sparse =
-            copies.clone().filter(|copy| copy.keeps_holes).map(|copy| ("migrate_disks_detect_zeroes", copy));
-        let disks = copies
-            .map(|copy| ("migrate_disks", copy))
-            .chain(sparse)
-            .map(|(name, copy)| (name, copy.disk.as_str().into()));
-        all.into_iter().filter_map(|(name, value)| Some((name, value?))).chain(disks).collect()
-    }
-
-    fn flags(&self) -> u32 {
-        let writes = if self.synchronous_writes { SYNCHRONOUS_WRITES } else { 0 };
-        let copied = if self.passage.copies.is_empty() { 0 } else { COPY_DISKS | writes };
-        let disks = copied | if self.passage.vouches { UNSAFE } else { 0 };
-        let definition = if self.persistent { PERSIST_DEST | UNDEFINE_SOURCE } else { 0 };
-        let throttle = self.limits.first_throttle_percent().map_or(0, |_| AUTO_CONVERGE);
-        let encrypted = if self.encrypted { ENCRYPTED } else { 0 };
-        LIVE | PEER_TO_PEER | START_PAUSED | ABORT_ON_IO_ERROR | throttle | disks | definition | encrypted
-    }
-}
-
-/// An operation on a migrating domain.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Act {
-    /// Write the mark, or clear it.
-    Mark(Option<Mark>),
-    /// Resume the domain.
-    Resume,
-    /// Suspend the domain.
-    Pause,
-    /// Destroy the domain, leaving its definition and disks alone.
-    Destroy,
-    /// Enable autostart.
-    Autostart,
-    /// Abort the migration job.
-    Abort,
+fn flags(migration: &Migration) -> u32 {
+    let writes = if migration.synchronous_writes { SYNCHRONOUS_WRITES } else { 0 };
+    let copied = if migration.passage.copies.is_empty() { 0 } else { COPY_DISKS | writes };
+    let disks = copied | if migration.passage.vouches { UNSAFE } else { 0 };
+    let definition = if migration.persistent { PERSIST_DEST | UNDEFINE_SOURCE } else { 0 };
+    let throttle = migration.limits.first_throttle_percent().map_or(0, |_| AUTO_CONVERGE);
+    let encrypted = if migration.encrypted { ENCRYPTED } else { 0 };
+    LIVE | PEER_TO_PEER | START_PAUSED | ABORT_ON_IO_ERROR | throttle | disks | definition | encrypted
 }
 
 /// See `Hypervisor::domain_status`.
@@ -256,8 +179,8 @@ pub(super) async fn migrate(
         // The pins in a definition are the admin's.
         defined = adapted(&xml, &CpuSet::default());
     }
-    let parameters = Parameters(migration.parameters(live.as_deref(), defined.as_deref()));
-    domain.migrate_to_uri3(&migration.uri, parameters, migration.flags()).await.map_err(refused)
+    let parameters = Parameters(parameters(migration, live.as_deref(), defined.as_deref()));
+    domain.migrate_to_uri3(&migration.uri, parameters, flags(migration)).await.map_err(refused)
 }
 
 /// Adapts a domain's XML to a host with other CPUs or another cgroup version; `None` if nothing has to change.
@@ -337,6 +260,8 @@ pub(super) async fn may_act(link: &Arc<Link>, path: String) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use trimtab_policy::cluster::safety::Passage;
+    use trimtab_policy::cluster::transfer::Limits;
 
     #[test]
     fn only_pins_to_all_cpus_stay_behind() {
@@ -373,11 +298,11 @@ mod tests {
             ..Migration::default()
         };
         assert_eq!(
-            migration("tcp://{short}-ib").parameters(None, None),
+            parameters(&migration("tcp://{short}-ib"), None, None),
             [("migrate_uri", "tcp://b-ib".into())]
         );
         assert_eq!(
-            migration("").parameters(Some("<domain/>"), None),
+            parameters(&migration(""), Some("<domain/>"), None),
             [("destination_xml", "<domain/>".into())]
         );
     }
@@ -387,9 +312,9 @@ mod tests {
         let limits = Limits { throttle_percent: 10, bandwidth_mib_per_s: Some(5), ..Limits::default() };
         let migration = Migration { limits, ..Migration::default() };
         let expected = [("bandwidth", 5u64.into()), ("auto_converge.initial", 10i32.into())];
-        assert_eq!(migration.parameters(None, None), expected);
+        assert_eq!(parameters(&migration, None, None), expected);
         let unthrottled = Migration { limits: Limits { throttle_percent: 0, ..limits }, ..migration.clone() };
-        assert_eq!(migration.flags() ^ unthrottled.flags(), AUTO_CONVERGE);
+        assert_eq!(flags(&migration) ^ flags(&unthrottled), AUTO_CONVERGE);
     }
 
     #[test]
@@ -397,7 +322,7 @@ mod tests {
         for vouches in [false, true] {
             for persistent in [false, true] {
                 let passage = Passage { vouches, ..Passage::default() };
-                let flags = Migration { passage, persistent, ..Migration::default() }.flags();
+                let flags = flags(&Migration { passage, persistent, ..Migration::default() });
                 assert_eq!((flags & COPY_DISKS, flags & UNSAFE != 0), (0, vouches));
                 assert_eq!(flags & START_PAUSED, START_PAUSED);
                 assert_eq!(flags & UNDEFINE_SOURCE != 0, persistent && flags & PERSIST_DEST != 0);

@@ -9,43 +9,13 @@ pub mod saved;
 mod udisks;
 pub mod wake;
 
+pub use trimtab_policy::cluster::machine::{Job, MachineEvent};
+
 use futures_util::FutureExt as _;
-use saved::Saved;
 use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use trimtab_client::bus::Bus;
-use trimtab_policy::health::Reading;
-
-/// Work for the background task.
-#[derive(Debug)]
-pub enum Job {
-    /// Write the state file. Later jobs wait for it.
-    Save(Box<Saved>),
-    /// Run the health checks in this directory.
-    RunChecks(PathBuf),
-    /// Ask whether the machine may go off.
-    AskLogind,
-    /// Switch it off.
-    PowerOff,
-    /// Run `power.wake_command` for the host of this name.
-    Wake(String),
-}
-
-/// A result for the control loop.
-#[derive(Debug)]
-pub enum MachineEvent {
-    /// What udisks2 knows about the drives, and a line on which of them are watched.
-    Drives(Vec<Reading>, String),
-    /// The results of the health checks, and a message for each that gave none.
-    Checks(Vec<Reading>, Vec<String>),
-    /// What logind has against switching off, if anything.
-    Inhibitor(Option<String>),
-    /// Why the machine was not switched off.
-    StillOn(String),
-    /// The wake command has ended, perhaps with a complaint.
-    Woke(Option<String>),
-}
 
 /// The channels to and from the background task.
 pub struct Machine {
@@ -77,7 +47,7 @@ impl Machine {
                 }
                 // After a failure, such as a full disk, every later job tries again.
                 if let Some(saved) = unsaved.take() {
-                    let error = saved.write(&state_dir).await.err();
+                    let error = saved::write(&saved, &state_dir).await.err();
                     if let Some(error) = error.as_ref().filter(|_| error != fault) {
                         tracing::error!("{error}");
                     }

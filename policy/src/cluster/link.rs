@@ -74,6 +74,15 @@ pub enum Report {
     Ports(Vec<Port>),
 }
 
+/// An event on the connection.
+#[derive(Debug)]
+pub enum LinkEvent {
+    /// A message from trimtab-link.
+    Report(Report),
+    /// The connection failed for this reason and will be retried.
+    Disconnected(String),
+}
+
 /// The state of a network port.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Port {

@@ -3,10 +3,15 @@
 //! [`node::Node`] combines these state machines for one host. The daemon does the sending and the migrating.
 
 pub mod board;
+pub mod command;
+pub mod config;
+pub mod domain;
 mod guest;
 pub mod health;
 pub mod link;
 pub mod load;
+pub mod machine;
+pub mod member;
 pub mod migration;
 mod network;
 pub mod node;
@@ -23,4 +28,5 @@ pub mod settle;
 pub mod summary;
 pub mod transfer;
 pub mod version;
+pub mod view;
 pub mod wire;

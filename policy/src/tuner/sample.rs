@@ -3,7 +3,7 @@
 //! A counter that the kernel, libvirt or guest does not provide is `None`, never 0. `rates` derives rates from two
 //! samples. Recordings store these types by field name, so a field may be added, with a default, but never renamed.
 
-pub use crate::topology::CpuGroups;
+pub use crate::topology::{CpuGroups, DiskPlace};
 
 use crate::constraints::Constraints;
 use crate::sign_kind::Kind;
@@ -256,15 +256,6 @@ pub struct BlockSample {
     pub wr_time_ns: Option<u64>,
     /// Flush requests.
     pub fl_reqs: Option<u64>,
-}
-
-/// A guest's disk and the device that backs it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DiskPlace {
-    /// Its name, `vda`.
-    pub target: String,
-    /// The device of the host, `sda`, or the address of a server.
-    pub device: String,
 }
 
 /// The parts of a guest's definition that only a restart can change.

@@ -11,10 +11,10 @@ use trimtab_policy::topology::CpuSet;
 use trimtab_policy::units::{GuestId, UnixMs};
 use trimtab_store::{DecisionFilter, Options, Store};
 use trimtab_tests::trimtab::program;
-use trimtabd::cluster::member::{Host, Member};
+use trimtabd::cluster::member::{Host, Member, MemberFiles as _};
 use trimtabd::journal;
 use trimtabd::libvirt::{held, metadata};
-use trimtabd::machine::saved::Saved;
+use trimtabd::machine::saved::{Saved, SavedFile as _};
 
 /// Every row of a journal written by an earlier version can still be read.
 #[test]

@@ -17,9 +17,6 @@ use trimtab_policy::model::CpuUse;
 use trimtab_policy::rates::Rates;
 use trimtab_policy::units::{GuestId, UnixMs};
 
-/// Text of [`ManagerRecord::libvirt`] while the connection works.
-pub(crate) const CONNECTED: &str = "connected";
-
 /// A snapshot of the control loop's state, replaced at every tick.
 #[derive(Clone, Debug, Default)]
 pub struct View {

@@ -120,9 +120,9 @@ pub struct ClusterParts {
 
 /// The I/O components for migrations.
 pub struct MoveParts<H> {
-    /// Runs migration tasks.
+    /// Makes the calls.
     pub mover: Mover<H>,
-    /// Progress and results of those tasks.
+    /// Their results.
     pub events: mpsc::UnboundedReceiver<MoveEvent>,
 }
 
@@ -168,8 +168,7 @@ pub async fn run<H: Hypervisor>(mut control: ControlLoop, mut parts: Parts<H>) -
             Event::Polling(id, answer) => control.on_polling(now, id, &answer),
             Event::Libvirt(event) => {
                 if event == LibvirtEvent::Connected {
-                    let mover = parts.moves.mover.clone();
-                    tokio::spawn(async move { mover.probe().await });
+                    parts.moves.mover.probe();
                 }
                 control.on_libvirt(now, event)
             }
@@ -308,10 +307,8 @@ fn start<H: Hypervisor>(work: Work, parts: &mut Parts<H>, events: &mpsc::Unbound
                 link.send(order);
             }
         }
-        Work::SpawnMoveTask(own, task) => {
-            let mover = parts.moves.mover.clone();
-            tokio::spawn(async move { mover.run(own, task).await });
-        }
+        Work::Call(ticket, call) => parts.moves.mover.start(ticket, call),
+        Work::Withdraw(ticket) => parts.moves.mover.withdraw(ticket),
         // The receiver lives until the process exits.
         Work::SaveMember(member, done) => drop(parts.cluster.files.send((member, done))),
         Work::Machine(job) => drop(parts.machine.jobs.send(job)),
@@ -408,7 +405,11 @@ async fn stop<H: Hypervisor>(
             for item in std::mem::take(&mut work) {
                 if matches!(
                     item,
-                    Work::Perform(..) | Work::Link(_) | Work::SpawnMoveTask(..) | Work::RecordMove(..)
+                    Work::Perform(..)
+                        | Work::Link(_)
+                        | Work::Call(..)
+                        | Work::Withdraw(_)
+                        | Work::RecordMove(..)
                 ) {
                     start(item, &mut parts, &events);
                 }

@@ -135,7 +135,7 @@ resolve! {
     trimtabd::machine: Job Machine MachineEvent;
     trimtabd::machine::saved: Saved;
     trimtabd::machine::wake: serve;
-    trimtabd::moves: JOB_ACTIVE MoveEvent MoveSpec Mover Outcome PAUSED Signals Stage Task;
+    trimtabd::moves: JOB_ACTIVE MoveEvent MoveSpec Mover Outcome PAUSED Stage;
     trimtabd::records: ChangeRecord CpuLoadRecord DecisionRecord DemandRecord GuestRecord GuestSpeedRecord
         ManagerRecord NoteRecord OffRecord OriginalRecord Property SignRecord SpeedRecord rfc3339;
     trimtabd::restore: restore;

@@ -79,7 +79,7 @@ impl From<&MoveView> for MigrationRecord {
             from: it.from.clone(),
             to: it.to.clone(),
             why: Some(it.why.clone()).filter(|why| !why.is_empty()),
-            state: it.state.clone(),
+            state: it.state.to_string(),
             began: it.began.0,
             seconds: it.seconds,
             expected_s: it.expected_s,

@@ -9,33 +9,24 @@
 
 pub mod cluster;
 pub mod guests;
-mod health;
 pub mod legacy;
-mod machine;
-mod moves;
-mod orders;
 mod polling;
-mod power;
 mod query_queue;
 mod recording;
 pub mod requests;
-mod snapshot;
 #[cfg(test)]
 mod tests;
 mod undo;
-mod verdicts;
 mod view;
 
 use crate::actuators::Turned;
-use crate::cluster::link::LinkEvent;
 use crate::cluster::member::Member;
-use crate::handle::{CONNECTED, MoveView, Reply, View};
+use crate::handle::{MoveView, Reply, View};
 use crate::libvirt::LibvirtEvent;
 use crate::local_time::utc_offset_s;
 use crate::machine::Job;
-use crate::moves::Task;
-use crate::sensors::{Energy, Sensors};
-use cluster::Cluster;
+use crate::sensors::{Energy, Hardware, Sensors};
+use cluster::{Clients, Cluster};
 use guests::{GuestQuery, TrackedGuest};
 use legacy::Legacy;
 use query_queue::QueryQueue;
@@ -46,8 +37,9 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::watch;
+use trimtab_policy::cluster::controller::{Call, Event, Ticket};
 use trimtab_policy::cluster::link::LinkCommand;
-use trimtab_policy::cluster::peer::Peer;
+use trimtab_policy::cluster::state::LibvirtState;
 use trimtab_policy::config::OnStop;
 use trimtab_policy::decision::{Decision, Effect, Turn};
 use trimtab_policy::engine::Engine;
@@ -87,20 +79,14 @@ pub enum Work {
     DisconnectLink,
     /// Send a command to trimtab-link, if connected.
     Link(LinkCommand),
-    /// Spawn a migration task under this identity; its events go to `on_move`.
-    SpawnMoveTask(Peer, Task),
+    /// Make a call for a move; its result goes to `on_move`.
+    Call(Ticket, Call),
+    /// Drop that call.
+    Withdraw(Ticket),
     /// Save the cluster membership to disk (`None` deletes it), then send the reply.
     SaveMember(Option<Member>, Option<(Reply<String>, String)>),
     /// Pass a job to the background task that handles slow operations on the physical machine; its result goes to `on_machine`.
     Machine(Job),
-}
-
-impl Work {
-    /// Writes lines about the host to the log and the journal; `None` if there are none.
-    fn notes(wall: UnixMs, lines: Vec<String>) -> Option<Self> {
-        let note = |text| Effect::Note { guest: None, text };
-        (!lines.is_empty()).then(|| Self::Perform(wall, lines.into_iter().map(note).collect()))
-    }
 }
 
 /// The part of a sample that was read from /proc, waiting for libvirt's statistics.
@@ -150,7 +136,7 @@ pub struct ControlLoop {
     stats_due: MonoNs,
     list_in_flight: bool,
     list_wanted: bool,
-    libvirt_status: String,
+    libvirt: LibvirtState,
     store_health: String,
     rates: Arc<Rates>,
     /// Recent decisions, newest first. In `Arc`s because every view shares them.
@@ -164,10 +150,12 @@ pub struct ControlLoop {
     catalogue: Arc<Catalogue>,
     legacy: Legacy,
     cluster: Cluster,
+    clients: Clients,
+    /// `None` if `sensors.health` is off.
+    hardware: Option<Hardware>,
     energy: Energy,
     /// The energy used since the daemon started, if the machine reports its power draw.
     joules: Option<f64>,
-    boot_id: String,
 }
 
 impl ControlLoop {
@@ -196,7 +184,7 @@ impl ControlLoop {
             stats_due: MonoNs(0),
             list_in_flight: false,
             list_wanted: true,
-            libvirt_status: "connecting".to_owned(),
+            libvirt: LibvirtState::Connecting,
             store_health: "ok".to_owned(),
             rates: Arc::default(),
             decisions: newest.into_iter().map(Arc::new).collect(),
@@ -208,23 +196,18 @@ impl ControlLoop {
             catalogue,
             legacy,
             cluster: Cluster::default(),
+            clients: Clients::default(),
+            hardware: None,
             energy: Energy::default(),
             joules: None,
-            boot_id: String::new(),
         }
-    }
-
-    /// Adds this host's cluster state.
-    #[must_use]
-    pub fn with_cluster(self, cluster: Cluster) -> Self {
-        Self { cluster, ..self }
     }
 
     /// Joins the cluster, resumes interrupted moves and publishes an initial view.
     pub fn begin(&mut self, now: MonoNs, wall: UnixMs, store_health: String) -> Vec<Work> {
         self.store_health = store_health;
-        let mut work = self.cluster.begin(now);
-        self.resume_moves(&mut work);
+        let mut work = Vec::new();
+        self.tell_cluster(now, wall, Event::Begin, &mut work);
         self.publish(wall);
         work
     }
@@ -241,11 +224,10 @@ impl ControlLoop {
             guest.tick();
             self.query_queue.enqueue(id, guest, []);
         }
-        self.read_health(at, wall, &mut work);
-        self.update_machine(at, wall, &mut work);
+        self.tick_cluster(at, wall, &mut work);
         let host = HostSample {
             utc_offset_s: utc_offset_s(wall),
-            health: self.cluster.health.totals.clone(),
+            health: self.cluster.health_totals().clone(),
             cpu_joules: self.energy.cpu_joules(),
             machine_watts: self.energy.machine_watts(),
             ..self.sensors.host()
@@ -266,7 +248,7 @@ impl ControlLoop {
         }
         self.pending = Some(PendingSample { at, wall, host, threads });
         self.schedule_queries(&mut work);
-        if self.libvirt_status == CONNECTED {
+        if self.libvirt == LibvirtState::Connected {
             if !self.stats_in_flight && (at < self.stats_due || self.writes_have_priority()) {
                 self.finish_sample(&mut work);
             } else if !self.stats_in_flight {
@@ -307,7 +289,7 @@ impl ControlLoop {
         match event {
             LibvirtEvent::Connected => {
                 tracing::info!("libvirt is connected");
-                self.libvirt_status = CONNECTED.to_owned();
+                self.libvirt = LibvirtState::Connected;
                 self.list_wanted = true;
                 for (&id, guest) in &mut self.guests {
                     self.query_queue.enqueue(id, guest, GuestQuery::ALL);
@@ -316,11 +298,10 @@ impl ControlLoop {
             }
             LibvirtEvent::Disconnected(why) => {
                 tracing::warn!(why, "libvirt is away; sensing goes on, nothing is turned");
-                self.libvirt_status = why;
+                self.libvirt = LibvirtState::Away(why);
             }
             LibvirtEvent::Lifecycle(id) => {
-                self.cluster.moves.note_downtime_start(now, id);
-                self.wake_move(id);
+                self.tell_cluster(now, self.last_wall(), Event::Lifecycle(id), &mut work);
                 if let Some(guest) = self.guests.get_mut(&id) {
                     self.query_queue.enqueue(id, guest, [GuestQuery::Knobs, GuestQuery::Job]);
                 }
@@ -329,7 +310,7 @@ impl ControlLoop {
             }
             LibvirtEvent::Tunable(id) => self.enqueue(id, GuestQuery::Knobs, &mut work),
             LibvirtEvent::Metadata(id) => {
-                self.cluster.book.on_change(id);
+                self.tell_cluster(now, self.last_wall(), Event::Changed(id), &mut work);
                 self.enqueue(id, GuestQuery::Metadata, &mut work);
             }
         }
@@ -360,8 +341,7 @@ impl ControlLoop {
             self.perform(wall, effects, &mut work);
         }
         self.answer_restore_waiters(now);
-        self.cluster.on_timeout(now, wall, &mut work);
-        self.begin_moves(now, wall, &mut work);
+        self.tell_cluster(now, wall, Event::Timeout, &mut work);
         self.publish_cluster_changes(wall);
         work
     }
@@ -372,35 +352,12 @@ impl ControlLoop {
         waiters.chain(self.engine.next_timeout()).chain(self.cluster.next_timeout()).min()
     }
 
-    /// Handles an event from trimtab-link.
-    pub fn on_link(&mut self, now: MonoNs, wall: UnixMs, event: LinkEvent) -> Vec<Work> {
-        let mut work = self.cluster.on_link(now, wall, event);
-        self.answer_handover_requests(&mut work);
-        self.answer_requests(&mut work);
-        self.publish_cluster_changes(wall);
-        work
-    }
-
-    /// Publishes cluster changes at once rather than at the next tick.
-    fn publish_cluster_changes(&mut self, wall: UnixMs) {
-        if self.cluster.take_view_changed() {
-            self.publish(wall);
-        }
-    }
-
     /// Begins shutdown. With `keep`, as on a restart, knobs that may outlive the daemon are not restored.
     pub fn on_stop(&mut self, now: MonoNs, wall: UnixMs, keep: bool) -> Vec<Work> {
         let mut work = Vec::new();
         let effects = self.engine.stop(now, wall, keep);
         self.perform(wall, effects, &mut work);
-        self.abort_moves(&mut work);
-        work
-    }
-
-    /// Tells the other hosts that this daemon is stopping for good.
-    pub fn announce_final_stop(&mut self, now: MonoNs) -> Vec<Work> {
-        let mut work = Vec::new();
-        self.cluster.on_stop(now, &mut work);
+        self.tell_cluster(now, wall, Event::Stop, &mut work);
         work
     }
 
@@ -411,7 +368,7 @@ impl ControlLoop {
 
     /// Whether knob changes or migrations are in progress.
     pub fn is_busy(&self) -> bool {
-        self.engine.is_busy() || self.cluster.moves.is_busy()
+        self.engine.is_busy() || self.cluster.is_busy()
     }
 
     /// Completes the pending sample, if any, passes it to the engine and publishes the result.
@@ -427,7 +384,7 @@ impl ControlLoop {
             .collect();
         let tick = self.recordings.observe(&mut self.engine, Sample { at, wall, host, guests });
         self.update_rates(tick.rates);
-        self.update_cluster_node(at, work);
+        self.report_interval(at, wall, work);
         self.perform(wall, tick.effects, work);
         if self.tick.is_multiple_of(self.options.journal_every_ticks) {
             work.push(Work::Samples(self.sample_rows(wall)));

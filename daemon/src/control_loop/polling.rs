@@ -2,11 +2,12 @@
 
 use super::guests::{GuestMetadata, GuestQuery, TrackedGuest, reconcile};
 use super::{ControlLoop, Work};
-use crate::handle::CONNECTED;
 use crate::libvirt::{GuestRef, GuestStats, LibvirtError, manager_by_agent};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
+use trimtab_policy::cluster::controller::Event;
+use trimtab_policy::cluster::state::LibvirtState;
 use trimtab_policy::knob::{Knob, KnobValue};
 use trimtab_policy::rates::{GuestRates, RoleRates};
 use trimtab_policy::units::{GuestId, MonoNs, UnixMs};
@@ -124,7 +125,10 @@ impl ControlLoop {
             }
         }
         work.extend(self.send_next_queries(id));
-        work.extend(mark.into_iter().flat_map(|mark| self.on_mark(now, wall, id, mark)));
+        if let Some(mark) = mark {
+            self.tell_cluster(now, wall, Event::Marked(id, mark), &mut work);
+            self.publish_cluster_changes(wall);
+        }
         work
     }
 
@@ -198,7 +202,7 @@ impl ControlLoop {
     }
 
     pub(super) fn list_guests(&mut self, work: &mut Vec<Work>) {
-        if self.list_wanted && !self.list_in_flight && self.libvirt_status == CONNECTED {
+        if self.list_wanted && !self.list_in_flight && self.libvirt == LibvirtState::Connected {
             self.list_wanted = false;
             self.list_in_flight = true;
             work.push(Work::ListGuests);
@@ -207,7 +211,7 @@ impl ControlLoop {
 
     /// Queues the periodic queries, staggered across ticks by each guest's index.
     pub(super) fn schedule_queries(&mut self, work: &mut Vec<Work>) {
-        if self.libvirt_status != CONNECTED {
+        if self.libvirt != LibvirtState::Connected {
             return;
         }
         if self.tick.is_multiple_of(self.options.ticks(RESYNC_MS)) {

@@ -1,5 +1,6 @@
 //! Handles API requests. Those that need the journal are passed on as [`Work`].
 
+use super::cluster::Waiting;
 use super::{ControlLoop, Work};
 use crate::config::Config;
 use crate::handle::{Filter, MoveView, Reply, Request, RequestError};
@@ -7,6 +8,7 @@ use crate::libvirt::metadata;
 use crate::recording::Header;
 use crate::records::{NoteRecord, SpeedRecord};
 use trimtab_policy::advice;
+use trimtab_policy::cluster::controller::{self, Event, Settings};
 use trimtab_policy::decision::{Decision, DecisionId};
 use trimtab_policy::engine::{Command, CommandError};
 use trimtab_policy::sample::GuestMeta;
@@ -55,6 +57,7 @@ impl ControlLoop {
     /// Handles an API request.
     pub fn on_request(&mut self, now: MonoNs, wall: UnixMs, request: Request) -> Vec<Work> {
         let mut work = Vec::new();
+        let mut ask_cluster = |request, waiting| self.ask_cluster(now, wall, request, waiting, &mut work);
         match request {
             Request::SetMode(mode, reply) => {
                 self.command(now, wall, Command::SetMode(mode), reply, &mut work);
@@ -87,7 +90,7 @@ impl ControlLoop {
                 work.push(Work::QueryJournal(JournalQuery::Notes(filter, reply)));
             }
             Request::Moves { guest, since, limit, reply } => {
-                let open = self.cluster.moves.view();
+                let open = self.cluster.view().moves;
                 work.push(Work::QueryJournal(JournalQuery::Moves { guest, since, limit, open, reply }));
             }
             Request::Speeds(filter, reply) => {
@@ -104,13 +107,18 @@ impl ControlLoop {
             Request::Record(reply) => self.recordings.begin(&self.recording_header(), reply),
             Request::Reload(reply) => work.push(Work::Reload(reply)),
             Request::Cluster(command, reply) => {
-                work.extend(self.cluster.on_command(now, wall, command, reply));
-                self.update_machine(now, wall, &mut work);
+                ask_cluster(controller::Request::Command(command), Waiting::Text(reply));
             }
-            Request::Cancel(guest, reply) => drop(reply.send(self.cancel(guest.as_deref(), &mut work))),
-            Request::Adopt(guest, reply) => drop(reply.send(self.adopt(&guest))),
-            Request::Order(request) => self.on_order(now, request, &mut work),
-            Request::Place(guest, reply) => drop(reply.send(self.cluster.place(now, &guest))),
+            Request::Cancel(guest, reply) => {
+                ask_cluster(controller::Request::Cancel(guest), Waiting::Ids(reply));
+            }
+            Request::Adopt(guest, reply) => {
+                ask_cluster(controller::Request::Adopt(guest), Waiting::Text(reply));
+            }
+            Request::Place(guest, reply) => {
+                ask_cluster(controller::Request::Place(guest), Waiting::Plan(reply));
+            }
+            Request::Order(request) => self.on_order(now, wall, request, &mut work),
         }
         self.publish(wall);
         work
@@ -119,7 +127,7 @@ impl ControlLoop {
     fn recording_header(&self) -> Header {
         Header {
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            host: self.cluster.around.name.clone(),
+            host: self.cluster.options().name.clone(),
             interval_ms: self.options.interval_ms,
             is_anonymous: false,
         }
@@ -136,9 +144,8 @@ impl ControlLoop {
         self.policy_toml = config.to_toml();
         let (policy, _) = config.policy_in_force();
         self.awaits_restart = config.waiting;
-        self.cluster.around.settings = config.cluster;
-        self.cluster.health.settings = config.health;
-        self.cluster.power.settings = config.power;
+        let settings = Settings { cluster: config.cluster, health: config.health, power: config.power };
+        self.tell_cluster(now, wall, Event::Configure(Box::new(settings)), &mut work);
         self.engine.set_rules(config.rules);
         match self.engine.command(now, wall, Command::Reconfigure(Box::new(policy))) {
             Ok((effects, _)) => self.perform(wall, effects, &mut work),

@@ -2,7 +2,6 @@
 
 mod cluster;
 mod lives;
-mod machine;
 mod polling;
 mod ranges;
 mod undo;

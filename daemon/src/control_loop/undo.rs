@@ -3,8 +3,9 @@
 //! Each request only waits for its own knobs, so a hung guest does not delay requests about others.
 
 use super::{ControlLoop, Work};
-use crate::handle::{CONNECTED, Reply, RequestError};
+use crate::handle::{Reply, RequestError};
 use std::collections::{BTreeMap, BTreeSet};
+use trimtab_policy::cluster::state::LibvirtState;
 use trimtab_policy::engine::Command;
 use trimtab_policy::knob::Knob;
 use trimtab_policy::units::{GuestId, MonoNs, UnixMs};
@@ -114,7 +115,7 @@ impl ControlLoop {
     /// The likely reason why a guest's knobs are not restored yet.
     fn obstacle(&self, id: GuestId) -> &'static str {
         match self.guests.get(&id) {
-            _ if self.libvirt_status != CONNECTED => "libvirt is away",
+            _ if self.libvirt != LibvirtState::Connected => "libvirt is away",
             None => "libvirt does not list it",
             Some(guest) if guest.next.unresponsive => "does not answer",
             Some(guest) if guest.next.job_active => "a libvirt job is active",

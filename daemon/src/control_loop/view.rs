@@ -3,9 +3,11 @@
 use super::ControlLoop;
 use super::guests::TrackedGuest;
 use crate::handle::View;
-use crate::records::{GuestRecord, ManagerRecord, OriginalRecord};
+use crate::records::{GuestRecord, ManagerRecord, OffRecord, OriginalRecord, SignRecord};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use trimtab_policy::cluster::health::{Severity, Sign, Standing};
+use trimtab_policy::cluster::view::HostOff;
 use trimtab_policy::decision::HeldKnob;
 use trimtab_policy::host::Guest;
 use trimtab_policy::knob::Knob;
@@ -25,31 +27,26 @@ impl ControlLoop {
     /// Publishes a new view.
     pub(super) fn publish(&mut self, wall: UnixMs) {
         let host = &self.rates.host;
-        let power = &self.cluster.power;
-        let off_s = power.sleep.record.off_s;
+        let machine = self.cluster.machine_view(self.guests.is_empty());
         let status = ManagerRecord {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             ticks: self.tick,
             last_tick: (self.tick > 0).then_some(wall.0),
             mode: self.engine.host().config.mode.to_string(),
             paused: self.engine.is_paused(),
-            libvirt: self.libvirt_status.clone(),
+            libvirt: self.libvirt.to_string(),
             store: self.store_health.clone(),
-            sensors: self.sensor_status(),
+            sensors: self.sensor_status(machine.drives),
             cpus: host.cpus.keys().copied().collect::<CpuSet>().to_string(),
             host_busy: host.busy,
             host_pressure: host.pressure.cpu,
             objective: self.engine.host().score.value,
             guest_count: u32::try_from(self.guests.len()).unwrap_or(u32::MAX),
-            health: Some(self.health_summary()),
-            signs: Some(self.cluster.health.records()),
-            power: self
-                .cluster
-                .node
-                .is_some()
-                .then(|| format!("{} (mode {})", power.sleep.describe(), power.settings.mode)),
-            hours_off: (off_s > 0).then_some(off_s as f64 / 3600.0),
-            hosts_off: Some(power.hosts_off.clone()),
+            health: Some(machine.health),
+            signs: Some(machine.signs.iter().map(sign_record).collect()),
+            power: machine.power,
+            hours_off: (machine.off_s > 0).then_some(machine.off_s as f64 / 3600.0),
+            hosts_off: Some(machine.hosts_off.iter().map(off_record).collect()),
             energy_kwh: self.joules.map(|joules| joules / 3.6e6),
             awaits_restart: Some(self.awaits_restart.clone()),
         };
@@ -67,14 +64,11 @@ impl ControlLoop {
     }
 
     /// What is being watched and what is not, by sensor.
-    fn sensor_status(&self) -> BTreeMap<String, String> {
+    fn sensor_status(&self, drives: Option<&str>) -> BTreeMap<String, String> {
         let mut status = self.sensors.status();
         status.insert("energy".to_owned(), self.energy.status().to_owned());
-        let health = &self.cluster.health;
-        let (hardware, drives) = match &health.hardware {
-            Some(hardware) => {
-                (hardware.status(), health.drives.as_deref().unwrap_or("off: udisks2 has not answered"))
-            }
+        let (hardware, drives) = match &self.hardware {
+            Some(hardware) => (hardware.status(), drives.unwrap_or("off: udisks2 has not answered")),
             None => ("off: by configuration".to_owned(), "off: by configuration"),
         };
         status.extend([("hardware".to_owned(), hardware), ("drives".to_owned(), drives.to_owned())]);
@@ -139,4 +133,21 @@ impl ControlLoop {
 
 fn original_record((knob, held): (&Knob, &HeldKnob)) -> OriginalRecord {
     OriginalRecord { knob: knob.to_string(), original: held.original.to_string(), set: held.set.to_string() }
+}
+
+fn sign_record(sign: &Sign) -> SignRecord {
+    SignRecord {
+        kind: sign.reading.kind.name().to_owned(),
+        part: sign.reading.part.to_string(),
+        strong: sign.reading.kind.severity() == Severity::Strong,
+        silenced: sign.standing == Standing::Silenced,
+        widespread: sign.standing == Standing::Widespread,
+        since: sign.since.0,
+        text: sign.to_string(),
+    }
+}
+
+fn off_record(host: &HostOff) -> OffRecord {
+    let macs = host.macs.iter().map(|mac| mac.map(|byte| format!("{byte:02x}")).join(":")).collect();
+    OffRecord { name: host.name.clone(), state: host.state.to_string(), since: host.since.0, macs }
 }

@@ -173,10 +173,7 @@ impl Cluster {
         #[zbus(connection)] connection: &Connection,
         #[zbus(header)] header: Header<'_>,
     ) -> Result<String, Error> {
-        let all = [Admission::Open, Admission::Cordoned, Admission::Evacuating];
-        let admission = all.into_iter().find(|it| it.to_string() == admission).ok_or_else(|| {
-            Error::InvalidArgs(format!("'{admission}' is not open, cordoned or evacuating"))
-        })?;
+        let admission = admission.parse().map_err(Error::InvalidArgs)?;
         self.command(connection, &header, ClusterCommand::Admit(admission, None)).await
     }
 
@@ -191,8 +188,7 @@ impl Cluster {
         #[zbus(connection)] connection: &Connection,
         #[zbus(header)] header: Header<'_>,
     ) -> Result<String, Error> {
-        let found =
-            [Admission::Cordoned, Admission::Evacuating].into_iter().find(|it| it.to_string() == admission);
+        let found = admission.parse().ok().filter(|it| *it != Admission::Open);
         let admission = found
             .ok_or_else(|| Error::InvalidArgs(format!("'{admission}' is not cordoned or evacuating")))?;
         if reason.trim().is_empty() || reason.len() > MAX_REASON || reason.contains(char::is_control) {
@@ -334,7 +330,7 @@ impl Cluster {
     /// alone, ok, or why the other hosts cannot be reached.
     #[zbus(property)]
     fn state(&self) -> String {
-        self.view().state
+        self.view().state.to_string()
     }
 
     /// Where the others reach this host; missing where it is alone.

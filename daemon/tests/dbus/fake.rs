@@ -289,7 +289,7 @@ fn cluster() -> ClusterView {
         reason: None,
     };
     ClusterView {
-        state: "ok".to_owned(),
+        state: "ok".into(),
         address: Some(([10, 0, 0, 1], 7246).into()),
         peers: [(HostId(0xb), peer)].into(),
         plan: Arc::new(plan::whole(vec![own, other], 0)),
@@ -303,13 +303,13 @@ fn cluster() -> ClusterView {
 fn moves() -> Vec<MoveView> {
     vec![
         MoveView {
-            state: "copying, 120 MiB left".to_owned(),
+            state: "copying, 120 MiB left".into(),
             why: "hosta is short of CPU: 2.5 cores wanted of 2".to_owned(),
             expected_s: Some(3.2),
             ..moved("1-1-2", "burner", "hosta", "hostb")
         },
         MoveView {
-            state: "moved".to_owned(),
+            state: "moved".into(),
             seconds: Some(1.25),
             downtime_s: Some(0.31),
             ..moved("b-4-1", "writer", "hostb", "hosta")

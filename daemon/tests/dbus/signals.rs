@@ -113,7 +113,7 @@ async fn hosts_of_the_cluster_come_and_go() {
     w.fake.tick(|view| {
         let peer = view.cluster.peers.pop_first().unwrap().1;
         view.cluster.peers.insert(HostId(0xc), peer);
-        view.cluster.state = "trimtab-link is away".to_owned();
+        view.cluster.state = "trimtab-link is away".into();
     });
     let (added, removed) = (ear.next().await, ear.next().await);
     assert_eq!((added.member.as_str(), added.interface), ("InterfacesAdded", path("000000000000000c")));

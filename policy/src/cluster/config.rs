@@ -1,5 +1,6 @@
 //! The sections `[cluster]` and `[health]`. A key's name ends with its unit.
 
+use super::domain::Conditions;
 use super::migration::Disks;
 use super::transfer::Limits;
 use crate::config_section;
@@ -44,6 +45,11 @@ config_section! {
 }
 
 impl ClusterSection {
+    /// The settings that a guest is checked under.
+    pub fn conditions(&self) -> Conditions {
+        Conditions { disks: self.disks, is_rdma: self.migrate_uri.starts_with("rdma:") }
+    }
+
     /// What a move may cost.
     pub fn limits(&self) -> Limits {
         Limits {

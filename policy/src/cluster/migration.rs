@@ -4,14 +4,13 @@
 //! a guest that dirties memory faster than the link can carry it. Copied disks are sent once, before the memory.
 //! Past migrations calibrate link speed and fixed overhead.
 
+pub use super::state::MOVED;
+
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
 /// qemu's error text for a missing TLS certificate (crypto/tlscreds.c). It is never localised.
 pub const NO_CERTIFICATE: &str = "Unable to access credentials";
-
-/// The state shown for a successful move.
-pub const MOVED: &str = "moved";
 
 /// Expands `{host}` and `{short}` in `cluster.libvirt_uri` or `cluster.migrate_uri`.
 pub fn expand_uri(template: &str, host: &str) -> String {

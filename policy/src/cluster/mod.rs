@@ -1,10 +1,11 @@
 //! Cluster logic without I/O: membership, load summaries, planning and the migration protocol.
 //!
-//! [`node::Node`] combines these state machines for one host. The daemon does the sending and the migrating.
+//! [`controller::Controller`] combines these state machines for one host. The daemon does the sending and the migrating.
 
 pub mod board;
 pub mod command;
 pub mod config;
+pub mod controller;
 pub mod domain;
 mod guest;
 pub mod health;
@@ -25,6 +26,7 @@ pub mod room;
 pub mod room_search;
 pub mod safety;
 pub mod settle;
+pub mod state;
 pub mod summary;
 pub mod transfer;
 pub mod version;

@@ -4,6 +4,7 @@ pub use super::guest::Needs;
 
 use super::peer::HostId;
 use super::plan::{self, Guest};
+use super::state::shown_as;
 use super::summary::Summary;
 use crate::units::MonoNs;
 use serde::{Deserialize, Serialize};
@@ -14,12 +15,28 @@ use std::fmt;
 const PROMISE_TTL_MS: u64 = 10_000;
 /// Lifetime of a make-room request that is not repeated.
 const MAKE_ROOM_TTL_MS: u64 = 30_000;
-const JUST_STARTED: &str = "its daemon has just started";
-const BUSY: &str = "another guest is on its way there";
 
-/// Whether a refusal with this reason will clear up by itself.
-pub(super) fn is_temporary(why: &str) -> bool {
-    [JUST_STARTED, BUSY].contains(&why)
+/// A reason for a refusal that clears up by itself. Only its text goes over the wire, so older hosts know it by that.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Temporary {
+    JustStarted,
+    Busy,
+}
+
+impl Temporary {
+    /// Reads a peer's reason.
+    pub(super) fn parse(why: &str) -> Option<Self> {
+        shown_as(why, [Self::JustStarted, Self::Busy])
+    }
+}
+
+impl fmt::Display for Temporary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::JustStarted => "its daemon has just started",
+            Self::Busy => "another guest is on its way there",
+        })
+    }
 }
 
 /// The cluster-wide id of a move.
@@ -141,10 +158,10 @@ impl Promises {
             return Ok(());
         }
         if now < self.not_before {
-            return Err(JUST_STARTED.to_owned());
+            return Err(Temporary::JustStarted.to_string());
         }
         if needs.copy && self.held.values().any(|other| other.needs.copy) {
-            return Err(BUSY.to_owned());
+            return Err(Temporary::Busy.to_string());
         }
         let own = self.kept.take_if(|(kept, promise)| is_for_guest(&needs.guest, id, *kept, promise));
         if let Err(why) = plan::check_needs(&self.with(host), &needs) {

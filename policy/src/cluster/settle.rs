@@ -19,6 +19,8 @@
 //! A host that gets no answer waits. An answer is discarded if it concerns another move, or if the local instance has changed
 //! since the request.
 
+pub use super::state::IN_DOUBT;
+
 use super::peer::HostId;
 use super::promise::MoveId;
 use serde::{Deserialize, Serialize};
@@ -27,9 +29,6 @@ use std::str::FromStr;
 
 /// Suffix of a serialised mark whose guest has autostart enabled.
 const AUTOSTART: &str = " autostart";
-
-/// The state shown for a move whose other host does not answer.
-pub const IN_DOUBT: &str = "in doubt";
 
 /// A tag in the guest's metadata on both hosts, from before a move starts until it is settled. It is the authoritative record of
 /// the move.

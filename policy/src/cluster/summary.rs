@@ -6,6 +6,7 @@ use super::guest::Guest;
 use super::migration::Calibration;
 use super::peer::HostId;
 use super::room::{Cpu, MAX_WAIT_SHARE, Memory};
+use super::state::shown_as;
 use super::version::Version;
 use crate::constraints::Constraints;
 use crate::topology::CpuGroups;
@@ -13,6 +14,7 @@ use crate::units::MonoNs;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::str::FromStr;
 
 /// Maximum host name length in bytes, as in Linux.
 const MAX_NAME: usize = 64;
@@ -51,6 +53,15 @@ impl fmt::Display for Admission {
             Self::Evacuating => "evacuating",
             Self::Cordoned => "cordoned",
         })
+    }
+}
+
+impl FromStr for Admission {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        shown_as(text, [Self::Open, Self::Cordoned, Self::Evacuating])
+            .ok_or_else(|| format!("'{text}' is not open, cordoned or evacuating"))
     }
 }
 

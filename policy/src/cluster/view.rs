@@ -1,7 +1,10 @@
 //! What a host publishes about its cluster.
 
+use super::health::Sign;
 use super::peer::HostId;
 use super::plan::MovePlan;
+use super::power::Mac;
+use super::state::{ClusterState, MoveState, OffState};
 use super::summary::{Admission, Summary};
 use crate::units::{GuestId, UnixMs};
 use core::net::SocketAddr;
@@ -12,8 +15,8 @@ use std::sync::Arc;
 /// The cluster as this host sees it.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ClusterView {
-    /// `alone`, `ok`, or why the other hosts are unreachable.
-    pub state: String,
+    /// Whether it can reach the other hosts.
+    pub state: ClusterState,
     /// This host's cluster address.
     pub address: Option<SocketAddr>,
     /// The other hosts that are alive.
@@ -59,7 +62,7 @@ pub struct MoveView {
     /// The reason; empty if this host does not know it.
     pub why: String,
     /// Current stage, or the result.
-    pub state: String,
+    pub state: MoveState,
     /// When it began.
     pub began: UnixMs,
     /// How long it took; absent while it is under way.
@@ -90,4 +93,34 @@ pub struct PeerView {
     pub summary: Option<Summary>,
     /// Why it takes no guests, if a reason is known.
     pub reason: Option<String>,
+}
+
+/// The health and power of this host.
+#[derive(Clone, Debug, PartialEq)]
+pub struct MachineView<'a> {
+    /// One line on its health.
+    pub health: String,
+    /// Its signs of failure, oldest first.
+    pub signs: &'a [Sign],
+    /// Which drives are watched, once that is known.
+    pub drives: Option<&'a str>,
+    /// Why it stays on or goes off; `None` outside a cluster.
+    pub power: Option<String>,
+    /// The total time that it has been off on purpose.
+    pub off_s: u64,
+    /// The other hosts that are off on purpose, by name.
+    pub hosts_off: &'a [HostOff],
+}
+
+/// A host that is off on purpose.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HostOff {
+    /// Its name.
+    pub name: String,
+    /// Whether it is being woken.
+    pub state: OffState,
+    /// When it went off.
+    pub since: UnixMs,
+    /// The addresses to wake it by.
+    pub macs: Vec<Mac>,
 }

@@ -13,13 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 /// Files whose circles are being removed.
-const NOT_YET: [&str; 5] = [
-    "policy/src/cluster/",
-    "policy/src/health/",
-    "policy/src/power/",
-    "daemon/src/control_loop",
-    "vcluster/",
-];
+const NOT_YET: [&str; 1] = ["vcluster/"];
 
 /// The lab's agent, which its `build.rs` compiles without cargo.
 const AGENT: &str = "lab/agent/main.rs";
@@ -79,7 +73,7 @@ fn the_scripts_of_the_page_stand_in_layers() {
 fn half(module: &ModulePath) -> Option<&str> {
     match module.first()?.as_str() {
         "tuner" => Some("tuner"),
-        "cluster" | "health" | "power" => Some("cluster"),
+        "cluster" => Some("cluster"),
         _ => None,
     }
 }

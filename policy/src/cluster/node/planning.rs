@@ -6,7 +6,7 @@ use crate::cluster::migration::{Calibration, History};
 use crate::cluster::own::LocalHost;
 use crate::cluster::peer::HostId;
 use crate::cluster::plan::{self, Guest, Host, Move, MovePlan, Rejected};
-use crate::cluster::promise::{Answer, MoveId, Needs, Promises, Question, is_temporary};
+use crate::cluster::promise::{Answer, MoveId, Needs, Promises, Question, Temporary};
 use crate::cluster::room_search::{MAX_ASKED, RoomSearch, Unplaced};
 use crate::cluster::summary::{Label, Summary};
 use crate::cluster::wire::Message;
@@ -99,7 +99,10 @@ impl Planner {
 
     pub(super) fn back_off_from(&mut self, now: MonoNs, host: HostId, why: &str) {
         // An evacuation keeps polling a busy target.
-        let last = self.back_offs.get(&host).filter(|_| !(self.summary.is_evacuating() && is_temporary(why)));
+        let last = self
+            .back_offs
+            .get(&host)
+            .filter(|_| !(self.summary.is_evacuating() && Temporary::parse(why).is_some()));
         let seconds = last.map_or(BACK_OFF_S, |last| (last.seconds * 2).min(MAX_BACK_OFF_S));
         self.back_offs.insert(host, BackOff { until: later(now, seconds), seconds, why: why.to_owned() });
     }

@@ -1,0 +1,45 @@
+//! Translates the tuner's samples and rates for the cluster's controller.
+
+use crate::control_loop::guests::TrackedGuest;
+use trimtab_policy::cluster::controller::{GuestFacts, GuestLoad, Interval};
+use trimtab_policy::rates::{GuestRates, Rates, RoleRates};
+use trimtab_policy::topology::CpuGroups;
+use trimtab_policy::units::GuestId;
+
+pub(super) fn guest(id: GuestId, guest: &TrackedGuest) -> GuestFacts<'_> {
+    let (sample, meta) = (&guest.next, &guest.next.meta);
+    GuestFacts {
+        id,
+        name: &sample.name,
+        rules: &meta.rules,
+        is_excluded: meta.excluded,
+        stays_because: meta.stays_because.as_deref(),
+        is_move_pending: meta.is_move_pending,
+        is_stopped: sample.state.is_stopped(),
+        memory_kib: sample.balloon_kib,
+        resident_kib: guest.resident_kib,
+        vcpus: sample.vcpus,
+        is_emulated: sample.definition.as_ref().is_some_and(|it| !it.is_kvm),
+        has_named_cpu: sample.definition.as_ref().is_some_and(|it| it.has_named_cpu),
+        disks: &sample.disks,
+    }
+}
+
+pub(super) fn interval(rates: &Rates, cpu_groups: CpuGroups) -> Interval {
+    let load = |(id, guest): (&GuestId, &GuestRates)| GuestLoad {
+        id: *id,
+        run_cores: guest.run,
+        // Absent where a thread's counters are missing.
+        missed_cores: guest.wait.map(|_| guest.roles.iter().map(RoleRates::missed).sum()),
+        memory_pressure: guest.pressure.memory,
+    };
+    Interval {
+        seconds: rates.dt_s,
+        busy_cores: rates.host.cpus.values().sum(),
+        memory_pressure: rates.host.pressure.memory,
+        memory_kib: rates.host.memory_kib,
+        has_huge_pages: rates.host.huge_kib > 0,
+        cpu_groups,
+        guests: rates.guests.iter().map(load).collect(),
+    }
+}

@@ -1,13 +1,18 @@
 //! The states that records carry as text, read back as enums.
 //!
-//! The fields stay text, so that a client can still show a state that only a newer daemon knows. Such a state reads as `None`.
+//! The fields stay text, so that a client can still show a state that only a newer daemon knows. Such a state reads as `None`,
+//! unless its enum has a variant for other texts.
 
+pub use trimtab_policy::cluster::state::{ClusterState, LibvirtState, MoveState, OffState};
+pub use trimtab_policy::cluster::summary::Admission;
 pub use trimtab_policy::decision::Verdict;
 pub use trimtab_policy::identify::Bottleneck;
 pub use trimtab_policy::mode::Mode;
 pub use trimtab_policy::sample::GuestState;
 
-use super::{DecisionRecord, GuestRecord, ManagerRecord};
+use super::{
+    ClusterRecord, DecisionRecord, GuestRecord, ManagerRecord, MigrationRecord, OffRecord, PeerRecord,
+};
 use serde::Deserialize;
 use serde::de::value::{Error, StrDeserializer};
 
@@ -29,7 +34,7 @@ impl ManagerRecord {
 
     /// Whether the daemon is connected to libvirt.
     pub fn has_libvirt(&self) -> bool {
-        self.libvirt == "connected"
+        LibvirtState::from(self.libvirt.as_str()) == LibvirtState::Connected
     }
 
     /// Whether the journal is being written and has lost nothing.
@@ -54,6 +59,39 @@ impl DecisionRecord {
     /// What has become of it.
     pub fn verdict(&self) -> Option<Verdict> {
         variant(&self.verdict)
+    }
+}
+
+impl ClusterRecord {
+    /// Whether the host can reach the others.
+    pub fn state(&self) -> ClusterState {
+        self.state.as_str().into()
+    }
+
+    /// Whether it takes guests.
+    pub fn admission(&self) -> Option<Admission> {
+        self.admission.parse().ok()
+    }
+}
+
+impl PeerRecord {
+    /// Whether it takes guests.
+    pub fn admission(&self) -> Option<Admission> {
+        self.admission.as_ref()?.parse().ok()
+    }
+}
+
+impl MigrationRecord {
+    /// Where the move is, or how it has ended.
+    pub fn state(&self) -> MoveState {
+        self.state.as_str().into()
+    }
+}
+
+impl OffRecord {
+    /// Whether the host is being woken.
+    pub fn state(&self) -> OffState {
+        self.state.as_str().into()
     }
 }
 

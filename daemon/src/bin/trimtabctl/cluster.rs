@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use trimtab_client::Client;
 use trimtab_client::proxy::{CLUSTER_PORT, CUT_OFF, USE_NEXT_KEY};
+use trimtab_client::records::states::{Admission, ClusterState};
 use trimtab_client::records::{ClusterRecord, PeerRecord};
 
 /// The subcommands of `trimtabctl cluster`.
@@ -142,16 +143,16 @@ fn advertised_address(given: Option<&str>, to: Option<SocketAddr>) -> Result<Soc
 
 /// A one-line cluster status.
 pub(crate) fn summary(cluster: &ClusterRecord, peers: usize) -> String {
-    let others = match (cluster.state.as_str(), peers) {
-        ("ok", 0) => "no other host is there".to_owned(),
-        ("ok", 1) => "1 other host".to_owned(),
-        ("ok", _) => format!("{peers} other hosts"),
-        (other, _) => other.to_owned(),
+    let others = match (cluster.state(), peers) {
+        (ClusterState::Ok, 0) => "no other host is there".to_owned(),
+        (ClusterState::Ok, 1) => "1 other host".to_owned(),
+        (ClusterState::Ok, _) => format!("{peers} other hosts"),
+        (other, _) => other.to_string(),
     };
     let reason = cluster.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
-    match cluster.admission.as_str() {
-        "open" => others,
-        closed => format!("{others}; this host is {closed}{reason}"),
+    match cluster.admission() {
+        Some(Admission::Open) => others,
+        _ => format!("{others}; this host is {}{reason}", cluster.admission),
     }
 }
 
@@ -159,8 +160,8 @@ async fn peers(client: &Client, output: &Output) -> Result<(), Failure> {
     let objects = client.objects().await?;
     output.print(&objects.peers, |output| {
         if objects.peers.is_empty() {
-            return match objects.cluster.state.as_str() {
-                "ok" => "No other host is there.".to_owned(),
+            return match objects.cluster.state() {
+                ClusterState::Ok => "No other host is there.".to_owned(),
                 state => format!("No other host: {state}."),
             };
         }

@@ -36,6 +36,7 @@ use output::Output;
 use std::process::ExitCode;
 use trimtab_cli::{exit, output, table};
 use trimtab_client::Client;
+use trimtab_client::records::states::Admission;
 
 fn main() -> ExitCode {
     let cli: Cli = trimtab_cli::arguments::parse(trimtab_version::version!());
@@ -80,9 +81,9 @@ async fn run(cli: &Cli, output: &Output) -> Result<(), Failure> {
             moves::cancel(&connect().await?, output, guest).await
         }
         Command::Cordon { because } => {
-            moves::admit(&connect().await?, output, "cordoned", because.as_deref()).await
+            moves::admit(&connect().await?, output, Admission::Cordoned, because.as_deref()).await
         }
-        Command::Uncordon => moves::admit(&connect().await?, output, "open", None).await,
+        Command::Uncordon => moves::admit(&connect().await?, output, Admission::Open, None).await,
         Command::Evacuate { wait, because } => {
             moves::evacuate(&connect().await?, output, *wait, because.as_deref()).await
         }

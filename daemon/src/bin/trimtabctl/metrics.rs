@@ -10,6 +10,7 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io::{BufRead, BufReader, Read, Write, stdin, stdout};
+use trimtab_client::records::states::ClusterState;
 use trimtab_client::records::{GuestRecord, ManagerRecord};
 use trimtab_client::{Client, ClientError};
 
@@ -72,7 +73,7 @@ async fn collect(client: &Client) -> Result<Families, ClientError> {
     let counters = client.read(client.manager().guest_counters()).await?;
     let (status, objects) = (client.status().await?, client.objects().await?);
     let mut all = Families::new(&catalogue, &status, &host, &objects.guests, &counters);
-    if objects.cluster.state != "alone" {
+    if objects.cluster.state() != ClusterState::Alone {
         let about = "Other hosts of the cluster that answer.";
         all.add("trimtab_cluster_peers", about, [].into(), objects.peers.len() as f64);
     }

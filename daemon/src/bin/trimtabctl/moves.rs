@@ -9,7 +9,8 @@ use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
 use std::time::Duration;
 use tokio::time::Instant;
-use trimtab_client::proxy::{Error, MOVED};
+use trimtab_client::proxy::Error;
+use trimtab_client::records::states::{Admission, MoveState};
 use trimtab_client::records::{EvacuationRecord, MigrationRecord};
 use trimtab_client::{Client, HistoryQuery};
 
@@ -46,13 +47,13 @@ pub(crate) async fn cancel(client: &Client, output: &Output, guest: &str) -> Res
         }
         tokio::time::sleep(CANCEL_POLL.0).await;
     };
-    let line = |it: &MigrationRecord| match (it.seconds, it.state.as_str()) {
+    let line = |it: &MigrationRecord| match (it.seconds, it.state()) {
         (None, state) => format!("{} is still on its way to {}: {state}", it.guest, it.to),
-        (_, MOVED) => format!("{} has moved to {}: it was too late to stop it", it.guest, it.to),
+        (_, MoveState::Moved) => format!("{} has moved to {}: it was too late to stop it", it.guest, it.to),
         (_, state) => format!("{} from {} to {}: {state}", it.guest, it.from, it.to),
     };
     let message = moves.iter().map(line).collect::<Vec<_>>().join("\n");
-    if moves.iter().any(|it| it.seconds.is_none() || it.state == MOVED) {
+    if moves.iter().any(|it| it.seconds.is_none() || it.state() == MoveState::Moved) {
         return Err(Failure { kind: Kind::Unfinished, message });
     }
     output.print(
@@ -89,8 +90,12 @@ fn table(moves: &[MigrationRecord]) -> Table {
     table
 }
 
-async fn set_admission(client: &Client, admission: &str, because: Option<&str>) -> Result<String, Failure> {
-    let cluster = client.cluster().await?;
+async fn set_admission(
+    client: &Client,
+    admission: Admission,
+    because: Option<&str>,
+) -> Result<String, Failure> {
+    let (cluster, admission) = (client.cluster().await?, &admission.to_string());
     Ok(match because {
         Some(reason) => client.write(cluster.admit_because(admission, reason)).await?,
         None => client.write(cluster.admit(admission)).await?,
@@ -101,7 +106,7 @@ async fn set_admission(client: &Client, admission: &str, because: Option<&str>) 
 pub(crate) async fn admit(
     client: &Client,
     output: &Output,
-    admission: &str,
+    admission: Admission,
     because: Option<&str>,
 ) -> Result<(), Failure> {
     let reply = set_admission(client, admission, because).await?;
@@ -121,9 +126,9 @@ pub(crate) async fn evacuate(
     wait: bool,
     because: Option<&str>,
 ) -> Result<(), Failure> {
-    let reply = set_admission(client, "evacuating", because).await?;
+    let reply = set_admission(client, Admission::Evacuating, because).await?;
     if !wait {
-        return output.print(&json!({ "admission": "evacuating", "text": reply }), |_| {
+        return output.print(&json!({ "admission": Admission::Evacuating, "text": reply }), |_| {
             format!("{reply}\nTo see them go: trimtabctl moves")
         });
     }

@@ -9,6 +9,7 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use trimtab_client::Client;
 use trimtab_client::records::ManagerRecord;
+use trimtab_client::records::states::OffState;
 
 /// The subcommands of `trimtabctl power`.
 #[derive(Debug, Subcommand)]
@@ -65,7 +66,10 @@ pub(crate) fn summary(status: &ManagerRecord) -> Option<String> {
     let others = status.hosts_off.as_deref().unwrap_or_default();
     parts.extend((!others.is_empty()).then(|| format!("other hosts off: {}", others.len())));
     parts.extend(
-        others.iter().filter(|it| it.state == "does not wake").map(|it| format!("{} {}", it.name, it.state)),
+        others
+            .iter()
+            .filter(|it| it.state() == OffState::DoesNotWake)
+            .map(|it| format!("{} {}", it.name, it.state)),
     );
     Some(parts.join("; "))
 }

@@ -184,6 +184,17 @@ mod tests {
     }
 
     #[test]
+    fn an_answer_counts_only_for_the_copy_and_the_move_that_it_was_about() {
+        let id = MoveId { host: HostId(1), boot: 1, count: 1 };
+        let own = Instance { id, domain: 2, state: State::Held, busy: false, defined: true };
+        let other = Instance { domain: 0, state: State::Absent, ..own };
+        assert_eq!(own.settle(Side::Target, &own, &other), SettleStep::Resume);
+        assert_eq!(own.settle(Side::Target, &Instance { domain: 1, ..own }, &other), SettleStep::Wait);
+        let earlier = Instance { id: MoveId { count: 0, ..id }, ..other };
+        assert_eq!(own.settle(Side::Target, &own, &earlier), SettleStep::Wait);
+    }
+
+    #[test]
     fn each_end_knows_the_other() {
         let mark: Mark = "a-1-2 b".parse().unwrap();
         assert_eq!(mark.side(HostId(10)).map(|side| mark.other(side)), Some(HostId(11)));

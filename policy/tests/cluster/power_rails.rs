@@ -1,55 +1,13 @@
-//! Which hosts may go off, and who wakes them.
+//! Whom a host wakes, and what it remembers of being off.
 
-use crate::power::{Site, week};
 use std::ops::Range;
 use trimtab_policy::cluster::peer::HostId;
 use trimtab_policy::cluster::plan::{Constraints, Guest, Host};
-use trimtab_policy::decision::Mode;
-use trimtab_policy::power::{
-    Local, PowerConfig, PowerNotice, Record, Seen, Size, Sleep, Sleeper, Stage, Survey, Waker,
-};
+use trimtab_policy::power::{PowerConfig, PowerNotice, Record, Seen, Size, Sleep, Sleeper, Survey, Waker};
 use trimtab_policy::units::{MonoNs, UnixMs};
 
 fn at(s: u64) -> MonoNs {
     MonoNs(0).after_ms(s * 1000)
-}
-
-fn off(site: &Site) -> Vec<usize> {
-    (0..site.hosts.len()).filter(|at| site.hosts[*at].is_off()).collect()
-}
-
-#[test]
-fn a_host_that_does_not_wake_is_reported_and_replaced() {
-    let rows = week(20, 1);
-    assert!(rows.iter().all(|row| row.pass), "{rows:#?}");
-}
-
-#[test]
-fn only_a_proven_host_that_nobody_holds_goes_off_and_a_person_wins() {
-    let mut site = Site::new(6);
-    site.hosts[0].config.keep = true;
-    site.hosts[1].config.mode = Mode::Advise;
-    site.hosts[2].sleep.record.proven = None;
-    site.hosts[3].sleep.record.proven = Some(vec![[2; 6]]);
-    site.hosts[4].sleep.hold(UnixMs(0));
-    site.run(40);
-    assert!(site.hosts[5].sleep.describe().contains("long enough"));
-    site.run(80);
-    assert_eq!(off(&site), [5]);
-    assert_eq!(site.hosts[1].sleep.notes, ["the cluster could do without this host"]);
-    site.hosts[5].boots_at = Some(0);
-    site.run(120);
-    assert!(site.hosts[5].sleep.describe().contains("a person has started"));
-}
-
-#[test]
-fn the_last_two_stay_on() {
-    for (hosts, expected) in [(2, 0), (3, 1)] {
-        let mut site = Site::new(hosts);
-        site.hosts.iter_mut().for_each(|host| host.config.reserve_hosts = 0);
-        site.run(240);
-        assert_eq!(off(&site).len(), expected);
-    }
 }
 
 #[test]
@@ -113,56 +71,6 @@ fn a_host_that_was_cut_off_does_not_blame_the_sleepers() {
     }
 }
 
-/// Three hosts, of which one can be spared.
-fn three() -> Site {
-    let mut site = Site::new(3);
-    site.hosts.iter_mut().for_each(|host| host.config.reserve_hosts = 0);
-    site
-}
-
-/// Runs until a host is in such a stage. Returns that host, and the seconds that have passed.
-fn run_until(site: &mut Site, is_reached: impl Fn(&Stage) -> bool) -> (usize, u64) {
-    let step = |minute: u64| {
-        site.run(1);
-        Some((site.hosts.iter().position(|host| is_reached(host.sleep.stage()))?, minute * 60))
-    };
-    (1..240).find_map(step).expect("a host in that stage")
-}
-
-#[test]
-fn a_request_keeps_a_host_on_that_is_on_its_way_off() {
-    let mut site = three();
-    let (leaving, s) = run_until(&mut site, Stage::is_going);
-    let summary = Host::new(leaving.to_string(), Some(8.0), Some(1_000), Vec::new()).summary;
-    let notice = PowerNotice { stage: Stage::Leaving, ..PowerNotice::default() };
-    let seen = Seen { summary: Some(&summary), notice: &notice };
-    let all = Survey::new([(HostId(leaving as u64), seen)].into(), [].into());
-    let caller = &mut site.hosts[(leaving + 1) % 3].waker;
-    assert!(caller.call_for(at(s), &all, Size { cores: 1.0, memory_mib: 500.0 }, 1));
-    site.run(20);
-    assert!(site.hosts[leaving].sleep.describe().contains("guests wait for its room"));
-    assert!(site.hosts.iter().all(|host| host.waker.calls().is_empty()));
-}
-
-#[test]
-fn a_proof_holds_for_one_wake_command_and_until_the_next_test() {
-    let mut site = three();
-    site.hosts.iter_mut().for_each(|host| host.config.wake_command = vec!["ipmitool".to_owned()]);
-    site.run(120);
-    assert_eq!(off(&site), [0; 0]);
-    site.hosts[2].sleep.test(at(120 * 60));
-    run_until(&mut site, |stage| *stage == Stage::Woken);
-    site.run(90);
-    assert_eq!(off(&site), [2]);
-
-    let mut site = three();
-    site.hosts[2].sleep.test(at(0));
-    run_until(&mut site, |stage| matches!(stage, Stage::Off(_)));
-    site.hosts[2].boots_at = Some(0);
-    site.run(5);
-    assert_eq!(site.hosts[2].sleep.record.proven, None, "nobody has woken it");
-}
-
 #[test]
 fn other_hosts_run_the_wake_command_only_if_the_caller_has_none() {
     let (sleeper, with) =
@@ -176,18 +84,6 @@ fn other_hosts_run_the_wake_command_only_if_the_caller_has_none() {
         let all = Survey::new(up.into(), [(HostId(9), &sleeper)].into());
         assert_eq!(Waker::default().step(at(1), &with, &all, HostId(1)), [(&sleeper, others_run_it)]);
     }
-}
-
-#[test]
-fn a_host_does_not_switch_off_once_the_others_are_gone() {
-    let mut site = three();
-    let (index, s) = run_until(&mut site, |stage| matches!(stage, Stage::Off(_)));
-    let (host, id) = (&mut site.hosts[index], HostId(index as u64));
-    assert!(host.sleep.may_switch_off(at(s)));
-    let local =
-        Local { id, macs: &[], guests_mib: 0, obstacle: None, is_empty: true, check_departure: &|| Ok(()) };
-    host.sleep.step(at(s + 1), UnixMs(0), &host.config, &Survey::default(), &local);
-    assert!(host.is_off() && !host.sleep.may_switch_off(at(s + 1)));
 }
 
 #[test]

@@ -2,26 +2,20 @@
 //!
 //! `cluster [--part NAME] [--json FILE]`: one part, or all.
 
-#![expect(clippy::disallowed_methods, reason = "a program that measures, not a part of the pure core")]
-
-mod parts;
-mod places;
-mod power;
-mod sim;
 mod times;
 
-use parts::Row;
 use std::process::ExitCode;
+use trimtab_sim::bench::{self, Row, places};
 
 type Part = fn() -> Vec<Row>;
 
 const PARTS: [(&str, Part); 6] = [
     ("plan", times::plan),
     ("places", || places::each_for_itself(10_000)),
-    ("three", || (1..=3).flat_map(|seed| parts::three(10, seed)).collect()),
-    ("many", || parts::many(1000)),
-    ("week", || [0, 5].into_iter().flat_map(|broken| power::week(100, broken)).collect()),
-    ("waves", || parts::waves(1000, 6)),
+    ("three", || (1..=3).flat_map(|seed| bench::three(10, seed)).collect()),
+    ("many", || bench::many(1000)),
+    ("week", || [0, 5].into_iter().flat_map(bench::week).collect()),
+    ("waves", || bench::waves(1000, 6)),
 ];
 
 fn main() -> ExitCode {

@@ -1,8 +1,5 @@
 //! What planning costs: a host's own plan among many, and the command on a file. Must not: run in virtual time.
 
-#![expect(clippy::disallowed_types, reason = "it measures real time")]
-
-use crate::parts::Row;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
@@ -11,6 +8,7 @@ use std::process::{Command, Stdio};
 use std::time::Instant;
 use trimtab_policy::cluster::plan::{self, Constraints, Guest, Host};
 use trimtab_policy::cluster::summary::Summary;
+use trimtab_sim::bench::Row;
 
 const PEERS: usize = 1000;
 const ROUNDS: usize = 21;

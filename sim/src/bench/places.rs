@@ -2,21 +2,22 @@
 //!
 //! The constraints are reimplemented here, so that the reference is independent of the planner.
 
-use crate::parts::Row;
-use crate::sim::guests::Guests;
-use crate::sim::{S, World};
+use super::row::Row;
+use super::sites::enforcing;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use std::collections::VecDeque;
 use trimtab_policy::cluster::plan::{Constraints, Guest, Host};
+use trimtab_policy::cluster::summary::Admission;
 
 const MAX_GUESTS: usize = 8;
 
-/// Sizes are in GiB.
+/// A guest. Sizes are in GiB.
 #[derive(Clone, Debug)]
-pub(crate) struct GuestRow {
-    pub(crate) at: usize,
+pub struct GuestRow {
+    /// Its host.
+    pub at: usize,
     size: u64,
     only: Vec<usize>,
     apart: Option<usize>,
@@ -24,17 +25,20 @@ pub(crate) struct GuestRow {
     stay: bool,
 }
 
+/// Hosts and their guests.
 #[derive(Clone, Debug)]
-pub(crate) struct Cluster {
-    /// Memory of each host; the first `leaving` are being evacuated.
+pub struct Cluster {
+    /// Memory of each host.
     hosts: Vec<u64>,
-    pub(crate) leaving: usize,
-    pub(crate) guests: Vec<GuestRow>,
+    /// So many hosts, from the first on, are being evacuated.
+    pub leaving: usize,
+    /// The guests of all hosts.
+    pub guests: Vec<GuestRow>,
 }
 
 impl Cluster {
     /// Nearly full, with few rules.
-    pub(crate) fn random(random: &mut StdRng) -> Self {
+    pub fn random(random: &mut StdRng) -> Self {
         let hosts: Vec<u64> = (0..random.random_range(3..=4)).map(|_| random.random_range(6..=12)).collect();
         let leaving = if hosts.len() == 4 && random.random_bool(0.3) { 2 } else { 1 };
         let mut free = hosts.clone();
@@ -65,7 +69,7 @@ impl Cluster {
     }
 
     /// The guest's `together` group, including itself.
-    pub(crate) fn group(&self, guest: usize) -> Vec<usize> {
+    pub fn group(&self, guest: usize) -> Vec<usize> {
         let label = self.guests[guest].together;
         let same =
             |other: &usize| *other == guest || label.is_some() && self.guests[*other].together == label;
@@ -73,7 +77,7 @@ impl Cluster {
     }
 
     /// The placement after moving a group to a host; `None` if the move is illegal.
-    pub(crate) fn after(&self, places: &[usize], group: &[usize], to: usize) -> Option<Vec<usize>> {
+    pub fn after(&self, places: &[usize], group: &[usize], to: usize) -> Option<Vec<usize>> {
         let mut next = places.to_vec();
         group.iter().for_each(|guest| next[*guest] = to);
         let moves = |guest: &&usize| places[**guest] != to;
@@ -98,12 +102,13 @@ impl Cluster {
         size <= self.hosts[host] && !here.iter().enumerate().any(meet)
     }
 
-    pub(crate) fn left(&self, places: &[usize]) -> usize {
+    /// The number of guests on hosts that are being evacuated.
+    pub fn left(&self, places: &[usize]) -> usize {
         places.iter().filter(|at| **at < self.leaving).count()
     }
 
     /// Whether all can leave, by any moves of anybody.
-    pub(crate) fn is_solvable(&self) -> bool {
+    pub fn is_solvable(&self) -> bool {
         let number = |places: &[usize]| places.iter().fold(0, |number, at| number * self.hosts.len() + at);
         let first: Vec<usize> = self.guests.iter().map(|row| row.at).collect();
         let mut seen = vec![false; self.hosts.len().pow(self.guests.len() as u32)];
@@ -127,7 +132,8 @@ impl Cluster {
         false
     }
 
-    pub(crate) fn hosts(&self) -> Vec<Host> {
+    /// The same for the planner.
+    pub fn hosts(&self) -> Vec<Host> {
         let name = |host: usize| format!("h{host}");
         let guest = |(n, row): (usize, &GuestRow)| Guest {
             name: n.to_string(),
@@ -157,35 +163,25 @@ impl Cluster {
 }
 
 /// Number of guests not evacuated after 15 simulated minutes of decentralised planning.
-pub(crate) fn simulated(cluster: &Cluster, seed: u64) -> usize {
-    let mut world = World::new(cluster.hosts.len(), 0.0, 300.0, seed);
-    let mut guests = Guests::new(64.0, 0);
-    guests.sizes = cluster.hosts.iter().map(|gib| gib << 10).enumerate().collect();
-    let rows = cluster.hosts().into_iter().enumerate();
-    let mut all: Vec<(usize, usize, Guest)> = rows
-        .flat_map(|(at, host)| host.guests.into_iter().map(move |it| (it.name.parse().unwrap_or(0), at, it)))
-        .collect();
-    all.sort_by_key(|(number, ..)| *number);
-    for (_, at, guest) in all {
-        guests.add(at, guest.cores, guest.memory_mib);
-        guests.all.last_mut().into_iter().for_each(|last| last.rules = guest.rules.clone());
+fn simulated(cluster: &Cluster, seed: u64) -> usize {
+    let mut site = enforcing(cluster.hosts.len(), 64, 0, seed);
+    for (at, host) in cluster.hosts().into_iter().enumerate() {
+        site.hosts[at].memory_mib = cluster.hosts[at] << 10;
+        for Guest { name, cores, memory_mib, rules, .. } in host.guests {
+            let guest = crate::Guest { rules, ..crate::Guest::new(name, cores, memory_mib) };
+            site.start_guest(at, guest, false).expect("libvirt runs");
+        }
     }
-    guests.run_until(&mut world, 30 * S);
-    // Each host starts with random peer addresses, so now and then one is unknown to all others: that is not one cluster.
-    if world.sees(0) + 1 < cluster.hosts.len() {
-        return simulated(cluster, seed + (1 << 32));
-    }
-    guests.leaving = (0..cluster.leaving).collect();
-    let left = |guests: &Guests| guests.all.iter().filter(|guest| guest.host < cluster.leaving).count();
-    while left(&guests) > 0 && world.now.0 < 930 * S {
-        let next = world.now.0 + 10 * S;
-        guests.run_until(&mut world, next);
-    }
-    left(&guests)
+    site.run_for(30_000);
+    (0..cluster.leaving).for_each(|host| site.admit(host, Admission::Evacuating));
+    let left =
+        |site: &crate::Site| site.hosts[..cluster.leaving].iter().map(|host| host.domains().count()).sum();
+    site.run_until(900_000, |site| left(site) == 0);
+    left(&site)
 }
 
 /// Measures the share of guests left behind in this many solvable random clusters.
-pub(crate) fn each_for_itself(clusters: usize) -> Vec<Row> {
+pub fn each_for_itself(clusters: usize) -> Vec<Row> {
     let mut random = StdRng::seed_from_u64(2);
     let (mut seen, mut leaving, mut left) = (0, 0, 0);
     while seen < clusters {

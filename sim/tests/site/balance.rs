@@ -1,53 +1,84 @@
 //! Which guests move while the load changes.
 
-use crate::members::met;
-use crate::parts::waves;
-use crate::sim::guests::Guests;
-use crate::sim::{S, World};
+use crate::common::{met, moved, start};
+use trimtab_policy::cluster::config::ClusterMode;
+use trimtab_sim::bench::{enforcing, waves};
+use trimtab_sim::{Guest, Host, Site};
 
 #[test]
 fn waves_of_load_are_met_with_few_moves() {
     met(&waves(60, 2));
 }
 
-/// Two hosts of this size with two guests each; `wants` gives what those that began on a host want, by the second.
-fn two(cores: f64, minutes: u64, wants: impl Fn(usize, u64) -> f64) -> Guests {
-    let mut world = World::new(2, 0.0, 300.0, 1);
-    let mut guests = Guests::new(cores, 64 << 10);
-    [0, 0, 1, 1].into_iter().for_each(|host| guests.add(host, 0.0, 8 << 10));
-    for second in (0..minutes * 60).step_by(10) {
-        for (number, guest) in guests.all.iter_mut().enumerate() {
-            guest.wants = wants(number / 2, second);
-        }
-        guests.run_until(&mut world, (second + 10) * S);
+/// Two hosts of this size with two guests each. A guest's name begins with the number of its first host.
+fn two(cores: u32) -> Site {
+    let mut site = enforcing(2, cores, 64, 1);
+    for (host, name) in [(0, "0a"), (0, "0b"), (1, "1a"), (1, "1b")] {
+        start(&mut site, host, Guest::new(name, 0.0, 8 << 10));
     }
-    guests
+    site
+}
+
+/// `wants` gives what the guests that began on a host want, by the second.
+fn run(mut site: Site, minutes: u64, wants: impl Fn(usize, u64) -> f64) -> Site {
+    for second in (0..minutes * 60).step_by(10) {
+        for host in &mut site.hosts {
+            host.set_load(|guest| wants(usize::from(guest.name.starts_with('1')), second));
+        }
+        site.run_for(10_000);
+    }
+    site
+}
+
+fn first_is_full(host: usize, _: u64) -> f64 {
+    if host == 0 { 6.0 } else { 0.5 }
 }
 
 #[test]
 fn one_sample_decides_nothing() {
     // Whose turn it is wants all of its host and more; in the mean nothing is short.
-    for cores in [8.0, 10.0, 12.0] {
+    for cores in [8, 10, 12] {
         let turns = |host: usize, second: u64| if (second / 30) % 2 == host as u64 { 6.0 } else { 0.0 };
-        assert_eq!(two(cores, 60, turns).moved, 0, "{cores} cores");
+        assert_eq!(moved(&run(two(cores), 60, turns)), 0, "{cores} cores");
     }
 }
 
 #[test]
 fn a_boot_that_is_still_in_the_window_moves_nobody() {
     let boot = |host: usize, second: u64| if host == 0 && second < 140 { 12.0 } else { 0.1 };
-    assert_eq!(two(8.0, 30, boot).moved, 0);
+    assert_eq!(moved(&run(two(8), 30, boot)), 0);
 }
 
 #[test]
 fn nothing_moves_where_nothing_is_to_be_gained() {
-    assert_eq!(two(8.0, 30, |_, _| 5.0).moved, 0, "both are full");
-    assert_eq!(two(8.0, 30, |_, _| 0.1).moved, 0, "both are idle");
-    assert_eq!(two(8.0, 30, |host, _| if host == 0 { 4.0 } else { 0.0 }).moved, 0, "one just fills its host");
+    assert_eq!(moved(&run(two(8), 30, |_, _| 5.0)), 0, "both are full");
+    assert_eq!(moved(&run(two(8), 30, |_, _| 0.1)), 0, "both are idle");
+    assert_eq!(
+        moved(&run(two(8), 30, |host, _| if host == 0 { 4.0 } else { 0.0 })),
+        0,
+        "one just fills its host"
+    );
 }
 
 #[test]
 fn a_full_host_gives_one_guest_away_and_then_all_is_quiet() {
-    let guests = two(8.0, 30, |host, _| if host == 0 { 6.0 } else { 0.5 });
-    assert_eq!((guests.moved, guests.wanted(2)), (1, vec![6.0, 7.0]));
+    let site = run(two(8), 30, first_is_full);
+    assert_eq!((moved(&site), site.hosts.iter().map(Host::wanted_cores).collect()), (1, vec![6.0, 7.0]));
+}
+
+#[test]
+fn in_mode_advise_the_journal_names_a_guest_once_for_each_shortage_and_a_reload_moves_it() {
+    let mut site = two(8);
+    site.hosts[0].settings.cluster.mode = ClusterMode::Advise;
+    // Otherwise the plans could choose either of two equal guests.
+    site.edit_guest(0, Guest::new("0b", 0.0, 0).id, |guest| guest.rules.stay = true).unwrap();
+    let advice = |site: &Site| {
+        site.hosts[0].disk.notes.iter().filter(|note| note.contains("should run on h1")).count()
+    };
+    site = run(site, 20, first_is_full);
+    assert_eq!((advice(&site), moved(&site)), (1, 0), "{:?}", site.hosts[0].disk.notes);
+    site = run(run(site, 10, |_, _| 0.1), 10, first_is_full);
+    assert_eq!((advice(&site), moved(&site)), (2, 0));
+    site.configure(0, |settings| settings.cluster.mode = ClusterMode::Enforce);
+    assert_eq!(moved(&run(site, 1, first_is_full)), 1);
 }

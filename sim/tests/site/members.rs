@@ -1,12 +1,21 @@
 //! Who is alive: hosts that come, die, come back, and are cut off.
 
-use crate::parts::{Row, many, three};
-use crate::sim::{S, World};
+use crate::common::met;
+use trimtab_policy::cluster::node::Node;
+use trimtab_sim::Site;
+use trimtab_sim::bench::{many, three};
 
-/// Fails with the rows that miss their bound.
-pub(crate) fn met(rows: &[Row]) {
-    let missed: Vec<_> = rows.iter().filter(|row| !row.pass).collect();
-    assert!(!rows.is_empty() && missed.is_empty(), "{missed:#?}");
+fn node(site: &Site, host: usize) -> &Node {
+    site.hosts[host].controller().and_then(|it| it.node()).expect("it takes part")
+}
+
+fn all(site: &Site) -> bool {
+    site.hosts.iter().all(|host| host.peers() == 2)
+}
+
+/// Whether the first two hosts see only each other.
+fn two(site: &Site) -> bool {
+    site.hosts[..2].iter().all(|host| host.peers() == 1)
 }
 
 #[test]
@@ -19,62 +28,42 @@ fn three_hosts_lose_nobody() {
     met(&(1..=4).flat_map(|seed| three(1, seed)).collect::<Vec<_>>());
 }
 
-/// Seconds until `done`, at most 60.
-fn seconds(world: &mut World, done: impl Fn(&World) -> bool) -> f64 {
-    let begin = world.now;
-    while !done(world) && world.now.secs_since(begin) < 60.0 {
-        world.run_until(world.now.0 + S / 10);
-    }
-    world.now.secs_since(begin)
-}
-
-#[test]
-fn a_host_that_dies_or_is_cut_off_is_missed_and_back_soon() {
-    for seed in 1..=10 {
-        let mut world = World::new(3, 0.0, 300.0, seed);
-        let all = |world: &World| (0..3).all(|host| world.sees(host) == 2);
-        let two = |world: &World| (0..2).all(|host| world.sees(host) == 1);
-        let joined = seconds(&mut world, all);
-        assert!(joined <= 2.0, "seed {seed}: together after {joined} s");
-        world.run_until(world.now.0 + 30 * S);
-        world.set_dead(2, true);
-        let missed = seconds(&mut world, two);
-        assert!(missed <= 10.0, "seed {seed}: death known after {missed} s");
-        world.set_dead(2, false);
-        let back = seconds(&mut world, all);
-        assert!(back <= 2.0, "seed {seed}: back after {back} s");
-        world.run_until(world.now.0 + 30 * S);
-        world.cut.insert(2);
-        world.run_until(world.now.0 + 60 * S);
-        assert!(two(&world) && world.sees(2) == 0, "seed {seed}");
-        world.cut.clear();
-        let whole = seconds(&mut world, all);
-        assert!(whole <= 10.0, "seed {seed}: whole again after {whole} s");
-        assert_eq!(world.hosts[0].node.own().rejoins + world.hosts[1].node.own().rejoins, 0, "seed {seed}");
-    }
+faults! {
+    a_host_that_dies_or_is_cut_off_is_missed_and_back_soon: |seed| {
+        let mut site = Site::new(3, seed);
+        // They start within the first second.
+        assert!(site.run_until(3_000, all), "they do not meet");
+        site.run_for(30_000);
+        site.kill_daemon(2);
+        assert!(site.run_until(10_000, two), "its death is not known");
+        site.start_daemon(2);
+        assert!(site.run_until(2_000, all), "it is not back");
+        site.run_for(30_000);
+        site.network.cut(2);
+        site.run_for(60_000);
+        assert!(two(&site) && site.hosts[2].peers() == 0);
+        site.network.mend();
+        assert!(site.run_until(10_000, all), "the cluster is not whole again");
+        assert_eq!(node(&site, 0).own().rejoins + node(&site, 1).own().rejoins, 0);
+    };
 }
 
 #[test]
 fn a_restarted_daemon_is_taken_for_the_new_one_at_once() {
-    let mut world = World::new(3, 0.0, 300.0, 1);
-    world.run_until(10 * S);
-    world.set_dead(1, true);
-    world.run_until(10 * S + S / 2);
-    world.set_dead(1, false);
-    world.run_until(12 * S);
-    assert!((0..3).all(|host| world.sees(host) == 2));
-    let boots = |host: usize| world.hosts[host].node.peers().map(|(peer, _)| peer.boot).max().unwrap();
-    assert_eq!((boots(0), boots(2)), (2, 2));
+    let mut site = Site::new(3, 1);
+    site.warm_up();
+    site.kill_daemon(1);
+    site.run_for(500);
+    site.start_daemon(1);
+    site.run_for(1_500);
+    let boots = [0, 2].map(|host| node(&site, host).peers().map(|(peer, _)| peer.boot).max());
+    assert_eq!((all(&site), boots), (true, [Some(2); 2]));
 }
 
 #[test]
 fn who_leaves_is_gone_at_once() {
-    let mut world = World::new(3, 0.0, 300.0, 1);
-    world.run_until(10 * S);
-    let now = world.now;
-    world.hosts[0].node.leave(now);
-    world.follow(0);
-    world.set_dead(0, true);
-    world.run_until(11 * S);
-    assert_eq!((world.sees(1), world.sees(2)), (1, 1));
+    let mut site = Site::new(3, 1);
+    site.warm_up();
+    site.stop_daemon(2);
+    assert!(site.run_until(1_000, two));
 }

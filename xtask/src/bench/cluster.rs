@@ -1,5 +1,5 @@
 //! `cargo xtask bench cluster [--part NAME]`: many hosts in virtual time, planning cost, and three real hosts. The
-//! measurements come from trimtab-policy's `cluster` example and the scenario program.
+//! measurements come from trimtab-sim's `cluster` example and the scenario program.
 
 use crate::setup::{self, Consent, Purpose};
 use crate::{cmd, demo, workspace};
@@ -44,7 +44,7 @@ pub(super) fn live(command: &str, part: Option<&str>, consent: Consent) -> Resul
 
 fn simulated(part: Option<&str>) -> Result<(Vec<Value>, bool)> {
     let mut build = workspace::cargo();
-    build.args(["build", "--release", "--locked", "-p", "trimtab-policy", "--example", "cluster"]);
+    build.args(["build", "--release", "--locked", "-p", "trimtab-sim", "--example", "cluster"]);
     cmd::shown_ok(&mut build)?;
     if part.is_none_or(|part| part == "plan") {
         // The part `plan` times the command, too.

@@ -41,6 +41,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "trimtab-vc",
         ],
     ),
+    ("trimtab-sim", &["trimtab-policy"]),
     ("xtask", &[]),
 ];
 

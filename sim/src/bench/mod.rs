@@ -1,0 +1,14 @@
+//! The simulated parts of `cargo xtask bench cluster`. Each returns its rows; the tests run them on smaller sites.
+
+mod members;
+pub mod places;
+mod row;
+mod sites;
+mod waves;
+mod week;
+
+pub use members::{many, three};
+pub use row::Row;
+pub use sites::enforcing;
+pub use waves::waves;
+pub use week::{Office, office, week};

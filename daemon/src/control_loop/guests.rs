@@ -1,7 +1,7 @@
 //! The state that the control loop keeps for each guest between ticks.
 
-use super::requests::parse_settings;
 use crate::libvirt::held::Saved;
+use crate::libvirt::metadata;
 use crate::libvirt::{GuestRef, GuestStats, LibvirtError, Metadata, trace_volumes};
 use crate::sensors::GuestReading;
 use std::collections::{BTreeMap, BTreeSet};
@@ -181,6 +181,17 @@ impl TrackedGuest {
         let job_active = self.next.job_active || self.migrating;
         GuestSample { threads, psi, blocks, nets, stats_at, knobs, job_active, ..self.next.clone() }
     }
+}
+
+/// Parses the admin's settings in a guest's metadata, and logs any errors.
+fn parse_settings(name: &str, xml: Option<&str>) -> GuestMeta {
+    let (mut meta, problems) = xml.map(|xml| metadata::parse(name, xml)).unwrap_or_default();
+    meta.unclear =
+        problems.first().map(|problem| format!("metadata, {}: {}", problem.element, problem.problem));
+    for problem in problems {
+        tracing::warn!("{problem}");
+    }
+    meta
 }
 
 /// Counts the online vCPUs by their threads. Single-threaded TCG counts as one.

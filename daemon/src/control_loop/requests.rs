@@ -4,14 +4,12 @@ use super::cluster::Waiting;
 use super::{ControlLoop, Work};
 use crate::config::Config;
 use crate::handle::{Filter, MoveView, Reply, Request, RequestError};
-use crate::libvirt::metadata;
 use crate::recording::Header;
 use crate::records::{NoteRecord, SpeedRecord};
 use trimtab_policy::advice;
 use trimtab_policy::cluster::controller::{self, Event, Settings};
 use trimtab_policy::decision::{Decision, DecisionId};
 use trimtab_policy::engine::{Command, CommandError};
-use trimtab_policy::sample::GuestMeta;
 use trimtab_policy::units::{GuestId, MonoNs, UnixMs};
 
 /// A query for the journal, with the channel for its reply.
@@ -194,15 +192,4 @@ impl ControlLoop {
 /// Whether the decision was made for the guest or changed its knobs. Matches the journal's guest filter.
 fn concerns(decision: &Decision, guest: GuestId) -> bool {
     decision.guest == guest || decision.changes.iter().any(|change| change.guest == guest)
-}
-
-/// Parses the admin's settings in a guest's metadata, and logs any errors.
-pub(super) fn parse_settings(name: &str, xml: Option<&str>) -> GuestMeta {
-    let (mut meta, problems) = xml.map(|xml| metadata::parse(name, xml)).unwrap_or_default();
-    meta.unclear =
-        problems.first().map(|problem| format!("metadata, {}: {}", problem.element, problem.problem));
-    for problem in problems {
-        tracing::warn!("{problem}");
-    }
-    meta
 }

@@ -40,6 +40,9 @@ pub(super) struct Entry {
     /// The migration rule in each node's metadata, if it has changed since the node booted.
     #[serde(default)]
     pub rules: BTreeMap<usize, String>,
+    /// The nodes whose recorded state libvirt has confirmed since the goal last changed. A call may still be changing the others.
+    #[serde(skip)]
+    pub confirmed: BTreeSet<usize>,
     #[serde(skip)]
     polled_ms: u64,
     #[serde(skip)]
@@ -55,6 +58,7 @@ impl Entry {
             numa: Vec::new(),
             status: Status { needs_boot: true, ..Status::default() },
             rules: BTreeMap::new(),
+            confirmed: BTreeSet::new(),
             polled_ms: 0,
             ending: false,
         }
@@ -83,6 +87,20 @@ impl Entry {
 
     pub(super) fn state(&self, index: usize) -> Option<NodeState> {
         self.status.nodes.get(index).map(|(state, _)| *state)
+    }
+
+    /// Its status for the coordinator, who takes the next step when all nodes have reached the goal. So none has before it is confirmed.
+    fn report(&self) -> Status {
+        let mut status = self.status.clone();
+        for (index, (state, _)) in status.nodes.iter_mut().enumerate() {
+            *state = match (*state, self.goal()) {
+                _ if self.confirmed.contains(&index) => continue,
+                (NodeState::Paused, Goal::Paused) => NodeState::Up,
+                (NodeState::Saved, Goal::Saved) => NodeState::Paused,
+                _ => continue,
+            };
+        }
+        status
     }
 
     /// The number of nodes in one of these states.
@@ -217,7 +235,10 @@ impl Allocations {
             self.check_room(entry.allocation.shape, entry.present())?;
         }
         self.update(cluster, |entry| {
-            entry.status.error.take_if(|_| entry.status.directive.goal != directive.goal);
+            if entry.goal() != directive.goal {
+                entry.status.error = None;
+                entry.confirmed.clear();
+            }
             entry.status.directive = directive;
         });
         Ok(())
@@ -257,7 +278,7 @@ impl Allocations {
     pub(super) fn status(&mut self, now_ms: u64, cluster: &str) -> Option<Status> {
         let entry = self.all.get_mut(cluster).filter(|entry| !entry.ending)?;
         entry.polled_ms = now_ms;
-        Some(entry.status.clone())
+        Some(entry.report())
     }
 
     /// Changes an allocation, if it still exists.

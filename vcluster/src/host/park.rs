@@ -110,6 +110,10 @@ impl Host {
                 self.change_state(entry, index, NodeState::Paused)?;
                 self.libvirt.suspend(uuid).await.map(|()| NodeState::Paused)
             }
+            // It may still run, or a save may still be under way: then this call waits for that.
+            (NodeState::Paused, true, Goal::Paused) if !entry.confirmed.contains(&index) => {
+                self.libvirt.suspend(uuid).await.map(|()| NodeState::Paused)
+            }
             (NodeState::Paused, true, Goal::Running) => {
                 self.libvirt.resume(uuid).await?;
                 file.iter()

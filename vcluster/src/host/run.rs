@@ -95,7 +95,13 @@ impl Host {
                 NodeState::Up if entry.goal() == Goal::Running => {
                     return self.write_migration_rule(&entry, index).await.map(|()| false);
                 }
-                _ => self.step_parking(&entry, index, exists, can_start).await?,
+                _ => {
+                    let state = self.step_parking(&entry, index, exists, can_start).await?;
+                    locked(&self.allocations).update(cluster, |now| {
+                        now.confirmed.extend((now.goal() == entry.goal()).then_some(index));
+                    });
+                    state
+                }
             };
             self.change_state(&entry, index, state)
         };

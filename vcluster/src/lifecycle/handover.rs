@@ -36,6 +36,12 @@ pub(crate) fn begin(cluster: &mut Cluster, host: &str) {
     point_to(cluster, host);
 }
 
+/// Takes [`begin`] back on the host `own`, before the other host has heard of it.
+pub(crate) fn undo_begin(cluster: &mut Cluster, own: &str) {
+    (cluster.intent.handovers, cluster.intent.is_handing_over) = (cluster.intent.handovers - 1, false);
+    point_to(cluster, own);
+}
+
 /// Names the coordinator: this host again after a refusal, or the successor of a mirror.
 pub(crate) fn point_to(cluster: &mut Cluster, host: &str) {
     cluster.update(|record| record.coordinator = host.to_owned());

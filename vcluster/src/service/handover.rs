@@ -27,10 +27,17 @@ pub(super) async fn begin(own: &Coordinator, handle: &Handle, attempts: &mut Tim
     handle.read(|cluster| hosts.sort_by_key(|host| !cluster.is_on(host)));
     for host in hosts {
         if send_piece(own, &host, handle.read(handover::probe)).await.is_ok() && is_wanted() {
-            tracing::info!(cluster = handle.id(), host, "handing over");
-            handle.change(|cluster| handover::begin(cluster, &host));
-            handle.read(|cluster| own.saved.save(cluster));
-            return true;
+            return handle.change(|cluster| {
+                handover::begin(cluster, &host);
+                // Otherwise a restart would find the old file, and coordinate beside the other host.
+                let is_saved = own.saved.save(cluster);
+                if is_saved {
+                    tracing::info!(cluster = cluster.id, host, "handing over");
+                } else {
+                    handover::undo_begin(cluster, own.name());
+                }
+                is_saved
+            });
         }
     }
     false

@@ -12,9 +12,6 @@ use crate::{crates, tree};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-/// Files whose circles are being removed.
-const NOT_YET: [&str; 1] = ["vcluster/"];
-
 /// The lab's agent, which its `build.rs` compiles without cargo.
 const AGENT: &str = "lab/agent/main.rs";
 
@@ -47,8 +44,7 @@ fn modules_stand_in_layers() {
     let roots = [crates::roots(), vec![PathBuf::from(AGENT)]].concat();
     let (mut findings, mut seen) = (Vec::new(), 0);
     for root in roots {
-        let mut arrows = arrows(&root);
-        arrows.retain(|arrow| !NOT_YET.iter().any(|start| arrow.place.starts_with(start)));
+        let arrows = arrows(&root);
         seen += arrows.len();
         findings.extend(circles(&arrows));
     }

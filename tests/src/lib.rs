@@ -5,6 +5,7 @@
 
 pub mod browser;
 pub mod kvm;
+pub mod released;
 pub mod scenario;
 pub mod testbed;
 pub mod trimtab;

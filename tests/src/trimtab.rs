@@ -2,7 +2,7 @@
 //!
 //! Must not: rely on anything but the daemon's command line, its D-Bus name and trimtabctl's `--json`.
 
-use crate::testbed::wait_for;
+use crate::testbed::{util::run, wait_for};
 use crate::{Error, Host, Process, Result};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -14,6 +14,9 @@ use std::time::Duration;
 pub const BUS_POLICY: &str = "<!DOCTYPE busconfig PUBLIC \"-//freedesktop//DTD D-BUS Bus Configuration 1.0//EN\" \
     \"http://www.freedesktop.org/standards/dbus/1.0/busconfig.dtd\"><busconfig><policy user=\"root\">\
     <allow own=\"org.trimtab1\"/></policy><policy context=\"default\"><allow send_destination=\"org.trimtab1\"/></policy></busconfig>";
+
+/// The link in a host's directory that [`install`] makes.
+const INSTALLED: &str = "programs";
 
 /// How to start trimtabd.
 #[derive(Clone, Debug)]
@@ -150,12 +153,25 @@ pub fn program(name: &str) -> Result<PathBuf> {
         .ok_or_else(|| Error::NotBuilt(name.to_owned()))
 }
 
+/// Gives a host the trimtabd, trimtabctl and trimtab-link in `programs` instead of today's. Like a package, it leaves running ones alone.
+pub fn install(host: &Host, programs: &Path) -> Result<()> {
+    run(Command::new("ln").arg("-sfn").arg(programs).arg(host.dir().join(INSTALLED))).map(drop)
+}
+
+/// Finds one of a host's programs.
+fn program_of(host: &Host, name: &str) -> Result<PathBuf> {
+    let installed = host.dir().join(INSTALLED);
+    if installed.exists() { Ok(installed.join(name)) } else { program(name) }
+}
+
 /// Socket-activates trimtab-link as trimtab-link.socket would, for as long as the returned process lives.
 pub fn link(host: &Host) -> Result<Process> {
     let dir = host.dir().join("run/trimtab");
     std::fs::create_dir_all(&dir).map_err(Error::io(format!("create {}", dir.display())))?;
     let mut command = host.command("systemd-socket-activate");
-    command.args(["--accept", "--inetd", "--listen=/run/trimtab/link"]).arg(program("trimtab-link")?);
+    command
+        .args(["--accept", "--inetd", "--listen=/run/trimtab/link"])
+        .arg(program_of(host, "trimtab-link")?);
     let process = host.spawn(command, &host.dir().join("log/trimtab-link.out"))?;
     wait_for("the socket of trimtab-link", Duration::from_secs(10), || {
         if dir.join("link").exists() { Ok(()) } else { Err(process.output()) }
@@ -173,7 +189,7 @@ pub fn command(host: &Host, start: &Start) -> Result<Command> {
     make(&state)?;
     let file = config.join("trimtab.toml");
     std::fs::write(&file, &start.config).map_err(Error::io(format!("write {}", file.display())))?;
-    let mut command = host.command(program("trimtabd")?);
+    let mut command = host.command(program_of(host, "trimtabd")?);
     command.args(["--bus", &start.bus, "--libvirt-bus", "system", "--config-dir"]).arg(&config);
     command.arg("--state-dir").arg(&state);
     if let Some(mode) = &start.mode {
@@ -284,7 +300,7 @@ impl Trimtab {
 
     /// Runs trimtabctl inside the host and returns its standard output.
     pub fn ctl(&self, arguments: &[&str]) -> Result<String> {
-        let program = program("trimtabctl")?;
+        let program = program_of(&self.host, "trimtabctl")?;
         let program = program.to_string_lossy();
         let mut all = vec![program.as_ref(), "--bus", &self.bus];
         all.extend(arguments);

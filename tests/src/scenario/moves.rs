@@ -82,7 +82,11 @@ impl Cluster {
 
     /// Like [`Self::new`], with extra `settings` for the `[cluster]` section.
     pub fn with(options: Options, disks: Disks, settings: &str) -> Result<Self> {
-        let testbed = Testbed::new(options)?;
+        Self::on(Testbed::new(options)?, disks, settings)
+    }
+
+    /// Like [`Self::with`], on hosts that run already.
+    pub fn on(testbed: Testbed, disks: Disks, settings: &str) -> Result<Self> {
         let mut helpers = testbed.hosts().iter().map(link).collect::<Result<Vec<_>, _>>()?;
         for (host, other) in [(0, 1), (1, 0)] {
             helpers.push(finish::start(testbed.host(host), testbed.host(other))?);
@@ -312,7 +316,7 @@ impl Cluster {
     }
 
     /// Kills a trimtabd and restarts it in `enforce` mode with extra settings.
-    pub(super) fn enforce(&mut self, index: usize, settings: &str) -> Result<()> {
+    pub fn enforce(&mut self, index: usize, settings: &str) -> Result<()> {
         self.daemons[index].process_mut().kill()?;
         let config = format!("{}{settings}", self.config);
         self.daemons[index] = Trimtab::start(self.host(index), &Start { config, ..Start::mode("enforce") })?;

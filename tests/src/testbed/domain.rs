@@ -34,6 +34,8 @@ pub struct GuestSpec {
     pub vcpus: u32,
     /// Maximum number of vCPUs, for hot-plugging.
     pub max_vcpus: u32,
+    /// Under KVM it has its host's CPU, and not libvirt's default model.
+    pub host_cpu: bool,
     /// Memory at start.
     pub mem_mib: u64,
     /// Maximum memory, with the balloon deflated.
@@ -71,6 +73,7 @@ impl GuestSpec {
             name: name.to_owned(),
             vcpus: 2,
             max_vcpus: 2,
+            host_cpu: true,
             mem_mib: 96,
             max_mem_mib: 96,
             lends: false,
@@ -185,7 +188,8 @@ impl GuestSpec {
             String::new()
         };
         let cpu = match accel {
-            Accel::Kvm => "<cpu mode='host-passthrough'/>",
+            Accel::Kvm if self.host_cpu => "<cpu mode='host-passthrough'/>",
+            Accel::Kvm => "",
             Accel::Tcg => "<cpu mode='custom' match='exact'><model fallback='forbid'>qemu64</model></cpu>",
         };
         let iothreads = if self.iothreads > 0 {

@@ -26,7 +26,7 @@ pub mod interrupt;
 mod keeper;
 pub mod proc;
 mod process;
-mod util;
+pub(crate) mod util;
 
 pub use accel::Accel;
 pub use crowd::{crowd, odd_name, oddly_named};

@@ -1,0 +1,96 @@
+//! The page in Cockpit, in a real browser against the real daemon and its guests.
+
+use super::stage::{Ask, NONE, SOON, Stage, endless_trial};
+use serde_json::Value;
+use trimtab_tests::browser::{Browser, can_browse};
+use trimtab_tests::testbed::{odd_name, oddly_named, wait_for};
+use trimtab_tests::trimtab::Start;
+
+/// Accessibility checker: an unmodified copy of npm's axe-core, under the MPL 2.0.
+const AXE: &str = include_str!("../../../third-party/axe-4.14.1.min.js");
+
+/// Registers the daemon's actions with polkit, as installing the package does.
+fn tell_polkit(stage: &Stage) {
+    let actions = stage.host.dir().join("actions");
+    std::fs::create_dir_all(&actions).unwrap();
+    let policy = concat!(env!("CARGO_MANIFEST_DIR"), "/../systemd/org.trimtab1.policy");
+    std::fs::copy(policy, actions.join("org.trimtab1.policy")).unwrap();
+    let actions = actions.display().to_string();
+    stage.host.exec(&["mount", "--bind", &actions, "/usr/share/polkit-1/actions"]).unwrap();
+}
+
+/// The last point of a guest's speed graph, in per cent.
+fn speed(browser: &mut Browser, guest: &str) -> Option<f64> {
+    let script = format!(
+        "[...document.querySelectorAll('.guests li')].find(li => li.querySelector('.name').textContent === '{guest}')\
+         ?.querySelector('path').getAttribute('d').split(' ').at(-1)"
+    );
+    Some(100.0 - browser.value(&script).unwrap().as_str()?.parse::<f64>().ok()?)
+}
+
+#[test]
+fn live_the_page_shows_guests_and_undoes_decisions() {
+    let stage = stage!();
+    if !can_browse() {
+        return;
+    }
+    tell_polkit(&stage);
+    let untouched = stage.knobs();
+    // Keep the daemon from retrying the undone decision during the test.
+    let config = endless_trial().config.replace("after_command_ms = 0", "after_command_ms = 600000");
+    let trimtab = stage.daemon(Start { config, ..Start::mode("enforce") });
+    let open = trimtab.open_trial();
+
+    let mut browser = Browser::open(stage.host, "root").unwrap();
+    browser.reads(&["writer", "burner1", "burner2", "on trial", &open.why]).unwrap();
+    browser.click(&format!("[aria-label='Undo decision {}']", open.id)).unwrap();
+    browser.reads(&[&format!("Decision {} is undone", open.id), "taken back"]).unwrap();
+    assert_eq!(stage.unlike(&untouched), NONE);
+
+    browser.click(".guests li:last-child summary").unwrap();
+    browser.reads(&["CPU time, in CPUs", "in I/O threads", "waiting"]).unwrap();
+
+    // Idling both burners must raise the writer's graph. First wait for the trial's effect to wear off.
+    let slow = wait_for("the end of the writer's line, low", SOON, || {
+        let now = speed(&mut browser, "writer");
+        now.filter(|now| *now < 65.0).ok_or_else(|| format!("{now:?} %"))
+    });
+    let slow = slow.unwrap();
+    stage.burners.iter().for_each(|burner| burner.load("idle").unwrap());
+    let faster = wait_for("a faster writer", SOON, || {
+        let now = speed(&mut browser, "writer");
+        if now.is_some_and(|now| now >= slow + 10.0) {
+            Ok(())
+        } else {
+            Err(format!("{slow} %, then {now:?} %"))
+        }
+    });
+    stage.burners.iter().for_each(|burner| burner.load("cpu:2").unwrap());
+    faster.unwrap();
+
+    browser.click(".toggle button:first-child").unwrap();
+    browser.reads(&["Change the mode to Observe?"]).unwrap();
+    browser.click("dialog .primary").unwrap();
+    browser.reads(&["The mode is Observe now", "it changes nothing"]).unwrap();
+    assert_eq!(trimtab.status().unwrap().mode, "observe");
+
+    oddly_named(stage.host).unwrap();
+    let odd = odd_name().replace('\u{7f}', "\\u{7f}").replace('\u{202e}', "\\u{202e}");
+    browser.reads(&[&odd]).unwrap();
+
+    browser.value(AXE).unwrap();
+    let found = browser
+        .value("axe.run().then(all => all.violations.map(one => [one.impact, one.help, one.nodes[0].html]))")
+        .unwrap();
+    assert_eq!(found, Value::Array(Vec::new()));
+    assert_eq!(browser.complaints().unwrap(), [Value::Null; 0]);
+    drop(browser);
+
+    let mut browser = Browser::open(stage.host, "nobody").unwrap();
+    browser.reads(&["writer", "You may look, but not change anything"]).unwrap();
+    assert_eq!(browser.value("document.querySelectorAll('.toggle button:disabled').length").unwrap(), 2);
+    stage.host.virsh(&[&format!("destroy '{}'", odd_name())]).unwrap();
+    trimtab.stop().unwrap();
+    browser.reads(&["trimtabd does not run"]).unwrap();
+    assert_eq!(browser.complaints().unwrap(), [Value::Null; 0]);
+}

@@ -1,0 +1,56 @@
+//! Guests as people have them leave a host whole, or stay and say why; and every move ends. The cases mostly wait, so several
+//! run at a time, each on a pair of real hosts that an earlier one has left.
+
+mod belongings;
+mod disks;
+mod ends;
+
+use std::sync::Mutex;
+use trimtab_tests::can_run;
+use trimtab_tests::scenario::disks::{Evacuation, Hosts, Scribe};
+
+/// Runs a case on hosts without guests, with this `cluster.disks`. The hosts of a case that fails are not used again.
+fn with_hosts(disks: &str, case: impl FnOnce(&Hosts)) {
+    struct ShowLogs<'a>(&'a Hosts);
+    impl Drop for ShowLogs<'_> {
+        fn drop(&mut self) {
+            if std::thread::panicking() {
+                println!("{}", self.0.logs());
+            }
+        }
+    }
+    static IDLE: Mutex<Vec<Hosts>> = Mutex::new(Vec::new());
+    if !can_run(std::any::type_name_of_val(&case)) {
+        return;
+    }
+    let idle = IDLE.lock().unwrap().pop();
+    let hosts = idle.unwrap_or_else(|| Hosts::new().unwrap());
+    hosts.reset(disks, "").unwrap();
+    case(ShowLogs(&hosts).0);
+    IDLE.lock().unwrap().push(hosts);
+}
+
+/// Starts a guest on the first host, and returns what its disks held before.
+fn start(hosts: &Hosts, guest: &Scribe) -> Vec<Vec<u8>> {
+    hosts.define(0, guest).unwrap();
+    let before = hosts.contents(0, &guest.name).unwrap();
+    hosts.host(0).virsh(&[&format!("start {}", guest.name)]).unwrap();
+    before
+}
+
+/// Evacuates a host, which these guests must leave.
+#[track_caller]
+fn leave(hosts: &Hosts, host: usize, guests: &[&str]) -> Evacuation {
+    let told = hosts.evacuate(host).unwrap();
+    for guest in guests {
+        assert_eq!((hosts.place(guest).unwrap(), told.reason(guest)), (1 - host, None), "{guest}: {told:?}");
+    }
+    told
+}
+
+/// Asserts that a guest has stayed on the first host, for a reason with these words.
+#[track_caller]
+fn has_stayed(hosts: &Hosts, told: &Evacuation, guest: &str, words: &str) {
+    assert_eq!(hosts.place(guest).unwrap(), 0, "{guest}: {told:?}");
+    assert!(told.reason(guest).is_some_and(|why| why.contains(words)), "{guest}, {words}: {told:?}");
+}

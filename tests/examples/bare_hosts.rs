@@ -7,16 +7,16 @@ use std::error::Error;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, ExitCode};
-use trimtab_tests::{GuestSpec, Options, Testbed};
+use trimtab_tests::{GuestSpec, Site};
 
 fn main() -> Result<ExitCode, Box<dyn Error>> {
     let mut words = std::env::args_os().skip(1);
     let program = words.next().ok_or("usage: bare_hosts COMMAND")?;
-    let testbed = Testbed::new(Options::systemd(2))?;
-    let _guests = testbed.host(0).guests(&[GuestSpec::new("web").vcpus(1)])?;
-    let (work, programs) = (testbed.work().display(), testbed.work().join("bin"));
+    let site = Site::of(2).systemd().start()?;
+    let _guests = site.host(0).guests(&[GuestSpec::new("web").vcpus(1)])?;
+    let (work, programs) = (site.work().display(), site.work().join("bin"));
     fs::create_dir_all(&programs)?;
-    for host in testbed.hosts() {
+    for host in site.hosts() {
         let (file, dir, init) = (programs.join(host.name()), host.dir().display(), host.init_pid());
         fs::write(&file, format!("#!/bin/sh\nexec sh {work}/scripts/enter.sh {dir} {init} \"$@\"\n"))?;
         fs::set_permissions(&file, fs::Permissions::from_mode(0o755))?;
@@ -27,6 +27,6 @@ fn main() -> Result<ExitCode, Box<dyn Error>> {
         .env("PATH", path)
         .env("SHARED", format!("{work}/shared"))
         .status()?;
-    testbed.down()?;
+    site.down()?;
     Ok(if status.success() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -2,8 +2,9 @@
 //!
 //! Chromium is driven through its debugging pipe, with NUL-terminated JSON messages. This module knows nothing about the page's content.
 
+use crate::outcome::{can_run, only_with, skip};
 use crate::testbed::wait_for;
-use crate::{Error, Host, Process, Result, skip};
+use crate::{Error, Host, Process, Result};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
@@ -27,17 +28,19 @@ pub fn missing() -> Option<String> {
     (!missing.is_empty()).then(|| format!("{} missing: cargo xtask setup page", missing.join(" and ")))
 }
 
-/// Whether browser tests can run; if not, prints why. This is never an error on Ubuntu, whose Chromium is a snap and does not run in
-/// containers.
+/// Whether a test with a browser can run. If not, it is skipped aloud.
 ///
 /// # Panics
 /// When there is none and `TRIMTAB_REQUIRE_LIVE=1`.
 pub fn can_browse() -> bool {
+    if !can_run() {
+        return false;
+    }
     let Some(why) = missing() else { return true };
     if std::fs::read_to_string("/etc/os-release").unwrap_or_default().contains("ID=ubuntu") {
-        println!("not tried on Ubuntu: {why}");
+        only_with("a Chromium that is no snap, which does not run in containers");
     } else {
-        skip("the page in Cockpit", &why);
+        skip(&why);
     }
     false
 }

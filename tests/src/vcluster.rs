@@ -1,18 +1,12 @@
 //! Runs trimtab-vcd on testbed hosts and drives it through trimtab-vc, using only their command lines.
 
 use crate::testbed::{image::target_dir, wait_for};
-use crate::trimtab::program;
+use crate::trimtab::{PROGRAMS, program};
 use crate::{Error, Host, Process, Result};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
-
-/// Lets root own the service's name on the testbed's bus.
-const BUS_POLICY: &str = "<!DOCTYPE busconfig PUBLIC \"-//freedesktop//DTD D-BUS Bus Configuration 1.0//EN\" \
-    \"http://www.freedesktop.org/standards/dbus/1.0/busconfig.dtd\"><busconfig><policy user=\"root\">\
-    <allow own=\"org.trimtab1.vcluster\"/></policy><policy context=\"default\">\
-    <allow send_destination=\"org.trimtab1.vcluster\"/></policy></busconfig>";
 
 /// Returns an image store containing `mpi`. It is cached in the build directory until the image's scripts change.
 pub fn images() -> Result<PathBuf> {
@@ -60,11 +54,10 @@ pub struct Vcluster {
 }
 
 impl Vcluster {
-    /// Starts the service with this image store and extra `config` lines, and waits until it responds.
-    pub fn start(host: &Host, images: &Path, bus: &str, config: &str) -> Result<Self> {
-        if bus == "system" {
-            host.add_bus_policy("org.trimtab1.vcluster.conf", BUS_POLICY)?;
-        }
+    /// Starts the service as the user `trimtab-vc` with extra `config` lines, and waits until it responds. Its image store is `images` in
+    /// the host's directory.
+    pub fn start(host: &Host, bus: &str, config: &str) -> Result<Self> {
+        let images = host.dir().join("images");
         let accel = host.accel().domain_type().replace("qemu", "tcg");
         let own = CONFIG.iter().filter(|(key, _)| !config.lines().any(|line| line.starts_with(key)));
         let own: String = own.map(|(key, value)| format!("{key} = {value}\n")).collect();
@@ -72,10 +65,10 @@ impl Vcluster {
         fs::write(&file, format!("accel = '{accel}'\n{own}{config}\n"))
             .map_err(Error::io(format!("write {}", file.display())))?;
         // Each host has its own store at the same path, so that a node which moves needs its image on the target.
-        fs::create_dir_all(images).map_err(Error::io(format!("create {}", images.display())))?;
+        host.give("trimtab-vc", "755", &images)?;
         host.exec(&["ln", "-sfn", &images.to_string_lossy(), "/run/images"])?;
         let process = spawn(host, bus, None)?;
-        let vcluster = Self { host: host.clone(), bus: bus.to_owned(), images: images.to_owned(), process };
+        let vcluster = Self { host: host.clone(), bus: bus.to_owned(), images, process };
         vcluster.wait_up()?;
         Ok(vcluster)
     }
@@ -97,12 +90,11 @@ impl Vcluster {
     }
 
     fn wait_up(&self) -> Result<()> {
-        wait_for("trimtab-vcd on the bus", Duration::from_secs(30), || {
+        wait_for("trimtab-vcd on the bus", Duration::from_secs(60), || {
             if !self.process.running() {
                 return Err(format!("it ended: {}", self.log()));
             }
-            let said = self.command(&["ls"]).and_then(|mut ls| ls.output().map_err(Error::io("trimtab-vc")));
-            let said = said.map_err(|error| error.to_string())?;
+            let said = self.command(&["ls"]).output().map_err(|error| error.to_string())?;
             if said.status.success() {
                 Ok(())
             } else {
@@ -122,15 +114,15 @@ impl Vcluster {
     }
 
     /// Returns a trimtab-vc command that runs inside the host.
-    pub fn command(&self, arguments: &[&str]) -> Result<Command> {
-        let mut command = self.host.command(program("trimtab-vc")?);
+    pub fn command(&self, arguments: &[&str]) -> Command {
+        let mut command = self.host.command(format!("{PROGRAMS}/trimtab-vc"));
         command.args(["--bus", &self.bus]).args(arguments);
-        Ok(command)
+        command
     }
 
     /// Returns a trimtab-vc command line for a shell inside the host.
-    pub fn inner(&self, arguments: &[&str]) -> Result<String> {
-        Ok(format!("{} --bus {} {}", program("trimtab-vc")?.display(), self.bus, arguments.join(" ")))
+    pub fn inner(&self, arguments: &[&str]) -> String {
+        format!("{PROGRAMS}/trimtab-vc --bus {} {}", self.bus, arguments.join(" "))
     }
 
     /// Its log.
@@ -162,7 +154,9 @@ impl Vcluster {
 
 /// Spawns trimtab-vcd, with `library` in `LD_PRELOAD`.
 fn spawn(host: &Host, bus: &str, library: Option<String>) -> Result<Process> {
-    let mut command = host.command(program("trimtab-vcd")?);
+    host.give("trimtab-vc", "755", &host.dir().join("clusters"))?;
+    host.give("trimtab-vc", "711", Path::new("/run/trimtab-vc"))?;
+    let mut command = host.command_as("trimtab-vc", None, &format!("{PROGRAMS}/trimtab-vcd"));
     command
         .envs(library.map(|library| ("LD_PRELOAD", library)))
         .args(["--bus", bus, "--config"])

@@ -6,9 +6,10 @@ use clap::{Parser, Subcommand, ValueEnum};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use trimtab_tests::scenario::{
-    balance, bench, cluster, demo, disks, exit_status, finish, hosts, lab, machines, moved, shares, still,
-    turns, vcluster,
+    balance, bench, cluster, demo, disks, exit_status, finish, hosts, machines, moved, shares, turns,
+    vcluster,
 };
+use trimtab_tests::site::containers;
 use trimtab_tests::{Testbed, testbed};
 
 /// Scenarios on a private, real libvirt host.
@@ -48,19 +49,13 @@ enum Command {
         #[arg(long, value_name = "FILE")]
         json: Option<PathBuf>,
     },
-    /// Inject faults while a guest moves between two hosts, and check that it survives
-    Faults {
-        /// Write the results to FILE as [{"name","value","bound","unit","pass"}]
-        #[arg(long, value_name = "FILE")]
-        json: Option<PathBuf>,
-    },
     /// Move guests between two hosts, and compare actual with predicted times
     Moves {
         /// Write the results to FILE as [{"name","value","bound","unit","pass"}]
         #[arg(long, value_name = "FILE")]
         json: Option<PathBuf>,
     },
-    /// Evacuate 100 random pairs of hosts, and check that nobody loses data
+    /// Evacuate 100 random pairs of hosts, and count the guests that move
     Disks {
         /// Write the results to FILE as [{"name","value","bound","unit","pass"}]
         #[arg(long, value_name = "FILE")]
@@ -69,7 +64,7 @@ enum Command {
         #[arg(long, default_value_t = 0, value_name = "N")]
         first: u32,
     },
-    /// Benchmark virtual clusters: time to a job's output, image distribution, cleanup after faults
+    /// Benchmark virtual clusters: time to a job's output, image distribution, parking
     Vcluster {
         /// Write the results to FILE as [{"name","value","bound","unit","pass"}]
         #[arg(long, value_name = "FILE")]
@@ -78,20 +73,8 @@ enum Command {
         #[arg(long, value_enum, value_name = "PART")]
         part: Vec<vcluster::Part>,
     },
-    /// Inject faults into trimtab-lab experiments, and check that `resume` completes them and cleans up
-    Lab {
-        /// Write the results to FILE as [{"name","value","bound","unit","pass"}]
-        #[arg(long, value_name = "FILE")]
-        json: Option<PathBuf>,
-    },
-    /// Load one of two hosts until a guest moves, then check that no needless moves follow
+    /// Load one of two hosts until a guest moves, and measure the gain
     Balance {
-        /// Write the results to FILE as [{"name","value","bound","unit","pass"}]
-        #[arg(long, value_name = "FILE")]
-        json: Option<PathBuf>,
-    },
-    /// Check that no guest moves when there is nothing to gain
-    Still {
         /// Write the results to FILE as [{"name","value","bound","unit","pass"}]
         #[arg(long, value_name = "FILE")]
         json: Option<PathBuf>,
@@ -108,13 +91,7 @@ enum Command {
         #[arg(long, value_name = "FILE")]
         json: Option<PathBuf>,
     },
-    /// Have one of three hosts go off and be woken, ten times
-    Power {
-        /// Write the results to FILE as [{"name","value","bound","unit","pass"}]
-        #[arg(long, value_name = "FILE")]
-        json: Option<PathBuf>,
-    },
-    /// Proxy libvirt's RPC and disrupt a migration's Finish call (used by `faults`)
+    /// Proxy libvirt's RPC and disrupt a migration's Finish call (used by tests)
     #[command(hide = true)]
     Finish {
         /// Address of the target's libvirtd
@@ -171,7 +148,7 @@ fn main() -> ExitCode {
         return finish::serve(target, order).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
     }
     if let Command::Nodes { hollow } = &cli.command {
-        return vcluster::serve(*hollow).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
+        return containers::serve(*hollow).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
     }
     if let Err(missing) = Testbed::available() {
         eprintln!("error: {missing}");
@@ -196,13 +173,9 @@ fn main() -> ExitCode {
         Command::Hosts { command, clusters } => hosts::run(command, *clusters).map(|status| status.success()),
         Command::Cluster { json } => cluster::run(json.as_deref()),
         Command::Vcluster { json, part } => vcluster::run(json.as_deref(), part),
-        Command::Lab { json } => lab::run(json.as_deref()),
         Command::Balance { json } => balance::bench(json.as_deref()),
         Command::Health { json } => machines::health::bench(json.as_deref()),
         Command::HealthCost { json } => machines::health::cost(json.as_deref()),
-        Command::Power { json } => machines::power::bench(json.as_deref()),
-        Command::Still { json } => still::run(json.as_deref()),
-        Command::Faults { json } => moved::faults(json.as_deref()),
         Command::Moves { json } => moved::moves(json.as_deref()),
         Command::Disks { json, first } => disks::random::bench((*first).into(), json.as_deref()),
         Command::Stranger { .. } | Command::Finish { .. } | Command::Nodes { .. } => Ok(true),

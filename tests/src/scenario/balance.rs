@@ -1,11 +1,12 @@
 //! The `balance` demo and benchmark: four busy guests start on one of two single-CPU hosts, and Trimtab chooses one to move.
 
 use super::bench::{Bound, Sheet, finish};
-use super::moves::{Cluster, Disks, Move, moving};
+use super::moves::{SHARED, moving};
 use super::progress::Progress;
 use super::{Result, ScenarioError, report, times};
 use crate::testbed::proc;
-use crate::{Guest, GuestSpec, Options};
+use crate::trimtab::Move;
+use crate::{Guest, GuestSpec, Site};
 use serde::Serialize;
 use std::fmt::Write;
 use std::path::Path;
@@ -26,8 +27,8 @@ const WINDOW: f64 = 30.0;
 const MORE: f64 = 1.3;
 /// Timeout for the first move.
 const PATIENCE: Duration = Duration::from_secs(200);
-/// How long the benchmark watches for needless further moves. The demo stops after `WINDOW`.
-const QUIET: Duration = Duration::from_secs(600);
+/// How long it takes after a move to measure its gain.
+const MEASURED: Duration = Duration::from_secs(WINDOW as u64 + 4);
 
 /// The result of a run.
 #[derive(Debug, Serialize)]
@@ -44,7 +45,7 @@ struct Balance {
 
 /// The cluster, and the history of its guests' CPU time.
 struct Watched {
-    cluster: Cluster,
+    site: Site,
     guests: Vec<Guest>,
     begin: Instant,
     begun: f64,
@@ -57,11 +58,9 @@ struct Watched {
 impl Watched {
     fn start(progress: &Progress) -> Result<Self> {
         progress.step("starting two private libvirt hosts with a CPU each");
-        let mut options = Options::plain(2);
-        for (at, host) in options.hosts.iter_mut().enumerate() {
-            host.cpus = Some(CpuSet::from_iter([at as u32]));
-        }
-        let cluster = Cluster::with(options, Disks::Shared, CONFIG)?;
+        let mut cpus = 0..;
+        let hosts = Site::of(2).each(|host| host.cpus = cpus.next().map(|cpu| CpuSet::from_iter([cpu])));
+        let site = hosts.cluster(&[SHARED, CONFIG].concat()).start()?;
         progress.step("booting four guests on one of them");
         let spec = |n: usize| GuestSpec {
             name: format!("guest{}", n + 1),
@@ -70,10 +69,10 @@ impl Watched {
             ..moving("cpu:1")
         };
         let specs: Vec<GuestSpec> = (0..GUESTS).map(spec).collect();
-        let guests = cluster.host(0).guests(&specs)?;
+        let guests = site.host(0).guests(&specs)?;
         let begun = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0.0, |t| t.as_secs_f64());
         let last = vec![(0, 0.0); GUESTS];
-        Ok(Self { cluster, guests, begin: Instant::now(), begun, seen: Vec::new(), last })
+        Ok(Self { site, guests, begin: Instant::now(), begun, seen: Vec::new(), last })
     }
 
     /// Samples all guests on whichever host they run. The interval in which a guest changes hosts counts as zero.
@@ -81,7 +80,7 @@ impl Watched {
         let mut used = self.seen.last().map_or_else(|| vec![0.0; GUESTS], |(_, used)| used.clone());
         for (n, guest) in self.guests.iter().enumerate() {
             let on = |at: usize| {
-                let pid = guest.on(self.cluster.host(at)).qemu_pid().ok()?;
+                let pid = guest.on(self.site.host(at)).qemu_pid().ok()?;
                 Some((pid, proc::cpu_s(pid)?))
             };
             // During a move both processes exist, but the new one has hardly run.
@@ -112,7 +111,7 @@ impl Watched {
             std::thread::sleep(RHYTHM);
             self.look();
             let now = self.begin.elapsed().as_secs_f64();
-            moves = self.cluster.moves(0)?;
+            moves = self.site.daemons[0].moves()?;
             if !moves.is_empty() {
                 first.get_or_insert(now);
             }
@@ -170,11 +169,11 @@ impl Watched {
 pub fn run(json: Option<&Path>, report_file: &Path) -> Result<bool> {
     let progress = Progress::new(Duration::from_secs(170));
     let mut watched = Watched::start(&progress)?;
-    let came = watched.balance(&progress, Duration::from_secs_f64(WINDOW + 4.0))?;
+    let came = watched.balance(&progress, MEASURED)?;
     let Some((balance, moves)) = came else {
-        let plan = watched.cluster.daemon(0).ctl(&["plan"])?;
+        let plan = watched.site.daemons[0].ctl(&["plan"])?;
         progress.say(&format!("\nNo gain: no guest has moved within {} s.\n{plan}", PATIENCE.as_secs()));
-        watched.cluster.down()?;
+        watched.site.down()?;
         return Ok(false);
     };
     let Balance { before, after, settled_s, .. } = balance;
@@ -187,7 +186,7 @@ pub fn run(json: Option<&Path>, report_file: &Path) -> Result<bool> {
     }
     let gained = after >= MORE * before;
     if !gained {
-        let plan = watched.cluster.daemon(0).ctl(&["plan"])?;
+        let plan = watched.site.daemons[0].ctl(&["plan"])?;
         let _ = write!(text, "\nNo gain: that should be at least {MORE} times as much.\n{plan}");
     }
     let blocks = vec![Block::Text(text.clone()), Block::Chart(watched.chart(&moves))];
@@ -198,38 +197,44 @@ pub fn run(json: Option<&Path>, report_file: &Path) -> Result<bool> {
         report::write(file, &(text + "\n"))?;
     }
     report::write(report_file, &page.html())?;
-    watched.cluster.down()?;
+    watched.site.down()?;
     progress.say(&format!("\n{text}\n\nReport: {}", report_file.display()));
     Ok(gained)
 }
 
 const GAIN: &str = "4 busy guests on one of 2 hosts with a CPU each: guests' CPU after / before";
 const SETTLED: &str = "the same: from the first load to the last move";
-const LATER: &str = "the same: moves in the next 10 min";
+
+/// Runs the scenario until `quiet` after the move.
+fn measure(progress: &Progress, quiet: Duration) -> Result<Balance> {
+    let mut watched = Watched::start(progress)?;
+    let moved = watched.balance(progress, quiet)?;
+    let (balance, moves) =
+        moved.ok_or_else(|| ScenarioError::Failed(format!("no guest has moved\n{}", watched.site.logs())))?;
+    for it in moves {
+        progress.say(&format!("  {}: {it}", it.began));
+    }
+    watched.site.down()?;
+    Ok(balance)
+}
+
+/// Counts the moves that begin within `quiet` after the hosts are balanced.
+pub fn later_moves(quiet: Duration) -> Result<usize> {
+    Ok(measure(&Progress::new(PATIENCE + quiet), quiet)?.later)
+}
 
 /// Runs the benchmark. Returns whether all bounds are met.
 pub fn bench(json: Option<&Path>) -> Result<bool> {
-    let progress = Progress::new(Duration::from_secs(800));
-    let mut sheet = Sheet::default()
-        .with(GAIN, Bound::AtLeast(1.8), "x")
-        .figure("balance.gain", GAIN)
-        .with(SETTLED, Bound::AtMost(180.0), "s")
-        .with(LATER, Bound::AtMost(0.0), "");
-    let mut measure = || -> Result<()> {
-        let mut watched = Watched::start(&progress)?;
-        let moved = watched.balance(&progress, QUIET)?;
-        let (balance, moves) = moved.ok_or_else(|| {
-            let log = watched.cluster.daemon(0).log();
-            ScenarioError::Failed(format!("no guest has moved\n{log}"))
-        })?;
-        for it in moves {
-            progress.say(&format!("  {}: {it}", it.began));
-        }
+    let progress = Progress::new(Duration::from_secs(170));
+    let mut sheet = Sheet::default().with(GAIN, Bound::AtLeast(1.8), "x").figure("balance.gain", GAIN).with(
+        SETTLED,
+        Bound::AtMost(180.0),
+        "s",
+    );
+    let balance = measure(&progress, MEASURED);
+    if let Ok(balance) = &balance {
         sheet.fill(GAIN, Some(balance.after / balance.before));
         sheet.fill(SETTLED, Some(balance.settled_s));
-        sheet.fill(LATER, Some(balance.later as f64));
-        watched.cluster.down()
-    };
-    let failed = measure().err();
-    finish(&progress, &sheet, failed.as_ref(), json)
+    }
+    finish(&progress, &sheet, balance.err().as_ref(), json)
 }

@@ -6,8 +6,8 @@ use super::Result;
 use super::bench::{Bound, Sheet, finish};
 use super::progress::Progress;
 use crate::testbed::{proc, wait_for};
-use crate::trimtab::{Start, Trimtab, link, program};
-use crate::{Error, Host, Options, Process, Testbed};
+use crate::trimtab::{Start, Trimtab, link, program, state_dir};
+use crate::{Error, Host, Process, Site};
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -60,100 +60,88 @@ pub fn run(json: Option<&Path>) -> Result<bool> {
 
 fn measure(progress: &Progress, sheet: &mut Sheet) -> Result<()> {
     progress.step("starting three private libvirt hosts");
-    let testbed = Testbed::new(Options::plain(3))?;
-    let links: Vec<Process> = testbed.hosts().iter().map(link).collect::<Result<_, _>>()?;
-    let mut members = testbed.hosts().iter().map(Member::start).collect::<Result<Vec<_>>>()?;
+    let site = Site::of(3).start()?;
+    let links: Vec<Process> = site.hosts().iter().map(link).collect::<Result<_, _>>()?;
+    let mut members = site.hosts().iter().map(start).collect::<Result<Vec<_>>>()?;
     progress.step("three idle hosts without a cluster");
     let alone = costs(&members)?;
-    members[0].trimtab.ctl(&["cluster", "init", "--address", &members[0].host.address()])?;
-    let key = testbed.host(0).dir().join("trimtab-state/cluster.key");
-    let key = key.to_string_lossy();
-    let join = ["cluster", "join", "hosta", "--key", &key];
-    members[1].trimtab.ctl(&join)?;
+    members[0].ctl(&["cluster", "init", "--address", &site.host(0).address()])?;
+    members[1].join(&members[0])?;
     let mut joins = Vec::new();
     for round in 1..=ROUNDS {
         progress.step(format!("join {round} of {ROUNDS}"));
         let begin = Instant::now();
-        members[2].trimtab.ctl(&join)?;
+        members[2].join(&members[0])?;
         joins.push(until(&members, &[2, 2, 2], begin)?);
         if round < ROUNDS {
-            members[2].trimtab.ctl(&["cluster", "leave"])?;
+            members[2].ctl(&["cluster", "leave"])?;
             until(&members, &[1, 1, 0], begin)?;
         }
     }
     sheet.fill(JOIN, worst(&joins));
     progress.step("three idle hosts in a cluster");
     std::thread::sleep(Duration::from_secs(10));
-    let sent = members.iter().skip(1).map(Member::sent).collect::<Result<Vec<_>>>()?;
+    let sent = site.hosts()[1..].iter().map(bytes_sent).collect::<Result<Vec<_>>>()?;
     let begin = Instant::now();
     let together = costs(&members)?;
     let seconds = begin.elapsed().as_secs_f64();
     let more: f64 = together.iter().zip(&alone).map(|(now, before)| now - before).sum();
     sheet.fill(CPU, Some(more / members.len() as f64));
-    let now = members.iter().skip(1).map(Member::sent).collect::<Result<Vec<_>>>()?;
+    let now = site.hosts()[1..].iter().map(bytes_sent).collect::<Result<Vec<_>>>()?;
     let rates = now.iter().zip(sent).map(|(now, before)| (now - before) / seconds / 1000.0);
     sheet.fill(TRAFFIC, rates.max_by(f64::total_cmp));
     sheet.fill(KILL, worst(&kills(progress, &mut members)?));
     sheet.fill(WHOLE, worst(&cuts(progress, &members)?));
     flood(progress, &members, sheet)?;
     drop(members);
-    sheet.fill(DEAD_CPU, Some(dead(progress, testbed.host(1))? - alone[1]));
+    sheet.fill(DEAD_CPU, Some(dead(progress, site.host(1))? - alone[1]));
     drop(links);
-    Ok(testbed.down()?)
+    Ok(site.down()?)
 }
 
-/// One host's daemon.
-struct Member {
-    host: Host,
-    trimtab: Trimtab,
+fn start(host: &Host) -> Result<Trimtab> {
+    Ok(Trimtab::start(host, &Start::mode("observe"))?)
 }
 
-impl Member {
-    fn start(host: &Host) -> Result<Self> {
-        Ok(Self { host: host.clone(), trimtab: Trimtab::start(host, &Start::mode("observe"))? })
-    }
+/// The processes of a daemon and its link.
+fn processes(daemon: &Trimtab) -> impl Iterator<Item = i32> {
+    std::iter::once(daemon.process().pid()).chain(daemon.host().processes("trimtab-link"))
+}
 
-    /// Number of peers that it sees.
-    fn others(&self) -> Result<usize> {
-        let peers: Vec<Value> = self.trimtab.json(&["cluster", "peers"])?;
-        Ok(peers.len())
-    }
+/// CPU time of a daemon and its link, in seconds.
+fn cpu_s(daemon: &Trimtab) -> f64 {
+    processes(daemon).filter_map(proc::threads_cpu_s).sum()
+}
 
-    /// CPU time of the daemon and its link, in seconds.
-    fn cpu_s(&self) -> f64 {
-        let links = self.host.processes("trimtab-link");
-        let all = std::iter::once(self.trimtab.process().pid()).chain(links);
-        all.filter_map(proc::threads_cpu_s).sum()
-    }
+/// Resident memory of a daemon and its link, in MiB.
+fn rss_mib(daemon: &Trimtab) -> f64 {
+    processes(daemon).filter_map(proc::rss_kib).sum::<u64>() as f64 / 1024.0
+}
 
-    /// Resident memory of the daemon and its link, in MiB.
-    fn rss_mib(&self) -> f64 {
-        let links = self.host.processes("trimtab-link");
-        let all = std::iter::once(self.trimtab.process().pid()).chain(links);
-        all.filter_map(proc::rss_kib).sum::<u64>() as f64 / 1024.0
-    }
+/// Number of peers that a daemon sees.
+fn peers(daemon: &Trimtab) -> Result<usize> {
+    Ok(daemon.json::<Vec<Value>>(&["cluster", "peers"])?.len())
+}
 
-    /// Bytes sent, including headers. Not valid for the first host, which forwards the others' traffic.
-    fn sent(&self) -> Result<f64> {
-        let text = self.host.exec(&["cat", "/sys/class/net/up0/statistics/tx_bytes"])?;
-        text.trim().parse().map_err(|_| Error::Answer(text).into())
-    }
+/// Bytes that a host has sent, including headers. Not valid for the first host, which forwards the others' traffic.
+fn bytes_sent(host: &Host) -> Result<f64> {
+    let text = host.exec(&["cat", "/sys/class/net/up0/statistics/tx_bytes"])?;
+    text.trim().parse().map_err(|_| Error::Answer(text).into())
 }
 
 /// Measures each member's CPU use, in per cent of a core.
-fn costs(members: &[Member]) -> Result<Vec<f64>> {
+fn costs(members: &[Trimtab]) -> Result<Vec<f64>> {
     std::thread::sleep(Duration::from_secs(5));
-    let (before, begin): (Vec<f64>, _) = (members.iter().map(Member::cpu_s).collect(), Instant::now());
+    let (before, begin): (Vec<f64>, _) = (members.iter().map(cpu_s).collect(), Instant::now());
     std::thread::sleep(WATCH);
     let seconds = begin.elapsed().as_secs_f64();
-    Ok(members.iter().zip(before).map(|(it, before)| 100.0 * (it.cpu_s() - before) / seconds).collect())
+    Ok(members.iter().zip(before).map(|(it, before)| 100.0 * (cpu_s(it) - before) / seconds).collect())
 }
 
 /// Waits until member `i` sees `others[i]` peers. Returns the seconds since `begin`.
-fn until(members: &[Member], others: &[usize], begin: Instant) -> Result<f64> {
+fn until(members: &[Trimtab], others: &[usize], begin: Instant) -> Result<f64> {
     wait_for(&format!("{others:?} others"), Duration::from_secs(120), || {
-        let seen =
-            members.iter().map(Member::others).collect::<Result<Vec<_>>>().map_err(|e| e.to_string())?;
+        let seen = members.iter().map(peers).collect::<Result<Vec<_>>>().map_err(|e| e.to_string())?;
         if seen == others { Ok(()) } else { Err(format!("{seen:?}")) }
     })?;
     Ok(begin.elapsed().as_secs_f64())
@@ -163,44 +151,43 @@ fn worst(times: &[f64]) -> Option<f64> {
     times.iter().copied().max_by(f64::total_cmp)
 }
 
-fn kills(progress: &Progress, members: &mut Vec<Member>) -> Result<Vec<f64>> {
+fn kills(progress: &Progress, members: &mut [Trimtab]) -> Result<Vec<f64>> {
     let mut times = Vec::new();
     for round in 1..=ROUNDS {
         progress.step(format!("kill {round} of {ROUNDS}"));
-        let Some(mut last) = members.pop() else { break };
         let begin = Instant::now();
-        last.trimtab.process_mut().kill()?;
-        times.push(until(members, &[1, 1], begin)?);
-        members.push(Member::start(&last.host)?);
+        members[2].process_mut().kill()?;
+        times.push(until(&members[..2], &[1, 1], begin)?);
+        members[2].restart()?;
         until(members, &[2, 2, 2], begin)?;
     }
     Ok(times)
 }
 
-fn cuts(progress: &Progress, members: &[Member]) -> Result<Vec<f64>> {
+fn cuts(progress: &Progress, members: &[Trimtab]) -> Result<Vec<f64>> {
     let mut times = Vec::new();
     for round in 1..=ROUNDS {
         progress.step(format!("cut {round} of {ROUNDS}"));
-        members[2].host.cut()?;
+        members[2].host().cut()?;
         std::thread::sleep(CUT);
         let begin = Instant::now();
-        members[2].host.mend()?;
+        members[2].host().mend()?;
         times.push(until(members, &[2, 2, 2], begin)?);
     }
     Ok(times)
 }
 
 /// Floods the first host with unauthenticated frames from the third.
-fn flood(progress: &Progress, members: &[Member], sheet: &mut Sheet) -> Result<()> {
+fn flood(progress: &Progress, members: &[Trimtab], sheet: &mut Sheet) -> Result<()> {
     progress.step("frames from a stranger");
     let victim = &members[0];
-    let mut stranger = members[2].host.command(program("trimtab-scenario")?);
-    stranger.args(["stranger", &format!("{}:7246", victim.host.address())]);
-    let (cpu, rss, begin) = (victim.cpu_s(), victim.rss_mib(), Instant::now());
+    let mut stranger = members[2].host().command(program("trimtab-scenario")?);
+    stranger.args(["stranger", &format!("{}:7246", victim.host().address())]);
+    let (cpu, rss, begin) = (cpu_s(victim), rss_mib(victim), Instant::now());
     let said = stranger.output().map_err(Error::io("start the stranger"))?;
     let seconds = begin.elapsed().as_secs_f64();
-    sheet.fill(FLOOD_CPU, Some(100.0 * (victim.cpu_s() - cpu) / seconds));
-    sheet.fill(FLOOD_RSS, Some(victim.rss_mib() - rss));
+    sheet.fill(FLOOD_CPU, Some(100.0 * (cpu_s(victim) - cpu) / seconds));
+    sheet.fill(FLOOD_RSS, Some(rss_mib(victim) - rss));
     progress.say(&format!("  the stranger: {}", String::from_utf8_lossy(&said.stdout).trim()));
     Ok(())
 }
@@ -208,7 +195,7 @@ fn flood(progress: &Progress, members: &[Member], sheet: &mut Sheet) -> Result<(
 /// Measures the CPU use of a host whose known peers are all dead.
 fn dead(progress: &Progress, host: &Host) -> Result<f64> {
     progress.step("a host that knows 100 others, all of them dead");
-    let file = host.dir().join("trimtab-state/cluster.toml");
+    let file = state_dir(host).join("cluster.toml");
     let read =
         |file: &Path| std::fs::read_to_string(file).map_err(Error::io(format!("read {}", file.display())));
     let text = read(&file)?;
@@ -216,7 +203,7 @@ fn dead(progress: &Progress, host: &Host) -> Result<f64> {
     let places: Vec<String> = (0..DEAD).map(|n| format!("\"10.77.0.{}:7246\"", 100 + n)).collect();
     std::fs::write(&file, format!("{own}\nknown = [{}]\n", places.join(", ")))
         .map_err(Error::io(format!("write {}", file.display())))?;
-    let member = Member::start(host)?;
+    let member = start(host)?;
     Ok(costs(&[member])?[0])
 }
 

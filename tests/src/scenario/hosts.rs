@@ -3,11 +3,9 @@
 //! The command has `node` on its path: `node hosta` opens a shell on that host, and `node a1` in that guest. The experiments in
 //! lab/examples/ use it in place of ssh.
 
-use super::vcluster::{Nodes, Pair};
 use super::{Result, ScenarioError};
 use crate::trimtab::{Start, Trimtab};
-use crate::vcluster::images;
-use crate::{Disk, Error, GuestSpec, Host, Options, Place, Testbed};
+use crate::{Disk, Error, GuestSpec, Host, Nodes, Place, Site};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, ExitStatus};
@@ -17,27 +15,25 @@ const PORT: u16 = 7;
 /// Each host's guests, with the last octet of their addresses.
 const GUESTS: [&[(&str, u32)]; 2] = [&[("a1", 101), ("a2", 102), ("a3", 103)], &[("b1", 111)]];
 
-/// The running hosts, which are shut down on drop.
-pub(super) struct Hosts {
-    _services: Option<Pair>,
+/// A site whose hosts and guests a command reaches with `node`.
+pub struct Hosts {
     _daemons: Vec<Trimtab>,
-    pub(super) testbed: Testbed,
+    /// The site.
+    pub site: Site,
     /// `PATH` for commands that use the hosts.
     path: String,
 }
 
 impl Hosts {
     /// Starts the hosts; with `clusters`, they run trimtab-vcd instead of guests.
-    pub(super) fn start(clusters: bool) -> Result<Self> {
-        let testbed = Testbed::new(Options::plain(GUESTS.len()))?;
-        let programs = testbed.work().join("bin");
+    pub fn start(clusters: bool) -> Result<Self> {
+        let (builder, config) =
+            (Site::of(GUESTS.len()), "[quota]\nurgent_nodes = 8\n[park]\ndir = '$WORK/parked'");
+        let site = if clusters { builder.vcd(Nodes::Guests, config) } else { builder }.start()?;
+        let programs = site.work().join("bin");
         std::fs::create_dir_all(&programs).map_err(Error::io("make a directory"))?;
         let (mut cases, mut daemons) = (String::new(), Vec::new());
-        let config =
-            format!("[quota]\nurgent_nodes = 8\n[park]\ndir = '{}/parked'", testbed.work().display());
-        let services =
-            clusters.then(|| Pair::start(&testbed, &images()?, Nodes::Guests, &config)).transpose()?;
-        for (host, guests) in testbed.hosts().iter().zip(GUESTS) {
+        for (host, guests) in site.hosts().iter().zip(GUESTS) {
             let guests = if clusters { &[] } else { guests };
             if !clusters {
                 host.guests(&guests.iter().map(spec).collect::<Vec<_>>())?;
@@ -51,17 +47,17 @@ impl Hosts {
         }
         let script = format!(
             "#!/bin/sh\nexport XDG_CACHE_HOME={}\ncase $1 in\n{cases}*) echo \"there is no $1\" >&2; exit 1 ;;\nesac\n",
-            testbed.work().display()
+            site.work().display()
         );
         write_program(&programs.join("node"), &script)?;
         let path = std::env::var("PATH").unwrap_or_default();
         let own = std::env::current_exe().ok().and_then(|exe| Some(exe.parent()?.display().to_string()));
         let path = format!("{}:{}:{path}", programs.display(), own.unwrap_or_default());
-        Ok(Self { _services: services, _daemons: daemons, testbed, path })
+        Ok(Self { _daemons: daemons, site, path })
     }
 
     /// Returns a command with `node` and Trimtab's programs on its path.
-    pub(super) fn command(&self, program: &str) -> Command {
+    pub fn command(&self, program: &str) -> Command {
         let mut command = Command::new(program);
         command.env("PATH", &self.path);
         command

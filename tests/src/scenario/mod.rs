@@ -15,7 +15,6 @@ pub mod demo;
 pub mod disks;
 pub mod finish;
 pub mod hosts;
-pub mod lab;
 pub mod machines;
 pub mod moved;
 pub mod moves;
@@ -27,17 +26,14 @@ pub mod rig;
 pub mod setting;
 pub mod shares;
 pub mod shown;
-pub mod still;
 pub mod timeline;
 pub mod times;
 pub mod turns;
 pub mod vcluster;
 pub mod writers;
 
-pub use moves::faults;
-
 /// What can go wrong in a scenario.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 pub enum ScenarioError {
     /// The testbed failed.
     #[error(transparent)]
@@ -61,6 +57,13 @@ pub enum ScenarioError {
         /// The cause.
         source: std::io::Error,
     },
+}
+
+/// As `Display`, so that a test that unwraps an error prints logs line by line.
+impl std::fmt::Debug for ScenarioError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        std::fmt::Display::fmt(self, f)
+    }
 }
 
 /// The result type of scenarios.

@@ -1,51 +1,28 @@
-//! The cluster benchmark's `faults` and `moves` parts: whether guests survive disrupted moves, and how long moves take.
+//! The cluster benchmark's `moves` part: how long moves take.
 //!
 //! trimtabd does all the moving, except in the comparison with `virsh migrate`.
 
 use super::Result;
 use super::bench::{Bound, Sheet, finish};
-use super::moves::{Cluster, Disks, Move, moving};
+use super::moves::{SHARED, migrate, moving};
 use super::progress::Progress;
 use super::times::rfc3339;
-use crate::{Guest, GuestSpec, Host, Process};
+use crate::trimtab::Move;
+use crate::{Guest, GuestSpec, Host, Process, Site};
 use std::path::Path;
 use std::time::Duration;
 use trimtab_stats::sample::median;
 
-/// Every fault is injected once in each round.
-const ROUNDS: [Disks; 3] = [Disks::Shared, Disks::Copied, Disks::Shared];
 /// Number of evacuations for the prediction error.
 const EVACUATIONS: usize = 9;
 /// Number of moves in each direction for the downtime comparison.
 const COMPARED: usize = 20;
 
-const FAULTS: &str = "moves with a fault, 20 kinds, 3 times each: guests lost, doubled or set back";
 const ERROR: &str = "36 moves of 4 mixed guests: predicted duration, median error";
 const STILL_ERROR: &str = "the same: predicted downtime, median error";
 const TOOK: &str = "the same: median duration";
 const DOWNTIME: &str = "20 moves: downtime more than by virsh migrate, difference of medians";
 const BY_HAND: &str = "20 moves by virsh migrate: downtime, median";
-
-/// Runs the `faults` part. Returns whether all bounds are met.
-pub fn faults(json: Option<&Path>) -> Result<bool> {
-    let progress = Progress::new(Duration::from_secs(1200));
-    let mut sheet = Sheet::default().with(FAULTS, Bound::AtMost(0.0), "");
-    let mut measure = || -> Result<()> {
-        let mut bad = 0;
-        for (round, disks) in ROUNDS.into_iter().enumerate() {
-            progress.step(format!("starting two private libvirt hosts, disks: {disks:?}"));
-            let mut cluster = Cluster::new(disks)?;
-            bad += cluster.all_faults(|fault| {
-                progress.step(format!("{fault:?}, {} of {}, disks: {disks:?}", round + 1, ROUNDS.len()));
-            })?;
-            cluster.down()?;
-        }
-        sheet.fill(FAULTS, Some(bad.into()));
-        Ok(())
-    };
-    let failed = measure().err();
-    finish(&progress, &sheet, failed.as_ref(), json)
-}
 
 /// Runs the `moves` part. Returns whether all bounds are met.
 pub fn moves(json: Option<&Path>) -> Result<bool> {
@@ -59,39 +36,41 @@ pub fn moves(json: Option<&Path>) -> Result<bool> {
         .with(BY_HAND, Bound::Reported, "ms");
     let mut measure = || -> Result<()> {
         progress.step("starting two private libvirt hosts");
-        let cluster = Cluster::new(Disks::Shared)?;
-        compare(&progress, &cluster, &mut sheet)?;
-        predict(&progress, &cluster, &mut sheet)?;
-        cluster.down()
+        let site = Site::of(2).cluster(SHARED).start()?;
+        compare(&progress, &site, &mut sheet)?;
+        predict(&progress, &site, &mut sheet)?;
+        Ok(site.down()?)
     };
     let failed = measure().err();
     finish(&progress, &sheet, failed.as_ref(), json)
 }
 
 /// Compares downtimes: trimtabd moves a guest to the second host, and `virsh migrate` moves it back.
-fn compare(progress: &Progress, cluster: &Cluster, sheet: &mut Sheet) -> Result<()> {
-    let (first, second) = (Events::of(cluster.host(0))?, Events::of(cluster.host(1))?);
-    let guest = cluster.guest(&moving("mem:16"))?;
+fn compare(progress: &Progress, site: &Site, sheet: &mut Sheet) -> Result<()> {
+    let (first, second) = (Events::of(site.host(0))?, Events::of(site.host(1))?);
+    let guest = site.host(0).guest(&moving("mem:16"))?;
+    guest.booted()?;
     let (mut ours, mut by_hand) = (Vec::new(), Vec::new());
     for round in 1..=COMPARED {
         progress.step(format!("there by trimtabd, back by hand, {round} of {COMPARED}"));
-        leave(cluster, 0)?;
+        leave(site, 0)?;
         ours.extend(downtime_ms(&first, &second, &guest));
         std::thread::sleep(Duration::from_secs(1));
-        let command = cluster.migrate(guest.name()).join(" ");
-        cluster.host(1).virsh(&[&command])?;
+        let command = migrate(guest.name(), "qemu+tcp://hosta/system", false);
+        site.host(1).virsh(&[&command])?;
         by_hand.extend(downtime_ms(&second, &first, &guest));
         std::thread::sleep(Duration::from_secs(1));
     }
-    let told: Vec<f64> = cluster.moves(0)?.iter().filter_map(|it| Some(1000.0 * it.downtime_s?)).collect();
+    let told: Vec<f64> =
+        site.daemons[0].moves()?.iter().filter_map(|it| Some(1000.0 * it.downtime_s?)).collect();
     progress.say(&format!("  ms, by trimtabd {ours:.0?}, which says {told:.0?}; by hand {by_hand:.0?}"));
     sheet.fill(DOWNTIME, median(&ours).zip(median(&by_hand)).map(|(ours, by_hand)| ours - by_hand));
     sheet.fill(BY_HAND, median(&by_hand));
-    Ok(cluster.host(0).virsh(&[&format!("destroy {0}; undefine {0}", guest.name())]).map(drop)?)
+    Ok(site.host(0).virsh(&[&format!("destroy {0}; undefine {0}", guest.name())]).map(drop)?)
 }
 
 /// Measures the prediction error by repeatedly evacuating guests of different sizes and loads.
-fn predict(progress: &Progress, cluster: &Cluster, sheet: &mut Sheet) -> Result<()> {
+fn predict(progress: &Progress, site: &Site, sheet: &mut Sheet) -> Result<()> {
     let kinds = [(96, "idle"), (256, "mem:100"), (384, "cpu:1"), (512, "mem:16")];
     let spec = |(n, (mem_mib, load)): (usize, &(u64, &str))| GuestSpec {
         name: format!("mixed{}", n + 1),
@@ -102,15 +81,15 @@ fn predict(progress: &Progress, cluster: &Cluster, sheet: &mut Sheet) -> Result<
         ..moving(load)
     };
     let specs: Vec<GuestSpec> = kinds.iter().enumerate().map(spec).collect();
-    cluster.host(0).guests(&specs)?;
+    site.host(0).guests(&specs)?;
     for round in 0..EVACUATIONS {
         progress.step(format!("four guests leave their host, {} of {EVACUATIONS}", round + 1));
-        leave(cluster, round % 2)?;
+        leave(site, round % 2)?;
     }
     let mut all: Vec<Move> = Vec::new();
     for (at, name) in ["hosta", "hostb"].into_iter().enumerate() {
         let mixed = |it: &Move| it.from == name && it.guest.starts_with("mixed");
-        all.extend(cluster.moves(at)?.into_iter().filter(mixed));
+        all.extend(site.daemons[at].moves()?.into_iter().filter(mixed));
     }
     all.sort_by(|a, b| a.began.cmp(&b.began));
     let line = |it: &Move| {
@@ -129,9 +108,9 @@ fn predict(progress: &Progress, cluster: &Cluster, sheet: &mut Sheet) -> Result<
 }
 
 /// Evacuates the host, then uncordons it.
-fn leave(cluster: &Cluster, at: usize) -> Result<()> {
-    cluster.daemon(at).ctl(&["evacuate", "--wait"])?;
-    Ok(cluster.daemon(at).ctl(&["uncordon"]).map(drop)?)
+fn leave(site: &Site, at: usize) -> Result<()> {
+    site.ctl(at, &["evacuate", "--wait"])?;
+    Ok(site.ctl(at, &["uncordon"]).map(drop)?)
 }
 
 /// Records a host's libvirt lifecycle events with timestamps.

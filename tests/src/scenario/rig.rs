@@ -4,7 +4,7 @@ use super::objective::{Got, Seen};
 use super::setting::{Pin, Setting};
 use super::{Result, ScenarioError};
 use crate::testbed::proc;
-use crate::{Error, Guest, GuestRates, GuestSpec, Host, Options, Testbed};
+use crate::{Error, Guest, GuestRates, GuestSpec, Host, Site};
 use std::time::{Duration, Instant};
 use trimtab_policy::topology::CpuSet;
 use trimtab_policy::trial::mean_and_error;
@@ -29,7 +29,7 @@ const FAST_DISK_MB_PER_S: f64 = 300.0;
 /// Three guests on two CPUs.
 #[derive(Debug)]
 pub struct Rig {
-    testbed: Testbed,
+    site: Site,
     guests: Vec<Guest>,
     pids: [i32; 3],
     cpus: [u32; CPUS],
@@ -91,8 +91,8 @@ impl Rig {
     /// Starts the host and the guests, idle, with these weights in their metadata.
     pub fn new(weights: [u32; 3], vcpus: [u32; 3]) -> Result<Self> {
         let [first, second] = cpus()?;
-        let testbed = two_cpus()?;
-        let disk_mb_per_s = disk_speed(testbed.host(0));
+        let site = two_cpus()?;
+        let disk_mb_per_s = disk_speed(site.host(0));
         let fast = disk_mb_per_s.is_some_and(|speed| speed >= FAST_DISK_MB_PER_S);
         let specs: Vec<GuestSpec> = (0..3)
             .map(|i| {
@@ -104,24 +104,19 @@ impl Rig {
                 }
             })
             .collect();
-        let guests = testbed.host(0).guests(&specs)?;
+        let guests = site.host(0).guests(&specs)?;
         let pids = [guests[0].qemu_pid()?, guests[1].qemu_pid()?, guests[2].qemu_pid()?];
-        let text = testbed.host(0).virsh(&["schedinfo writer"])?;
+        let text = site.host(0).virsh(&["schedinfo writer"])?;
         let base_shares = text
             .lines()
             .find_map(|line| line.strip_prefix("cpu_shares")?.split(':').nth(1)?.trim().parse().ok())
             .ok_or_else(|| Error::Guest(format!("no cpu_shares in {text}")))?;
-        Ok(Self { testbed, guests, pids, cpus: [first, second], base_shares })
+        Ok(Self { site, guests, pids, cpus: [first, second], base_shares })
     }
 
     /// The host.
     pub fn host(&self) -> &Host {
-        self.testbed.host(0)
-    }
-
-    /// The testbed.
-    pub fn testbed(&self) -> &Testbed {
-        &self.testbed
+        self.site.host(0)
     }
 
     /// Guest number `index` in the order of [`NAMES`].
@@ -250,10 +245,9 @@ fn disk_speed(host: &Host) -> Option<f64> {
     Some(f64::from(WRITES) * 65536.0 / 1e6 / elapsed.as_secs_f64())
 }
 
-/// Starts a testbed with one host, confined to two CPUs.
-pub fn two_cpus() -> Result<Testbed> {
-    let set: CpuSet = cpus()?.into_iter().collect();
-    Ok(Testbed::new(Options::plain(1).each(|host| host.cpus = Some(set.clone())))?)
+/// Starts a site of one host, confined to two CPUs.
+pub fn two_cpus() -> Result<Site> {
+    Ok(Site::of(1).cpus(&cpus()?).start()?)
 }
 
 /// The first two CPUs that this process may use.

@@ -23,14 +23,14 @@ const PLANNED: Duration = Duration::from_secs(100);
 pub fn run(json: Option<&Path>, report_file: &Path) -> Result<bool> {
     let progress = Progress::new(PLANNED);
     progress.step("starting a private libvirt host with three writers on one slow disk");
-    let testbed = rig::two_cpus()?;
-    let mut writers = Writers::start(testbed.host(0))?;
+    let site = rig::two_cpus()?;
+    let mut writers = Writers::start(site.host(0))?;
     let mut parts = vec![(writers.course.now(), "untouched")];
     progress.step("untouched");
     let untouched = writers.measure(WINDOW)?;
     parts.push((writers.course.now(), "Trimtab"));
     progress.step("Trimtab looks, limits and accepts");
-    let trimtab = Trimtab::start(testbed.host(0), &Start::mode("enforce"))?;
+    let trimtab = Trimtab::start(site.host(0), &Start::mode("enforce"))?;
     let start = Instant::now();
     while start.elapsed() < PATIENCE && !trimtab.decisions()?.iter().any(|d| d.verdict == "accepted") {
         writers.measure(Duration::from_secs(1))?;

@@ -25,8 +25,8 @@ const PLANNED: Duration = Duration::from_secs(80);
 pub fn run(json: Option<&Path>, report_file: &Path) -> Result<bool> {
     let progress = Progress::new(PLANNED);
     progress.step("starting a private libvirt host with an MPI guest and a busy neighbour");
-    let testbed = rig::two_cpus()?;
-    let mut pair = Pair::start(testbed.host(0), "cpu:2", 2)?;
+    let site = rig::two_cpus()?;
+    let mut pair = Pair::start(site.host(0), "cpu:2", 2)?;
     let mut parts = vec![(pair.course.now(), "untouched")];
     progress.step("untouched");
     let before = pair.measure(WINDOW)?;

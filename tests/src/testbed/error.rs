@@ -29,7 +29,7 @@ pub enum Missing {
 }
 
 /// A testbed failure.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 pub enum Error {
     /// Live tests cannot run here at all.
     #[error(transparent)]
@@ -80,9 +80,24 @@ pub enum Error {
     /// A guest is not running, or not behaving as expected.
     #[error("{0}")]
     Guest(String),
+    /// Trimtab has lost data, doubled a guest or left a knob turned. `cargo xtask test` gives such a test no second try.
+    #[error("BROKEN PROMISE: {0}")]
+    Broken(String),
+}
+
+/// As `Display`, so that a test that unwraps an error prints logs line by line.
+impl std::fmt::Debug for Error {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        std::fmt::Display::fmt(self, f)
+    }
 }
 
 impl Error {
+    /// Marks an error as a broken promise.
+    pub fn broken(error: impl std::fmt::Display) -> Self {
+        Self::Broken(error.to_string())
+    }
+
     /// Returns a `map_err` closure that adds what was being attempted.
     pub fn io(what: impl Into<String>) -> impl FnOnce(std::io::Error) -> Self {
         let what = what.into();

@@ -3,7 +3,7 @@
 use super::cgroup::Groups;
 use super::process::Process;
 use super::util::{mkdir, read, run, tail, wait_for, write};
-use super::{Accel, Error, Result, proc};
+use super::{Accel, Error, Result, capabilities, proc};
 use rustix::process::Signal;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -98,6 +98,7 @@ impl Host {
             mkdir(&dir.join(sub))?;
         }
         files(&dir, tag, &spec, work)?;
+        capabilities::lend(&dir);
         let groups = Groups::make(&format!("{tag}-{}", spec.name), &dir)?;
         if let Some(cpus) = &spec.cpus {
             groups.set_cpus(cpus)?;
@@ -158,7 +159,9 @@ impl Host {
                 Error::Timeout { what, after, seen: seen + " " + &logs() }
             }
             other => other,
-        })
+        })?;
+        capabilities::keep(&self.0.dir);
+        Ok(())
     }
 
     /// Waits until libvirt answers on the bus (as after a restart).
@@ -264,6 +267,23 @@ impl Host {
             .env_remove("XDG_RUNTIME_DIR")
             .env("TRIMTAB_TESTBED", self.0.work.file_name().unwrap_or_default());
         command
+    }
+
+    /// Like [`Host::command`], as this user of the host with her groups, and with at most one capability, as setpriv(1) names it.
+    pub fn command_as(&self, user: &str, capability: Option<&str>, program: &str) -> Command {
+        let mut command = self.command("setpriv");
+        let group = if user == "nobody" { "nogroup" } else { user };
+        command.args(["--reuid", user, "--regid", group, "--init-groups"]);
+        let keep = capability.map(|name| format!(",+{name}")).unwrap_or_default();
+        command.args(["inh-caps", "bounding-set", "ambient-caps"].map(|set| format!("--{set}=-all{keep}")));
+        command.args(["--", program]);
+        command
+    }
+
+    /// Gives a directory and all in it to a user, and makes it if need be, as systemd does with a service's directories.
+    pub fn give(&self, user: &str, mode: &str, dir: &Path) -> Result<()> {
+        let script = r#"mkdir -p "$3" && chmod "$2" "$3" && chown -R "$1:" "$3""#;
+        run(self.command("sh").args(["-c", script, "sh", user, mode]).arg(dir)).map(drop)
     }
 
     /// Runs a command inside the host and returns its standard output. An error includes both streams.

@@ -12,6 +12,7 @@
 //! stay enabled, because others may have come to depend on them.
 
 mod accel;
+mod capabilities;
 mod cgroup;
 mod check;
 mod cpio;
@@ -37,7 +38,7 @@ pub use guest::{Guest, GuestRates, GuestStats};
 pub use host::{Host, HostSpec, Init};
 pub use keeper::reap;
 pub use process::Process;
-pub use util::wait_for;
+pub use util::{run, wait_for};
 
 use keeper::{Keeper, PREFIX};
 use std::os::unix::fs::PermissionsExt;
@@ -54,30 +55,6 @@ const SCRIPTS: [(&str, &str); 7] = [
     ("keeper.sh", include_str!("scripts/keeper.sh")),
     ("clock.c", include_str!("scripts/clock.c")),
 ];
-
-/// A testbed's configuration.
-#[derive(Clone, Debug)]
-pub struct Options {
-    /// The hosts. They share one network, with addresses from 10.77.0.1.
-    pub hosts: Vec<HostSpec>,
-}
-
-impl Options {
-    /// `n` hosts (hosta, hostb, ...) with a small shell as PID 1.
-    pub fn plain(n: usize) -> Self {
-        Self { hosts: (0..n).map(|i| HostSpec::new(i, Init::Plain)).collect() }
-    }
-    /// `n` hosts with a real systemd as PID 1.
-    pub fn systemd(n: usize) -> Self {
-        Self { hosts: (0..n).map(|i| HostSpec::new(i, Init::Systemd)).collect() }
-    }
-    /// Changes every host's specification.
-    #[must_use]
-    pub fn each(mut self, change: impl Fn(&mut HostSpec)) -> Self {
-        self.hosts.iter_mut().for_each(change);
-        self
-    }
-}
 
 /// A set of running hosts, torn down on drop or whenever the process exits.
 #[derive(Debug)]
@@ -96,8 +73,8 @@ impl Testbed {
         check::available()
     }
 
-    /// Starts the hosts and waits until libvirt answers on each one's bus.
-    pub fn new(options: Options) -> Result<Self> {
+    /// Starts the hosts, on one network with addresses from 10.77.0.1, and waits until libvirt answers on each one's bus.
+    pub(crate) fn new(specs: Vec<HostSpec>) -> Result<Self> {
         check::available()?;
         reap();
         let image = image::image()?;
@@ -123,11 +100,11 @@ impl Testbed {
         let keeper_pid = keeper.pid();
         let keeper = interrupt::register(keeper);
         let mut testbed = Self { work, tag, hosts: Vec::new(), accel, keeper, keeper_pid };
-        testbed.start(options, &image)?;
+        testbed.start(specs, &image)?;
         Ok(testbed)
     }
 
-    fn start(&mut self, options: Options, image: &image::Image) -> Result<()> {
+    fn start(&mut self, specs: Vec<HostSpec>, image: &image::Image) -> Result<()> {
         for dir in ["shared", "guest"] {
             mkdir(&self.work.join(dir))?;
         }
@@ -140,27 +117,15 @@ impl Testbed {
         };
         copy(&image.kernel, "vmlinuz")?;
         copy(&image.initrd, "initrd")?;
-        let names: String = options
-            .hosts
-            .iter()
-            .enumerate()
-            .map(|(i, h)| format!("10.77.0.{} {}\n", i + 1, h.name))
-            .collect();
+        let names: String =
+            specs.iter().enumerate().map(|(i, h)| format!("10.77.0.{} {}\n", i + 1, h.name)).collect();
         write(&self.work.join("hosts"), &format!("127.0.0.1 localhost\n{names}"))?;
-        for (index, spec) in options.hosts.into_iter().enumerate() {
+        for (index, spec) in specs.into_iter().enumerate() {
             let host = Host::start(&self.work, &self.tag, index, self.accel, spec)?;
             host.connect(self.hosts.first())?;
             self.hosts.push(host);
         }
         self.hosts.iter().try_for_each(Host::wait_ready)
-    }
-
-    /// Host number `index`, from 0.
-    ///
-    /// # Panics
-    /// When there is no such host: a mistake in the test.
-    pub fn host(&self, index: usize) -> &Host {
-        &self.hosts[index]
     }
 
     /// All hosts.
@@ -178,18 +143,13 @@ impl Testbed {
         &self.tag
     }
 
-    /// Whether guests run under KVM or TCG.
-    pub fn accel(&self) -> Accel {
-        self.accel
-    }
-
     /// Process id of the keeper, for tests of the clean-up.
     pub fn keeper_pid(&self) -> i32 {
         self.keeper_pid
     }
 
     /// Tears everything down and reports leftovers as an error. Dropping does the same, but can only print them.
-    pub fn down(self) -> Result<()> {
+    pub(crate) fn down(&self) -> Result<()> {
         interrupt::finish(&self.keeper)
     }
 }

@@ -3,6 +3,7 @@
 use super::{Error, Result};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
+use std::path::{Path, PathBuf};
 
 /// Clock ticks per second of utime/stime in /proc/PID/stat: USER_HZ, fixed at 100 in the kernel's ABI on x86-64.
 const USER_HZ: f64 = 100.0;
@@ -76,6 +77,31 @@ pub fn command_line(pid: i32) -> Option<String> {
 /// The process name, from /proc/PID/comm.
 pub fn comm(pid: i32) -> Option<String> {
     Some(fs::read_to_string(format!("/proc/{pid}/comm")).ok()?.trim_end().to_owned())
+}
+
+/// The directory of a guest's vCPU thread.
+pub fn vcpu_task(qemu: i32, vcpu: u32) -> Option<PathBuf> {
+    let name = format!("CPU {vcpu}/");
+    let mut tasks = fs::read_dir(format!("/proc/{qemu}/task")).ok()?.flatten().map(|task| task.path());
+    tasks.find(|task| fs::read_to_string(task.join("comm")).is_ok_and(|comm| comm.starts_with(&name)))
+}
+
+/// A field of the `status` of a process or thread with this directory.
+pub fn status(task: &Path, field: &str) -> Option<String> {
+    let text = fs::read_to_string(task.join("status")).ok()?;
+    text.lines().find_map(|line| Some(line.strip_prefix(field)?.strip_prefix(':')?.trim().to_owned()))
+}
+
+/// The cgroup with the CPU controller, of v1 or v2, of the thread with this directory.
+pub fn cpu_group(task: &Path) -> Option<PathBuf> {
+    let text = fs::read_to_string(task.join("cgroup")).ok()?;
+    let group = |controller: &str| {
+        text.lines().find_map(|line| {
+            let (names, group) = line.split_once(':')?.1.split_once(':')?;
+            names.split(',').any(|name| name == controller).then(|| format!("{controller}{group}"))
+        })
+    };
+    Some(format!("/sys/fs/cgroup/{}", group("cpu").or_else(|| group(""))?).into())
 }
 
 /// Children of a process.

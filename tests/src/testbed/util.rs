@@ -15,7 +15,7 @@ pub(crate) fn command_line(command: &Command) -> String {
 }
 
 /// Runs a command and returns its standard output. An error includes both streams.
-pub(crate) fn run(command: &mut Command) -> Result<String> {
+pub fn run(command: &mut Command) -> Result<String> {
     let output: Output = command.stdin(Stdio::null()).output().map_err(Error::io(command_line(command)))?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     if output.status.success() {

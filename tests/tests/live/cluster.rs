@@ -4,7 +4,7 @@ use serde::Deserialize;
 use std::time::Duration;
 use trimtab_tests::testbed::wait_for;
 use trimtab_tests::trimtab::{Start, Trimtab, link};
-use trimtab_tests::{Options, Process, live};
+use trimtab_tests::{Process, Site, live};
 
 /// Far more than it takes; how long it takes is measured by `cargo xtask bench cluster --part live`.
 const SOON: Duration = Duration::from_secs(60);
@@ -33,22 +33,19 @@ fn sees(trimtab: &Trimtab, others: &[&str]) {
 
 #[test]
 fn live_three_hosts_see_each_other() {
-    let Some(testbed) = live!(Options::plain(3)) else { return };
-    let _links: Vec<Process> = testbed.hosts().iter().map(|host| link(host).unwrap()).collect();
-    let start = |index: usize| Trimtab::start(testbed.host(index), &Start::mode("observe")).unwrap();
+    let site = live!(Site::of(3));
+    let _links: Vec<Process> = site.hosts().iter().map(|host| link(host).unwrap()).collect();
+    let start = |index: usize| Trimtab::start(site.host(index), &Start::mode("observe")).unwrap();
     let [a, b, c] = [0, 1, 2].map(start);
     let said = a.ctl(&["cluster", "init", "--address", "10.77.0.1"]).unwrap();
     assert!(said.contains("trimtabctl cluster join 10.77.0.1:7246"), "{said}");
-    let key = testbed.host(0).dir().join("trimtab-state/cluster.key");
-    let key = key.to_str().unwrap();
-    for host in [&b, &c] {
-        host.ctl(&["cluster", "join", "hosta", "--key", key]).unwrap();
-    }
+    b.join(&a).unwrap();
+    c.join(&a).unwrap();
     sees(&a, &["hostb", "hostc"]);
     sees(&b, &["hosta", "hostc"]);
     sees(&c, &["hosta", "hostb"]);
 
-    let file = |index: usize| testbed.host(index).dir().join("trimtab-state/cluster.toml");
+    let file = |index: usize| site.host(index).dir().join("trimtab-state/cluster.toml");
     let backup = std::fs::read_to_string(file(1)).unwrap();
     let again = |mut old: Trimtab, index: usize| {
         old.process_mut().kill().unwrap();
@@ -57,14 +54,14 @@ fn live_three_hosts_see_each_other() {
     let mut killed = again(again(b, 1), 1);
     sees(&killed, &["hosta", "hostc"]);
     killed.process_mut().kill().unwrap();
-    testbed.host(2).cut().unwrap();
+    site.host(2).cut().unwrap();
     sees(&a, &[]);
     sees(&c, &[]);
     // It comes back by itself, also with files from before its last starts, and so does the one that was cut off.
     std::fs::write(file(1), &backup).unwrap();
     let b = start(1);
     sees(&a, &["hostb"]);
-    testbed.host(2).mend().unwrap();
+    site.host(2).mend().unwrap();
     sees(&a, &["hostb", "hostc"]);
     sees(&b, &["hosta", "hostc"]);
 
@@ -77,6 +74,6 @@ fn live_three_hosts_see_each_other() {
     // Somebody without the key: a PUSH socket's greeting, then frames that no key opens.
     let stranger = r"trap '' PIPE; exec 3<>/dev/tcp/hosta/7246; printf '\0SP\0\0\x50\0\0' >&3
         for n in {1..50}; do printf '\0\0\0\0\0\0\0\x03bad' >&3 || exit 0; sleep 0.02; done; exit 1";
-    testbed.host(2).exec(&["bash", "-c", stranger]).expect("it is cut off");
+    site.host(2).exec(&["bash", "-c", stranger]).expect("it is cut off");
     assert!(a.log().contains("10.77.0.3 sends frames that no key of this cluster opens"), "{}", a.log());
 }

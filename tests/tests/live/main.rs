@@ -1,8 +1,14 @@
-//! Trimtab on real libvirt hosts.
+//! Trimtab on real libvirt hosts. A test's name begins with its lane (.config/nextest.toml):
+//!
+//! - `live_`: has a site of its own that is mostly idle, and runs beside others.
+//! - `loaded_`: needs real contention for CPUs, and runs alone.
+//! - `long_`: more rounds or kinds of the same, for `cargo xtask test --long`.
 #![expect(clippy::unwrap_used, reason = "a step that fails fails the test")]
 
+mod balance;
 mod cluster;
 mod daemon;
+mod lab;
 mod libvirt;
 mod machines;
 mod many;
@@ -10,6 +16,7 @@ mod move_cases;
 mod moves;
 mod package;
 mod session;
+mod slurm;
 mod testbed;
 mod vcluster;
 mod versions;

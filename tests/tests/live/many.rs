@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use trimtab_tests::testbed::{crowd, proc, wait_for};
 use trimtab_tests::trimtab::{Change, Decision, Start, Trimtab, command, turn_and_leave};
-use trimtab_tests::{Guest, GuestSpec, Host, Options, live};
+use trimtab_tests::{Guest, GuestSpec, Host, Site, live, promise_eq};
 
 /// Halted guests.
 const MANY: usize = 200;
@@ -115,7 +115,7 @@ fn gives_back(host: &Host, trimtab: Trimtab, all: &[i32], untouched: &(Vec<Strin
     trimtab.given_back().unwrap();
     println!("mode observe: {} knobs back after {:.1} s", 3 * TURNED, begin.elapsed().as_secs_f64());
     trimtab.stop().unwrap();
-    assert_eq!(turned(host, all), *untouched);
+    promise_eq!(turned(host, all), *untouched);
 
     turn_many(host);
     assert_ne!(turned(host, all), *untouched);
@@ -123,7 +123,7 @@ fn gives_back(host: &Host, trimtab: Trimtab, all: &[i32], untouched: &(Vec<Strin
     let out = command(host, &Start::mode("enforce")).unwrap().arg("--restore").output().unwrap();
     println!("--restore: {} knobs back after {:.1} s", 3 * TURNED, begin.elapsed().as_secs_f64());
     assert!(out.status.success(), "{out:?}");
-    assert_eq!(turned(host, all), *untouched);
+    promise_eq!(turned(host, all), *untouched);
 }
 
 /// Process ids of all guests' qemus.
@@ -192,13 +192,13 @@ fn hang_some(host: &Host, trimtab: &Trimtab, all: &[i32]) {
     });
     signal(Signal::CONT);
     wait_known(trimtab);
-    assert_eq!(qemus(host), all, "every guest is the process that it was");
+    promise_eq!(qemus(host), all, "every guest is the process that it was");
 }
 
 #[test]
-fn live_two_hundred_guests() {
-    let Some(tb) = live!(Options::plain(1)) else { return };
-    let host = tb.host(0);
+fn loaded_two_hundred_guests() {
+    let site = live!(Site::of(1));
+    let host = site.host(0);
     let begin = Instant::now();
     let busy = busy(host);
     crowd(host, MANY, &HUNG).unwrap();
@@ -237,9 +237,9 @@ fn live_two_hundred_guests() {
     })
     .unwrap();
     gives_back(host, trimtab, &all, &untouched);
-    assert_eq!(qemus(host), all, "every guest is the process that it was");
+    promise_eq!(qemus(host), all, "every guest is the process that it was");
     busy.iter().for_each(|guest| guest.wait_ticks(2).unwrap());
-    tb.down().unwrap();
+    site.down().unwrap();
     assert_eq!(all.iter().filter(|&&pid| proc::alive(pid)).count(), 0, "nothing is left behind");
     println!("all of it: {:.0} s", begin.elapsed().as_secs_f64());
 }

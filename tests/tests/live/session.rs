@@ -6,13 +6,12 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 use trimtab_tests::testbed::{proc, wait_for};
-use trimtab_tests::trimtab::program;
-use trimtab_tests::{Host, Options, Process, live};
+use trimtab_tests::trimtab::PROGRAMS;
+use trimtab_tests::{Host, Process, Site, live, promise_eq};
 
 const SOON: Duration = Duration::from_secs(120);
 /// An unprivileged user with a passwd entry, which libvirt requires.
 const USER: &str = "nobody";
-const GROUP: &str = "nogroup";
 
 /// Configuration that decides at once and accepts a gain at 60 % confidence.
 const CONFIG: &str = "[sensors]\ninterval_ms = 500\n[policy.identify]\nwindow_ms = 2000\n\
@@ -34,7 +33,7 @@ impl<'a> Session<'a> {
             std::fs::create_dir_all(dir.join(sub)).unwrap();
         }
         std::fs::write(dir.join("config/trimtab.toml"), CONFIG).unwrap();
-        host.exec(&["chown", "-R", &format!("{USER}:{GROUP}"), &dir.display().to_string()]).unwrap();
+        host.give(USER, "755", &dir).unwrap();
         host.exec(&["chmod", "-R", "go=", &dir.join("rt").display().to_string()]).unwrap();
         let address = format!("unix:path={}/rt/bus", dir.display());
         let bus = as_user(host, &dir, None, &["dbus-daemon", "--session", "--nofork", "--address", &address]);
@@ -60,8 +59,7 @@ impl<'a> Session<'a> {
     }
 
     fn ctl(&self, args: &[&str]) -> String {
-        let program = program("trimtabctl").unwrap();
-        self.run(&[&[program.to_str().unwrap(), "--bus", "session"], args].concat())
+        self.run(&[&[format!("{PROGRAMS}/trimtabctl").as_str(), "--bus", "session"], args].concat())
     }
 
     fn json(&self, args: &[&str]) -> Value {
@@ -70,14 +68,14 @@ impl<'a> Session<'a> {
 
     /// Starts a daemon as the user, optionally with one capability, and waits until it has found all guests.
     fn daemon(&self, capability: Option<&str>) -> Process {
-        let (daemon, config) = (program("trimtabd").unwrap(), self.dir.join("config"));
-        let [daemon, config] = [&daemon, &config].map(|path| path.to_str().unwrap());
-        let args = [daemon, "--bus", "session", "--mode", "enforce", "--config-dir", config];
+        let (daemon, config) =
+            (format!("{PROGRAMS}/trimtabd"), self.dir.join("config").display().to_string());
+        let args = [&daemon, "--bus", "session", "--mode", "enforce", "--config-dir", &config];
         let command = as_user(self.host, &self.dir, capability, &args);
         let trimtab = self.host.spawn(command, &self.host.dir().join("log/trimtabd.out")).unwrap();
-        let ctl = program("trimtabctl").unwrap();
+        let ctl = format!("{PROGRAMS}/trimtabctl");
         wait_for("the guests", SOON, || {
-            let mut ask = self.command(&[ctl.to_str().unwrap(), "--bus", "session", "--json", "guests"]);
+            let mut ask = self.command(&[&ctl, "--bus", "session", "--json", "guests"]);
             let out = ask.output().map_err(|error| error.to_string())?;
             let text =
                 String::from_utf8_lossy(&out.stdout).into_owned() + &String::from_utf8_lossy(&out.stderr);
@@ -185,11 +183,8 @@ fn nice(task: &std::path::Path) -> i32 {
 
 /// A command that runs with the user's identity, home, runtime directory and bus, and at most one capability.
 fn as_user(host: &Host, dir: &std::path::Path, capability: Option<&str>, args: &[&str]) -> Command {
-    let mut command = host.command("setpriv");
-    command.args(["--reuid", USER, "--regid", GROUP, "--clear-groups"]);
-    let keep = capability.map(|name| format!(",+{name}")).unwrap_or_default();
-    command.args(["inh-caps", "bounding-set", "ambient-caps"].map(|set| format!("--{set}=-all{keep}")));
-    command.arg("--").args(args);
+    let mut command = host.command_as(USER, capability, args[0]);
+    command.args(&args[1..]);
     command.env("HOME", dir.join("home")).env("XDG_RUNTIME_DIR", dir.join("rt"));
     command.env("DBUS_SESSION_BUS_ADDRESS", format!("unix:path={}/rt/bus", dir.display()));
     command.env_remove("XDG_STATE_HOME").env_remove("XDG_CONFIG_HOME").env("NO_COLOR", "1");
@@ -198,19 +193,13 @@ fn as_user(host: &Host, dir: &std::path::Path, capability: Option<&str>, args: &
 
 /// Reads a vCPU thread's affinity from /proc.
 fn allowed(pid: i32, vcpu: u32) -> String {
-    let tasks = std::fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
-    let comm =
-        |task: &std::fs::DirEntry| std::fs::read_to_string(task.path().join("comm")).unwrap_or_default();
-    let wanted = format!("CPU {vcpu}/");
-    let task = tasks.into_iter().find(|task| comm(task).starts_with(&wanted)).unwrap();
-    let status = std::fs::read_to_string(task.path().join("status")).unwrap();
-    status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:")).unwrap().trim().to_owned()
+    proc::status(&proc::vcpu_task(pid, vcpu).unwrap(), "Cpus_allowed_list").unwrap()
 }
 
 #[test]
-fn live_a_user_without_root_is_served() {
-    let Some(tb) = live!(Options::plain(1)) else { return };
-    let session = Session::new(tb.host(0));
+fn loaded_a_user_without_root_is_served() {
+    let site = live!(Site::of(1));
+    let session = Session::new(site.host(0));
     let guests = [
         session.guest("writer", 1, 2048, "io"),
         session.guest("burner1", 2, 1024, "cpu:2"),
@@ -220,7 +209,7 @@ fn live_a_user_without_root_is_served() {
     places(&session, &guests);
     makes_nicer(&session, &guests);
     guests.iter().for_each(|guest| guest.wait_ticks(2));
-    tb.down().unwrap();
+    site.down().unwrap();
 }
 
 fn pins(guests: &[Guest; 3]) -> [Vec<String>; 3] {
@@ -249,7 +238,7 @@ fn places(session: &Session<'_>, guests: &[Guest; 3]) {
     })
     .unwrap();
     session.ctl(&["restore", "--all"]);
-    assert_eq!(pins(guests), untouched);
+    promise_eq!(pins(guests), untouched);
     assert!(trimtab.stop().unwrap().success(), "{}", trimtab.output());
 }
 
@@ -269,7 +258,7 @@ fn makes_nicer(session: &Session<'_>, guests: &[Guest; 3]) {
         assert!(was.iter().all(|was| *was < told), "{was:?} {told}");
     }
     session.ctl(&["restore", "--all"]);
-    assert_eq!(
+    promise_eq!(
         (guests.each_ref().map(Guest::nice), pins(guests)),
         (untouched, placed),
         "{}",

@@ -2,7 +2,6 @@
 
 use super::{Bench, Bound, Sheet};
 use crate::scenario::Result;
-use crate::testbed::wait_for;
 use crate::trimtab::{Start, Trimtab};
 use crate::{Error, Guest, GuestSpec, Host};
 use std::time::{Duration, Instant};
@@ -23,10 +22,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const FREED: &str = "3 guests of 256 MiB: memory freed in 60 s";
 const TAKES: &str = "120 MiB burst in a squeezed guest, 10 rounds: longest time until it has written all";
 const BACK: &str = "the same: longest time until all its memory is back";
-const KILLED: &str = "the same: processes killed";
 const SPEED: &str = "3 guests of 256 MiB: speed of the slower of the two that work, lending / untouched";
-const FAULTS: &str =
-    "a guest paused, rebooted or without its balloon driver while memory is out: what went wrong";
 
 /// Shell command that allocates 120 MiB and prints "whole" on success.
 const BURST: &str = "dd if=/dev/zero of=/tmp/m bs=1M count=120 2>/dev/null && echo whole";
@@ -40,8 +36,7 @@ pub(super) fn sheet() -> Sheet {
         .figure("memory.speed", SPEED)
         .with(TAKES, Bound::AtMost(5.0), "s")
         .figure("memory.burst", TAKES);
-    let sheet = sheet.with(BACK, Bound::Reported, "s");
-    sheet.with(KILLED, Bound::AtMost(0.0), "1").with(FAULTS, Bound::AtMost(0.0), "1")
+    sheet.with(BACK, Bound::Reported, "s")
 }
 
 /// Each guest's current memory size, in MiB.
@@ -77,57 +72,18 @@ fn speeds(guests: &[Guest], length: Duration) -> Result<[f64; 2]> {
     Ok([0, 1].map(|i| (after[i] - before[i]) / seconds))
 }
 
-/// Faults injected into a guest while it lends memory.
-#[derive(Clone, Copy, Debug)]
-enum Fault {
-    Paused,
-    Rebooted,
-    WithoutDriver,
-}
-
-/// Whether the guest survives the fault and a burst, and then gets all its memory back.
-fn survives(host: &Host, guest: &Guest, fault: Fault) -> Result<bool> {
-    if until(host, |mib| mib <= SQUEEZED_MIB)?.is_none() {
-        return Ok(false);
-    }
-    match fault {
-        Fault::Paused => {
-            host.virsh(&["suspend idles"])?;
-            std::thread::sleep(Duration::from_secs(8));
-            host.virsh(&["resume idles"])?;
-        }
-        Fault::Rebooted => {
-            let before = guest.ticks();
-            host.virsh(&["reset idles"])?;
-            // The tick count restarts after a reboot, and by then the shell is up.
-            let booted = || if guest.ticks() < before { Ok(()) } else { Err(format!("tick {before:?}")) };
-            wait_for("another boot", PATIENCE, booted)?;
-            guest.shell("mount -o remount,size=90% /tmp")?;
-        }
-        Fault::WithoutDriver => drop(guest.shell("rmmod virtio_balloon")?),
-    }
-    let whole = guest.shell(BURST)?.contains("whole");
-    if matches!(fault, Fault::WithoutDriver) {
-        // The reloaded driver may inflate at once to the previous target.
-        std::thread::sleep(Duration::from_secs(5));
-        guest.shell("insmod /mod/virtio_balloon.ko")?;
-    }
-    let back = until(host, |mib| mib >= MIB as f64 - 1.0)?.is_some();
-    guest.shell("rm -f /tmp/m")?;
-    guest.wait_ticks(2)?;
-    Ok(whole && back)
-}
-
 /// Measures how quickly a squeezed guest gets memory when it needs it.
 fn measure_bursts(host: &Host, guest: &Guest, sheet: &mut Sheet) -> Result<()> {
-    let (mut takes, mut longest, mut killed) = (Some(0.0), Some(0.0), 0.0);
+    let (mut takes, mut longest) = (Some(0.0), Some(0.0));
     for _ in 0..BURSTS {
         if until(host, |mib| mib <= SQUEEZED_MIB)?.is_none() {
             (takes, longest) = (None, None);
             break;
         }
         let start = Instant::now();
-        killed += if guest.shell(BURST)?.contains("whole") { 0.0 } else { 1.0 };
+        if !guest.shell(BURST)?.contains("whole") {
+            return Err(Error::Broken("a process was killed for want of memory".to_owned()).into());
+        }
         takes = takes.map(|takes| f64::max(takes, start.elapsed().as_secs_f64()));
         let back = until(host, |mib| mib >= MIB as f64 - 1.0)?.map(|_| start.elapsed().as_secs_f64());
         longest = longest.zip(back).map(|(longest, back)| f64::max(longest, back));
@@ -135,7 +91,6 @@ fn measure_bursts(host: &Host, guest: &Guest, sheet: &mut Sheet) -> Result<()> {
     }
     sheet.fill(TAKES, takes);
     sheet.fill(BACK, longest);
-    sheet.fill(KILLED, Some(killed));
     Ok(())
 }
 
@@ -170,22 +125,7 @@ pub(super) fn measure(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
     let lending = speeds(&guests, WINDOW)?;
     bench.progress.step("bursts of a guest that lends memory");
     measure_bursts(host, &guests[0], sheet)?;
-    let mut wrong = 0.0;
-    for fault in [Fault::Paused, Fault::Rebooted, Fault::WithoutDriver] {
-        bench.progress.step(format!("a guest that lends memory: {fault:?}"));
-        match survives(host, &guests[0], fault) {
-            Ok(true) => continue,
-            Ok(false) => bench.progress.say(&format!("  {fault:?}: not all was well")),
-            Err(error) => bench.progress.say(&format!("  {fault:?}: {error}")),
-        }
-        wrong += 1.0;
-    }
-    // The daemon must also recognise that all memory is back.
-    if let Err(error) = trimtab.restore() {
-        bench.progress.say(&format!("  restored at last: {error}"));
-        wrong += 1.0;
-    }
-    sheet.fill(FAULTS, Some(wrong));
+    trimtab.restore()?;
     trimtab.stop()?;
     bench.progress.step("3 guests: untouched again");
     let after = speeds(&guests, WINDOW / 2)?;

@@ -1,11 +1,10 @@
 //! Two hosts of one cluster, each with a storage pool of its own at the same path, and a directory that both see.
 
 use super::scribe::{self, Scribe, differing, wrong_bytes};
-use crate::scenario::moves::{Cluster, Disks, Move};
 use crate::scenario::{Result, ScenarioError};
 use crate::testbed::wait_for;
-use crate::trimtab::program;
-use crate::{Error, Host, Options};
+use crate::trimtab::{Move, Start, program};
+use crate::{Error, Host, Site};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -74,8 +73,8 @@ impl Files {
 
 /// The two hosts.
 pub struct Hosts {
-    /// Their cluster.
-    pub cluster: Cluster,
+    /// Their site.
+    pub site: Site,
     /// The directory that both see.
     pub shared: String,
     /// The cache mode of disks: `none` if the file system has `O_DIRECT`.
@@ -83,12 +82,12 @@ pub struct Hosts {
 }
 
 impl Hosts {
-    /// Starts them, without guests.
-    pub fn new() -> Result<Self> {
-        let cluster = Cluster::with(Options::plain(2), Disks::Shared, SENSORS)?;
-        scribe::build(cluster.host(0))?;
-        let shared = cluster.host(0).work().join("shared").display().to_string();
-        let mut hosts = Self { cluster, shared, cache: "none" };
+    /// Starts them without guests, with this `cluster.disks`.
+    pub fn new(disks: &str) -> Result<Self> {
+        let site = Site::of(2).calm().cluster(&format!("disks = '{disks}'{SENSORS}")).start()?;
+        scribe::build(site.host(0))?;
+        let shared = site.work().join("shared").display().to_string();
+        let mut hosts = Self { site, shared, cache: "none" };
         for host in [0, 1] {
             hosts.sh(host, "virsh -q \"pool-define-as images dir --target $LOCAL; pool-start images\"")?;
         }
@@ -96,6 +95,7 @@ impl Hosts {
         if hosts.sh(0, "dd if=/dev/zero of=$SHARED/probe bs=4k count=1 oflag=direct").is_err() {
             hosts.cache = "writeback";
         }
+        hosts.sh(0, "rm -f $SHARED/probe")?;
         Ok(hosts)
     }
 
@@ -107,9 +107,7 @@ impl Hosts {
 
     /// Sets `cluster.disks` and further keys of `[cluster]` on both hosts.
     pub fn configure(&self, disks: &str, settings: &str) -> Result<()> {
-        let config = format!(
-            "[cluster]\nlibvirt_uri = 'qemu+tcp://{{host}}/system'\ndisks = '{disks}'\n{settings}{SENSORS}"
-        );
+        let config = Start::member(&format!("disks = '{disks}'\n{settings}{SENSORS}")).config;
         for host in [0, 1] {
             std::fs::write(self.host(host).dir().join("trimtab/trimtab.toml"), &config)
                 .map_err(Error::io("write trimtab.toml"))?;
@@ -120,12 +118,12 @@ impl Hosts {
 
     /// One of them.
     pub fn host(&self, host: usize) -> &Host {
-        self.cluster.host(host)
+        self.site.host(host)
     }
 
     /// Runs trimtabctl.
     pub fn ctl(&self, host: usize, arguments: &[&str]) -> Result<String> {
-        Ok(self.cluster.daemon(host).ctl(arguments)?)
+        Ok(self.site.ctl(host, arguments)?)
     }
 
     /// Runs a script that has `$LOCAL`, `$SHARED` and the functions `image`, `overlay` and `serve`.
@@ -188,13 +186,13 @@ impl Hosts {
         match [self.running(0)?, self.running(1)?].map(|names| names.iter().any(|name| name == guest)) {
             [true, false] => Ok(0),
             [false, true] => Ok(1),
-            both => Err(ScenarioError::Failed(format!("{guest} runs on {both:?}"))),
+            both => Err(Error::Broken(format!("{guest} runs on {both:?}")).into()),
         }
     }
 
     /// Waits until trimtabd has read every running guest of this host, and sees that the other host takes guests.
     pub fn wait_until_known(&self, host: usize) -> Result<()> {
-        let (daemon, mut running) = (self.cluster.daemon(host), self.running(host)?);
+        let (daemon, mut running) = (&self.site.daemons[host], self.running(host)?);
         running.sort();
         Ok(wait_for("trimtabd to know its guests", PATIENCE, || {
             let guests: Vec<Value> = daemon.json(&["guests"]).map_err(|error| error.to_string())?;
@@ -226,7 +224,7 @@ impl Hosts {
 
     /// The newest move that a host has a record of.
     pub fn last_move(&self, host: usize) -> Result<Option<Move>> {
-        let moves: Vec<Move> = self.cluster.daemon(host).json(&["moves", "-n", "1"])?;
+        let moves: Vec<Move> = self.site.daemons[host].json(&["moves", "-n", "1"])?;
         Ok(moves.into_iter().next())
     }
 
@@ -299,7 +297,7 @@ impl Hosts {
         self.goes_on(guest)?;
         self.host(host).virsh(&[&format!("destroy {guest}")])?;
         if self.printed(guest, 'B') != 1 {
-            return Err(ScenarioError::Failed(format!("{guest} has restarted")));
+            return Err(Error::Broken(format!("{guest} has restarted")).into());
         }
         let wrong = wrong_bytes(before, self.steps(guest), &self.contents(host, guest)?);
         self.sh(host, &format!("virsh -q start --paused {guest}; virsh -q destroy {guest}"))?;
@@ -324,15 +322,5 @@ impl Hosts {
             }
         }
         Ok(files)
-    }
-
-    /// The last lines of both daemons' logs.
-    pub fn logs(&self) -> String {
-        let last = |host| {
-            let log = self.cluster.daemon(host).log();
-            let lines: Vec<_> = log.lines().collect();
-            lines[lines.len().saturating_sub(12)..].join("\n")
-        };
-        [0, 1].map(last).join("\n---\n")
     }
 }

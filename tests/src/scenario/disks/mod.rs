@@ -1,4 +1,4 @@
-//! Whether moves cost anybody data: two hosts that are reused from case to case, and guests that start within milliseconds.
+//! Whether moves cost anybody data: two hosts with storage pools, and guests that start within milliseconds.
 //!
 //! Must not: ask Trimtab what a guest has or where it may go. Disks are found in libvirt's definitions and read with qemu-img.
 

@@ -4,27 +4,24 @@
 //! `cluster.disks` share one evacuation, under names of their own.
 
 use super::{Evacuation, Files, Hosts, LOCAL, NBD_SERVER, Scribe, Work};
+use crate::Error;
+use crate::scenario::Result;
 use crate::scenario::bench::{Bound, Sheet, finish};
 use crate::scenario::progress::Progress;
-use crate::scenario::{Result, ScenarioError};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use std::fmt::Write;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// Pairs in one evacuation.
 const AT_ONCE: u64 = 4;
-/// Testbeds that work at the same time. Each waits for the next plan for much of its time.
-const TESTBEDS: u64 = 2;
 /// `cluster.disks` of successive evacuations.
 const ALLOWED: [&str; 5] = ["copied", "assume-shared", "copied", "shared", "copied"];
 
-const LOST: &str = "100 random pairs of hosts: bytes of anybody's data changed or lost";
-const MOVED: &str = "the same, where a safe move exists: moved";
-const FAULTS: &str = "the same: guests that stay without a reason or do not start, stray files";
+const MOVED: &str = "100 random pairs of hosts, where a safe move exists: moved";
 
 /// What the target has at the path of a local file of the guest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -200,13 +197,13 @@ impl Pair {
 #[derive(Debug, Default)]
 pub struct Tally {
     /// Bytes of anybody's data that were changed or lost.
-    pub lost_bytes: usize,
+    lost_bytes: usize,
     /// The pairs with a safe move.
     pub movable: u32,
     /// Those of them whose guest has moved.
     pub moved: u32,
     /// Whatever else must not happen.
-    pub faults: u32,
+    faults: u32,
     /// A line for each of these, and for each guest that has stayed without need.
     pub lines: Vec<String>,
 }
@@ -274,7 +271,7 @@ impl Tally {
     ///
     /// # Errors
     /// The pairs could not be set up, or a guest does not run exactly once.
-    pub fn evacuate(&mut self, hosts: &Hosts, number: u64) -> Result<()> {
+    fn evacuate(&mut self, hosts: &Hosts, number: u64) -> Result<()> {
         let allowed = ALLOWED[number as usize % ALLOWED.len()];
         hosts.reset(allowed, "")?;
         let seeds = number * AT_ONCE..(number + 1) * AT_ONCE;
@@ -300,44 +297,32 @@ impl Tally {
     }
 }
 
-/// Runs the `disks` part of the cluster benchmark: 100 pairs, on several testbeds at a time. Returns whether all bounds are met.
-pub fn bench(first_seed: u64, json: Option<&Path>) -> Result<bool> {
-    let progress = Progress::new(Duration::from_secs(240));
-    let mut sheet = Sheet::default()
-        .with(LOST, Bound::AtMost(0.0), "")
-        .with(MOVED, Bound::AtLeast(90.0), "%")
-        .figure("move.safe-moved", MOVED)
-        .with(FAULTS, Bound::AtMost(0.0), "");
-    let first = first_seed / AT_ONCE;
-    let (next, end) = (AtomicU64::new(first), first + 100 / AT_ONCE);
-    let run = || -> Result<Vec<Tally>> {
-        let (hosts, mut tallies) = (Hosts::new()?, Vec::new());
-        while let Some(number) = Some(next.fetch_add(1, Ordering::Relaxed)).filter(|number| *number < end) {
-            let mut tally = Tally::default();
-            tally.evacuate(&hosts, number)?;
-            let Tally { lost_bytes, movable, moved, .. } = tally;
-            progress.step(format!(
-                "{AT_ONCE} pairs from {}: {moved} of {movable} moved, {lost_bytes} bytes lost",
-                number * AT_ONCE
-            ));
-            tally.lines.iter().for_each(|line| progress.say(&format!("  {line}")));
-            tallies.push(tally);
+/// Runs the evacuations with these numbers, of four pairs each, on hosts of their own.
+///
+/// # Errors
+/// Also if anybody has lost data, or anything else has happened that must not.
+pub fn play(numbers: Range<u64>) -> Result<Tally> {
+    let (hosts, mut tally) = (Hosts::new("copied")?, Tally::default());
+    for number in numbers {
+        tally.evacuate(&hosts, number)?;
+        if (tally.lost_bytes, tally.faults) != (0, 0) {
+            return Err(Error::Broken(format!("{tally:#?}\n{}", hosts.site.logs())).into());
         }
-        hosts.cluster.down()?;
-        Ok(tallies)
-    };
-    let all: Result<Vec<Vec<Tally>>> = std::thread::scope(|scope| {
-        let threads: Vec<_> = (0..TESTBEDS).map(|_| scope.spawn(run)).collect();
-        let panicked = |_| Err(ScenarioError::Failed("a thread has panicked".to_owned()));
-        threads.into_iter().map(|thread| thread.join().unwrap_or_else(panicked)).collect()
-    });
-    if let Ok(all) = &all {
-        let sum = |of: fn(&Tally) -> f64| all.iter().flatten().map(of).sum::<f64>();
-        let (moved, movable) = (sum(|it| it.moved.into()), sum(|it| it.movable.into()));
-        progress.say(&format!("  {moved} of the {movable} guests with a safe move have moved"));
-        sheet.fill(LOST, Some(sum(|it| it.lost_bytes as f64)));
-        sheet.fill(MOVED, Some(100.0 * moved / movable));
-        sheet.fill(FAULTS, Some(sum(|it| it.faults.into())));
     }
-    finish(&progress, &sheet, all.err().as_ref(), json)
+    hosts.site.down()?;
+    Ok(tally)
+}
+
+/// Runs the `disks` part of the cluster benchmark. Returns whether its bound is met.
+pub fn bench(first_seed: u64, json: Option<&Path>) -> Result<bool> {
+    let progress = Progress::new(Duration::from_secs(480));
+    let mut sheet = Sheet::default().with(MOVED, Bound::AtLeast(90.0), "%").figure("move.safe-moved", MOVED);
+    let first = first_seed / AT_ONCE;
+    progress.step(format!("100 pairs, from number {}", first * AT_ONCE));
+    let tally = play(first..first + 100 / AT_ONCE);
+    if let Ok(tally) = &tally {
+        tally.lines.iter().for_each(|line| progress.say(&format!("  {line}")));
+        sheet.fill(MOVED, Some(100.0 * f64::from(tally.moved) / f64::from(tally.movable)));
+    }
+    finish(&progress, &sheet, tally.err().as_ref(), json)
 }

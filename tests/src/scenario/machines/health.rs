@@ -1,14 +1,15 @@
 //! One of two hosts shows every sign of failure: it is cordoned, silenced and emptied.
 
 use super::stand_ins::Udisks;
-use super::{Machines, meminfo, put, start};
-use crate::Host;
-use crate::browser::{Browser, can_browse};
+use super::{meminfo, put, runs, shows, start};
+use crate::browser::{self, Browser};
 use crate::scenario::Result;
 use crate::scenario::bench::{Bound, Sheet, finish};
 use crate::scenario::progress::Progress;
 use crate::testbed::crowd;
 use crate::testbed::proc::threads_cpu_s;
+use crate::trimtab::Start;
+use crate::{Host, Site};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -48,41 +49,45 @@ const FIXED: [(&str, &str); 6] = [
 
 /// Runs the scenario. Returns the seconds until the last weak sign counted, and from the strong signs until three guests had moved.
 pub fn play() -> Result<[f64; 2]> {
-    let mut all = Machines::new(2)?;
-    let host = all.testbed.host(0).clone();
+    let mut site = start(2)?;
+    let host = site.host(0).clone();
     let ordinary = WEAK.iter().chain(&STRONG).map(|(file, text, ..)| (*file, *text));
     ordinary.chain(FIXED).try_for_each(|(file, text)| put(&host, file, text))?;
     start_guests(&host)?;
     let udisks = Udisks::start(&host)?;
-    (0..2).try_for_each(|_| all.join(CONFIG))?;
-    all.shows(0, "status", &["no sign of failure is known", "check typo gives no result: exit status 2"])?;
-    admins_take_part(&all)?;
-    all.shows(0, "metrics", &["trimtab_host_link_losses 1\n", "trimtab_host_memory_errors_corrected 500\n"])?;
+    (0..2).try_for_each(|_| site.join(&Start::member(CONFIG)))?;
+    shows(&site, 0, "status", &["no sign of failure is known", "check typo gives no result: exit status 2"])?;
+    admins_take_part(&site)?;
+    shows(
+        &site,
+        0,
+        "metrics",
+        &["trimtab_host_link_losses 1\n", "trimtab_host_memory_errors_corrected 500\n"],
+    )?;
 
     let begin = Instant::now();
     put(&host, "proc/meminfo", &meminfo(15, 4))?;
     udisks.warn("spare")?;
-    lay(&all, &WEAK)?;
+    lay(&site, &WEAK)?;
     let disks = ["A1: may fail soon (sdq, SMART", "N1: may fail soon (spare)"];
-    all.shows(0, "status", &[disks[0], disks[1], "4 KiB taken out of use", "this host is cordoned: "])?;
+    shows(&site, 0, "status", &[disks[0], disks[1], "4 KiB taken out of use", "this host is cordoned: "])?;
     let weak_s = begin.elapsed().as_secs_f64();
-    all.runs(0, 4)?;
-    all.daemons[0].ctl(&["uncordon"])?;
-    all.shows(0, "status", &["no sign calls for action", "1 other host\n"])?;
+    runs(&site, 0, 4)?;
+    site.daemons[0].ctl(&["uncordon"])?;
+    shows(&site, 0, "status", &["no sign calls for action", "1 other host\n"])?;
 
     // Guests that may have a poisoned page would stay.
     put(&host, "proc/meminfo", &meminfo(15, 0))?;
     let begin = Instant::now();
-    lay(&all, &STRONG)?;
-    all.runs(1, 3)?;
+    lay(&site, &STRONG)?;
+    runs(&site, 1, 3)?;
     let strong_s = begin.elapsed().as_secs_f64();
     udisks.warn("readonly")?;
-    all.shows(0, "status", &["N1: has failed (readonly)"])?;
-    names_the_part(&all)?;
-    all.daemons[0].process_mut().kill()?;
-    all.daemons[0] = start(&host, CONFIG)?;
-    all.shows(0, "status", &[STRONG[0].3, "12 corrected errors; silenced", "; this host is "])?;
-    all.down()?;
+    shows(&site, 0, "status", &["N1: has failed (readonly)"])?;
+    names_the_part(&site)?;
+    site.daemons[0].restart()?;
+    shows(&site, 0, "status", &[STRONG[0].3, "12 corrected errors; silenced", "; this host is "])?;
+    site.down()?;
     Ok([weak_s, strong_s])
 }
 
@@ -101,35 +106,36 @@ fn start_guests(host: &Host) -> Result<()> {
 }
 
 /// A cordon's reason reaches the other host, and a check that fails on both is only reported.
-fn admins_take_part(all: &Machines) -> Result<()> {
-    all.daemons[1].ctl(&["cordon", "--because", "power supply 2"])?;
-    all.shows(0, "cluster peers", &["\nhostb: power supply 2"])?;
-    all.testbed.hosts().iter().try_for_each(|host| put(host, "checks/bios", "#!/bin/sh\nexit 2"))?;
+fn admins_take_part(site: &Site) -> Result<()> {
+    site.daemons[1].ctl(&["cordon", "--because", "power supply 2"])?;
+    shows(site, 0, "cluster peers", &["\nhostb: power supply 2"])?;
+    site.hosts().iter().try_for_each(|host| put(host, "checks/bios", "#!/bin/sh\nexit 2"))?;
     for host in 0..2 {
-        all.shows(
+        shows(
+            site,
             host,
             "status",
             &["check bios: is critical; began on several", "no sign calls for action"],
         )?;
     }
-    all.daemons[1].ctl(&["uncordon"])?;
+    site.daemons[1].ctl(&["uncordon"])?;
     Ok(())
 }
 
 /// Lays signs over the first host, and waits until it shows them all.
-fn lay(all: &Machines, signs: &[Overlay]) -> Result<()> {
-    signs.iter().try_for_each(|(file, _, text, _)| put(all.testbed.host(0), file, text))?;
-    all.shows(0, "status", &signs.iter().map(|(.., shown)| *shown).collect::<Vec<_>>())
+fn lay(site: &Site, signs: &[Overlay]) -> Result<()> {
+    signs.iter().try_for_each(|(file, _, text, _)| put(site.host(0), file, text))?;
+    shows(site, 0, "status", &signs.iter().map(|(.., shown)| *shown).collect::<Vec<_>>())
 }
 
-fn names_the_part(all: &Machines) -> Result<()> {
-    all.shows(0, "--json plan", &["its disk vda is on the failing array md0"])?;
-    all.shows(0, "--json notes --guest local", &["local stays on this host"])?;
-    all.shows(0, "--json moves", &["hosta is being evacuated: "])?;
-    all.shows(0, "metrics", &[&format!("part=\"{DIMM}\",severity=\"strong\"}} 1")])?;
-    all.shows(0, "report", &[DIMM])?;
-    if can_browse() {
-        Browser::open(all.testbed.host(0), "root")?.reads(&[DIMM, "A strong sign of failure", "Reason: "])?;
+fn names_the_part(site: &Site) -> Result<()> {
+    shows(site, 0, "--json plan", &["its disk vda is on the failing array md0"])?;
+    shows(site, 0, "--json notes --guest local", &["local stays on this host"])?;
+    shows(site, 0, "--json moves", &["hosta is being evacuated: "])?;
+    shows(site, 0, "metrics", &[&format!("part=\"{DIMM}\",severity=\"strong\"}} 1")])?;
+    shows(site, 0, "report", &[DIMM])?;
+    if browser::missing().is_none() {
+        Browser::open(site.host(0), "root")?.reads(&[DIMM, "A strong sign of failure", "Reason: "])?;
     }
     Ok(())
 }
@@ -153,22 +159,22 @@ pub fn cost(json: Option<&Path>) -> Result<bool> {
     /// Includes one scan for new devices.
     const WATCH: Duration = Duration::from_secs(300);
     let progress = Progress::new(WATCH);
-    let mut all = Machines::new(2)?;
+    let mut site = start(2)?;
     for (file, text, ..) in WEAK.iter().chain(&STRONG) {
         for n in 0..32 {
             let file = file.replace("dimm0", &format!("dimm{}", n % 24)).replace("3b", &format!("{n:02x}"));
-            put(all.testbed.host(0), &file, text)?;
+            put(site.host(0), &file, text)?;
         }
     }
-    all.join("")?;
-    all.join("[sensors]\nhealth = false")?;
-    all.shows(0, "metrics", &["trimtab_host_link_losses"])?;
-    let cpu_s = |host: usize| threads_cpu_s(all.daemons[host].process().pid());
+    site.join(&Start::member(""))?;
+    site.join(&Start::member("[sensors]\nhealth = false"))?;
+    shows(&site, 0, "metrics", &["trimtab_host_link_losses"])?;
+    let cpu_s = |host: usize| threads_cpu_s(site.daemons[host].process().pid());
     let more_s = || Some(cpu_s(0)? - cpu_s(1)?);
     let before = more_s();
     std::thread::sleep(WATCH);
     let mut sheet = Sheet::default().with(ROW, Bound::AtMost(0.02), "% core");
     sheet.fill(ROW, more_s().zip(before).map(|(now, before)| 100.0 * (now - before) / WATCH.as_secs_f64()));
-    all.down()?;
+    site.down()?;
     finish(&progress, &sheet, None, json)
 }

@@ -2,7 +2,6 @@
 
 use crate::Host;
 use crate::scenario::{Result, ScenarioError};
-use crate::trimtab::BUS_POLICY;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -18,15 +17,20 @@ fn failed(error: impl std::fmt::Display) -> ScenarioError {
 }
 
 /// One object under a well-known name, until this is dropped.
-pub(super) struct Service {
+pub struct Service {
     connection: Connection,
     runtime: Handle,
     _stop: oneshot::Sender<()>,
 }
 
 impl Service {
-    pub(super) fn start(host: &Host, name: &'static str, object: impl Interface) -> Result<Self> {
-        host.add_bus_policy(&format!("{name}.conf"), &BUS_POLICY.replace("org.trimtab1", name))?;
+    /// Serves the object at the path that corresponds to the name.
+    pub fn start(host: &Host, name: &'static str, object: impl Interface) -> Result<Self> {
+        let policy = format!(
+            "<busconfig><policy user='root'><allow own='{name}'/></policy>\
+             <policy context='default'><allow send_destination='{name}'/></policy></busconfig>"
+        );
+        host.add_bus_policy(&format!("{name}.conf"), &policy)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
         let (address, path) = (host.bus_address(), format!("/{}", name.replace('.', "/")));
         let bus = zbus::connection::Builder::address(address.as_str()).serve_at(path, object).name(name);
@@ -85,9 +89,11 @@ impl Drives {
 
 /// logind, which only notes that it was asked to switch off.
 #[derive(Clone, Default)]
-pub(super) struct Logind {
-    pub(super) is_inhibited: Arc<AtomicBool>,
-    pub(super) is_off: Arc<AtomicBool>,
+pub struct Logind {
+    /// Whether a backup blocks the shutdown.
+    pub is_inhibited: Arc<AtomicBool>,
+    /// Whether it was asked.
+    pub is_off: Arc<AtomicBool>,
 }
 
 #[zbus::interface(name = "org.freedesktop.login1.Manager")]

@@ -1,31 +1,25 @@
-//! The benchmark of virtual clusters: startup time, image distribution and recovery from faults.
+//! The benchmark of virtual clusters: startup time, image distribution, moving and parking.
 
-mod containers;
-mod crowd;
-mod faults;
-mod images;
-mod networks;
-mod pair;
-mod site;
-mod slurm;
+pub mod crowd;
+pub mod slurm;
 mod spread;
 pub mod survive;
-mod thousand;
-
-pub use containers::{Nodes, serve};
-pub use pair::Pair;
+pub mod thousand;
 
 use super::bench::{Bound, Sheet, finish};
 use super::progress::Progress;
 use super::{Result, ScenarioError};
 use crate::testbed::interrupt;
-use crate::vcluster::images as store;
-use crate::{Error, Options, Testbed};
+use crate::{Error, Nodes, Site};
 use slurm::Slurm;
 use spread::{Fault, Shape, copies};
+use std::io::Read as _;
 use std::path::Path;
-use std::process::Command;
-use std::time::Duration;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+/// The arguments of trimtab-vc that run a job on two small nodes.
+pub const SMALL: [&str; 6] = ["run", "-n", "2", "--mem", "128M", "--"];
 
 /// The parts of the benchmark, each taking a few minutes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -34,30 +28,14 @@ pub enum Part {
     Spread,
     /// Jobs on guests
     Guests,
-    /// Every way of building an image
-    Images,
-    /// Jobs on containers, with injected faults
-    Faults,
     /// Two hundred nodes at once
     Crowd,
     /// Slurm, whose nodes are containers
     Slurm,
-    /// A Slurm with physical nodes and another provider's cloud nodes
-    Site,
-    /// A Slurm with physical nodes, cgroups and no power saving; the virtual nodes are real guests
-    PlainSite,
-    /// A job array with room for one job at a time
-    Array,
     /// One cluster of 1,000 nodes on 20 hosts
     Thousand,
-    /// Gateway, DNS, MPI network, CPU topology and file locks, in real guests
-    Networks,
     /// A job whose nodes move and are parked, 30 times each
     Survive,
-    /// Faults while a job is being parked or unparked
-    ParkFaults,
-    /// Faults while a job's nodes move
-    MoveFaults,
 }
 
 impl Part {
@@ -66,18 +44,10 @@ impl Part {
         match self {
             Self::Spread => (spread_rows(sheet), 40),
             Self::Guests => (guests_rows(sheet), 180),
-            Self::Images => (images::rows(sheet), 180),
-            Self::Faults => (faults::rows(sheet), 420),
             Self::Crowd => (crowd::rows(sheet), 60),
-            Self::Slurm => (slurm::rows(sheet), 240),
-            Self::Site => (site::WITH_PROVIDER.rows(sheet), 300),
-            Self::PlainSite => (site::PLAIN.rows(sheet), 120),
-            Self::Array => (sheet.with(slurm::ARRAY, Bound::AtMost(0.0), "1"), 120),
+            Self::Slurm => (slurm::rows(sheet), 120),
             Self::Thousand => (thousand::rows(sheet), 90),
-            Self::Networks => (networks::rows(sheet), 90),
             Self::Survive => (survive::bench::rows(sheet), 420),
-            Self::ParkFaults => (sheet.with(survive::faults::PARKING, Bound::AtMost(0.0), "1"), 420),
-            Self::MoveFaults => (sheet.with(survive::faults::MOVING, Bound::AtMost(0.0), "1"), 600),
         }
     }
 
@@ -85,18 +55,10 @@ impl Part {
         match self {
             Self::Spread => spread(progress, sheet),
             Self::Guests => guests(progress, sheet),
-            Self::Images => images::measure(progress, sheet),
-            Self::Faults => faults::measure(progress, sheet),
             Self::Crowd => crowd::measure(progress, sheet),
             Self::Slurm => slurm::measure(progress, sheet),
-            Self::Site => site::WITH_PROVIDER.measure(progress, sheet),
-            Self::PlainSite => site::PLAIN.measure(progress, sheet),
-            Self::Array => slurm::measure_array(progress, sheet),
             Self::Thousand => thousand::measure(progress, sheet),
-            Self::Networks => networks::measure(progress, sheet),
             Self::Survive => survive::bench::measure(progress, sheet),
-            Self::ParkFaults => survive::faults::parking(progress, sheet),
-            Self::MoveFaults => survive::faults::moving(progress, sheet),
         }
     }
 }
@@ -171,29 +133,47 @@ fn guests_rows(sheet: Sheet) -> Sheet {
 
 fn guests(progress: &Progress, sheet: &mut Sheet) -> Result<()> {
     progress.step("starting two private libvirt hosts");
-    let images = store()?;
-    let testbed = Testbed::new(Options::plain(2))?;
-    let pair = Pair::start(&testbed, &images, Nodes::Guests, &slurm::config(&testbed))?;
-    sheet.fill(SIZE, Some(size(&images)?));
+    let site = Site::of(2).vcd(Nodes::Guests, slurm::CONFIG).start()?;
+    sheet.fill(SIZE, Some(size(site.services[0].images())?));
     progress.step("a cluster that stays, which brings the image to the second host");
-    pair.vc(&["up", "fresh", "-n", "2", "--mem", "128M"])?;
-    let free = pair.vc(&["ssh", "fresh", "--node", "fresh-2", "--", "free", "-k"])?;
+    site.vc(0, &["up", "fresh", "-n", "2", "--mem", "128M"])?;
+    let free = site.vc(0, &["ssh", "fresh", "--node", "fresh-2", "--", "free", "-k"])?;
     let line = free.lines().find_map(|line| line.trim().strip_prefix("Mem:"));
     let used: Option<f64> = line.and_then(|line| line.split_whitespace().nth(1)?.parse().ok());
     sheet.fill(MEMORY, used.map(|kib| kib * 1024.0 / 1e6));
-    pair.vc(&["down", "fresh"])?;
+    site.vc(0, &["down", "fresh"])?;
     progress.step("a job");
-    let job = pair.job(&["hostname"])?;
-    sheet.fill(OUTPUT, Some(job.first_s));
-    sheet.fill(GONE, Some(job.over_s));
-    let slurm = Slurm::start(pair, &testbed)?;
-    slurm.first_jobs(progress, sheet, SLURM)?;
-    drop(slurm);
-    Ok(testbed.down()?)
+    let [first_s, over_s] = time_job(&site)?;
+    sheet.fill(OUTPUT, Some(first_s));
+    sheet.fill(GONE, Some(over_s));
+    progress.step("srun and sbatch");
+    let slurm = Slurm::start(site)?;
+    SLURM.iter().zip(slurm.first_jobs()?).for_each(|(row, seconds)| sheet.fill(row, Some(seconds)));
+    slurm.down()
+}
+
+/// The seconds until a small job's first output, and until trimtab-vc has exited.
+fn time_job(site: &Site) -> Result<[f64; 2]> {
+    let mut run = site.services[0].command(&[&SMALL[..], &["hostname"]].concat());
+    let begin = Instant::now();
+    let mut child =
+        run.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().map_err(Error::io("trimtab-vc"))?;
+    let (mut text, mut first_s) = (vec![0], 0.0);
+    if let Some(mut out) = child.stdout.take() {
+        // A failed job may print nothing; its status is checked below.
+        let _ = out.read(&mut text).map_err(Error::io("read the job's output"))?;
+        first_s = begin.elapsed().as_secs_f64();
+        out.read_to_end(&mut text).map_err(Error::io("read the job's output"))?;
+    }
+    let status = child.wait().map_err(Error::io("wait for the job"))?;
+    if !status.success() {
+        return Err(ScenarioError::Failed(format!("the job ended with {status}: {}", site.logs())));
+    }
+    Ok([first_s, begin.elapsed().as_secs_f64()])
 }
 
 /// Runs a command and returns its standard output; fails if the command does.
-pub(super) fn stdout_of(mut command: Command) -> Result<String> {
+pub fn stdout_of(mut command: Command) -> Result<String> {
     let output = command.output().map_err(Error::io("trimtab-vc"))?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());

@@ -1,6 +1,7 @@
 //! A manual change by the admin always overrides the daemon's, and is reported.
 
 use super::stage::{Ask, Stage, endless_trial, quick};
+use trimtab_tests::promise_eq;
 use trimtab_tests::trimtab::{Decision, Trimtab};
 
 /// A knob that the daemon has changed, with virsh commands to override and read it.
@@ -62,7 +63,7 @@ impl Held {
     fn wins(&self, stage: &Stage, trimtab: &Trimtab, value: &str, from: usize) {
         trimtab.says(from, &[&self.guest, "by somebody else", self.family, "is the admin's until"]);
         trimtab.ticks(8);
-        assert_eq!(stage.host.virsh(&[&self.get]).unwrap(), value);
+        promise_eq!(stage.host.virsh(&[&self.get]).unwrap(), value);
         trimtab.leaves_to_admin(&self.guest, self.family);
         let notes = trimtab.ctl(&["notes", "--guest", &self.guest]).unwrap();
         assert!(notes.contains(self.family) && notes.contains("is the admin's until"), "{notes}");
@@ -74,7 +75,7 @@ fn live_the_admins_change_wins_over_a_kept_one() {
     let stage = stage!();
     stage.crowd();
     let pulse = stage.pulse();
-    let mut trimtab = stage.daemon(quick("enforce"));
+    let mut trimtab = stage.daemon(&quick("enforce"));
     trimtab.decision("a kept decision", |decision| decision.verdict == "kept");
     trimtab.quiet();
     let (knob, from) = (held(&trimtab), trimtab.log().len());
@@ -82,13 +83,13 @@ fn live_the_admins_change_wins_over_a_kept_one() {
     knob.wins(&stage, &trimtab, &value, from);
     // The override survives a daemon restart.
     trimtab.process_mut().kill().unwrap();
-    let trimtab = stage.daemon(quick("enforce"));
+    let trimtab = stage.daemon(&quick("enforce"));
     trimtab.until("three guests", |status| status.guests == 3);
     trimtab.leaves_to_admin(&knob.guest, knob.family);
     // Trimtab keeps tuning other knobs. A restore undoes its own changes but not the admin's.
     trimtab.ticks(8);
     trimtab.restore().unwrap();
-    assert_eq!(stage.host.virsh(&[&knob.get]).unwrap(), value);
+    promise_eq!(stage.host.virsh(&[&knob.get]).unwrap(), value);
     pulse.beats();
     trimtab.stop().unwrap();
 }
@@ -97,7 +98,7 @@ fn live_the_admins_change_wins_over_a_kept_one() {
 fn live_the_admins_change_ends_a_trial() {
     let stage = stage!();
     let pulse = stage.pulse();
-    let trimtab = stage.daemon(endless_trial());
+    let trimtab = stage.daemon(&endless_trial());
     let open = trimtab.open_trial();
     let (knob, from) = (held(&trimtab), trimtab.log().len());
     let value = knob.is_set(&stage);
@@ -107,5 +108,5 @@ fn live_the_admins_change_ends_a_trial() {
     assert!(closed.outcome.contains("by somebody else"), "{closed:?}");
     pulse.beats();
     trimtab.stop().unwrap();
-    assert_eq!(stage.host.virsh(&[&knob.get]).unwrap(), value);
+    promise_eq!(stage.host.virsh(&[&knob.get]).unwrap(), value);
 }

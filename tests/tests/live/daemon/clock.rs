@@ -9,6 +9,7 @@ use std::fs::File;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
+use trimtab_tests::promise_eq;
 use trimtab_tests::trimtab::{Start, Trimtab};
 
 /// C source of a shim that shifts CLOCK_REALTIME by the seconds stored in a file, read on every call.
@@ -87,7 +88,7 @@ fn live_the_wall_clock_jumps() {
     stage.crowd();
     let (pulse, untouched) = (stage.pulse(), stage.knobs());
     let clock = Clock::new(&stage);
-    let trimtab = stage.daemon(clock.of(endless_trial()));
+    let trimtab = stage.daemon(&clock.of(endless_trial()));
     let open = trimtab.open_trial();
     let now = year(&open.time);
     // Ticks, metrics and the trial are unaffected.
@@ -100,7 +101,7 @@ fn live_the_wall_clock_jumps() {
     }
     trimtab.quiet();
     trimtab.stop().unwrap();
-    assert_eq!(stage.unlike(&untouched), NONE);
+    promise_eq!(stage.unlike(&untouched), NONE);
     let samples = samples_of_today(&stage);
     assert!(samples > 0);
 
@@ -108,18 +109,18 @@ fn live_the_wall_clock_jumps() {
     let mut newest = open.id;
     for (days, expected) in [(800, now + 2), (-800, now - 2)] {
         clock.set(days);
-        let trimtab = stage.daemon(clock.of(quick("enforce")));
+        let trimtab = stage.daemon(&clock.of(quick("enforce")));
         let kept = trimtab.decision("a kept decision", |d| d.verdict == "kept" && d.id > newest);
         assert!((expected..=expected + 1).contains(&year(&kept.time)), "{kept:?}");
         newest = numbers(&trimtab)[0];
         assert_eq!(trimtab.status().unwrap().store, "ok");
         trimtab.quiet();
         trimtab.restore().unwrap();
-        assert_eq!(stage.unlike(&untouched), NONE);
+        promise_eq!(stage.unlike(&untouched), NONE);
         trimtab.stop().unwrap();
     }
     clock.set(0);
-    let trimtab = stage.daemon(clock.of(Start { config: QUICK.to_owned(), ..Start::mode("observe") }));
+    let trimtab = stage.daemon(&clock.of(Start { config: QUICK.to_owned(), ..Start::mode("observe") }));
     assert!(numbers(&trimtab).contains(&open.id));
     pulse.beats();
     trimtab.stop().unwrap();

@@ -19,20 +19,20 @@ fn live_a_bad_configuration_is_refused() {
     let stage = stage!();
     let pulse = stage.pulse();
     for (text, wanted) in BAD {
-        let start = stage.with_state(Start { config: text.to_owned(), mode: None, ..quick("observe") });
+        let start = Start { config: text.to_owned(), mode: None, ..quick("observe") };
         for arguments in [&[][..], &["--check-config"]] {
-            let out = command(stage.host, &start).unwrap().args(arguments).output().unwrap();
+            let out = command(&stage.host, &start).unwrap().args(arguments).output().unwrap();
             let said = String::from_utf8_lossy(&out.stderr);
             assert_eq!(out.status.code(), Some(2), "{said}");
             assert!(said.contains(wanted), "{said}");
         }
     }
-    let good = stage.with_state(Start { mode: None, ..quick("observe") });
-    let out = command(stage.host, &good).unwrap().arg("--check-config").output().unwrap();
+    let good = Start { mode: None, ..quick("observe") };
+    let out = command(&stage.host, &good).unwrap().arg("--check-config").output().unwrap();
     assert_eq!(out.status.code(), Some(0), "{}", String::from_utf8_lossy(&out.stderr));
 
     // A reload rejects the whole file and keeps the active configuration.
-    let trimtab = stage.daemon(Start { mode: None, ..quick("observe") });
+    let trimtab = stage.daemon(&Start { mode: None, ..quick("observe") });
     let in_force = trimtab.ctl(&["policy", "show"]).unwrap();
     assert!(in_force.contains("cool_down_ms = 1000"), "{in_force}");
     let file = stage.host.dir().join("trimtab/trimtab.toml");

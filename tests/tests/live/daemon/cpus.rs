@@ -2,12 +2,13 @@
 
 use super::stage::{Ask, NONE, endless_trial};
 use trimtab_policy::topology::CpuSet;
+use trimtab_tests::promise_eq;
 
 #[test]
 fn live_cpus_leave_and_return() {
     let stage = stage!();
     let (pulse, untouched) = (stage.pulse(), stage.knobs());
-    let trimtab = stage.daemon(endless_trial());
+    let trimtab = stage.daemon(&endless_trial());
     let open = trimtab.open_trial();
     let all: CpuSet = trimtab.status().unwrap().cpus.parse().unwrap();
     let first: CpuSet = all.iter().take(1).collect();
@@ -26,6 +27,6 @@ fn live_cpus_leave_and_return() {
     // Changes that libvirt rejected while a CPU was missing are retried with backoff.
     trimtab.given_back().unwrap();
     trimtab.stop().unwrap();
-    assert_eq!(stage.unlike(&untouched), NONE);
+    promise_eq!(stage.unlike(&untouched), NONE);
     pulse.beats();
 }

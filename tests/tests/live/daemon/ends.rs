@@ -4,11 +4,12 @@ use super::stage::{Ask, NONE, Stage};
 use serde_json::{Value, json};
 use std::time::Instant;
 use trimtab_tests::Guest;
+use trimtab_tests::promise_eq;
 use trimtab_tests::trimtab::{Start, Trimtab, command};
 
 /// Runs `trimtabd --restore` or `--restore=temporary` and returns its stderr.
 pub(crate) fn restores(stage: &Stage, how: &str) -> String {
-    let out = command(stage.host, &Start::mode("enforce")).unwrap().arg(how).output().unwrap();
+    let out = command(&stage.host, &Start::mode("enforce")).unwrap().arg(how).output().unwrap();
     let said = String::from_utf8_lossy(&out.stderr).into_owned();
     assert!(out.status.success(), "{said}");
     said
@@ -23,7 +24,7 @@ fn live_every_end_of_enforce_puts_the_knobs_back() {
     let stage = stage!();
     let (pulse, untouched) = (stage.pulse(), stage.knobs());
     let back = |end: &str, since: Instant| {
-        assert_eq!(stage.unlike(&untouched), NONE, "after {end}");
+        promise_eq!(stage.unlike(&untouched), NONE, "after {end}");
         println!("{end}: every knob back after {:.1} s", since.elapsed().as_secs_f64());
     };
 
@@ -41,11 +42,11 @@ fn live_every_end_of_enforce_puts_the_knobs_back() {
 
     killed(stage.holds(""));
     let since = Instant::now();
-    let trimtab = stage.daemon(Start::mode("advise"));
+    let trimtab = stage.daemon(&Start::mode("advise"));
     trimtab.until("three guests", |status| status.guests == 3);
     trimtab.given_back().unwrap();
     back("a start in another mode", since);
-    let refused = command(stage.host, &Start::mode("enforce")).unwrap().arg("--restore").output().unwrap();
+    let refused = command(&stage.host, &Start::mode("enforce")).unwrap().arg("--restore").output().unwrap();
     let said = String::from_utf8_lossy(&refused.stderr);
     assert!(!refused.status.success() && said.contains("trimtabd is running"), "{said}");
     trimtab.stop().unwrap();
@@ -70,7 +71,7 @@ fn live_what_a_guest_carries_outlives_a_managed_save() {
     assert_ne!(stage.unlike(&untouched), NONE);
     let said = restores(&stage, "--restore");
     assert!(said.contains("burner1: cpu.shares"), "{said}");
-    assert_eq!(stage.unlike(&untouched), NONE);
+    promise_eq!(stage.unlike(&untouched), NONE);
     stage.pulse().beats();
 }
 
@@ -79,7 +80,6 @@ fn live_what_a_guest_carries_outlives_a_managed_save() {
 fn live_what_version_0_1_turned_is_taken_over() {
     let stage = stage!();
     let (pulse, untouched) = (stage.pulse(), stage.knobs());
-    let cpus = stage.host.exec(&["cat", "/sys/devices/system/cpu/online"]).unwrap();
     let [writer, burner, _] = stage.guests();
     let turn =
         "schedinfo writer --live cpu_shares=4096; vcpupin burner1 0 0 --live; emulatorpin burner1 0 --live";
@@ -94,16 +94,16 @@ fn live_what_version_0_1_turned_is_taken_over() {
                "value": value.to_string(), "ours": ours.to_string(), "back_to": back_to})
     };
     let shares = json!({"shares": 1024});
-    let pinned = |knob| row(burner, knob, &json!({"cpus": cpus.trim()}), &json!({"cpus": "0"}), None);
+    let pinned = |knob| row(burner, knob, &json!({"cpus": "0-1"}), &json!({"cpus": "0"}), None);
     let on_trial = row(writer, "cpu.shares", &shares, &json!({"shares": 4096}), Some(shares.to_string()));
     let originals = [on_trial, pinned("vcpu0.affinity"), pinned("emulator.affinity")];
     let mirror = json!({"format": 1, "journal": journal, "run": 7, "last_decision": 3, "decisions": [],
                         "originals": originals, "overrides": []});
     let run = stage.host.dir().join("run/trimtab");
-    std::fs::create_dir_all(&run).unwrap();
     std::fs::write(run.join("originals.json"), mirror.to_string()).unwrap();
+    stage.host.give("trimtab", "750", &run).unwrap();
 
-    let mut trimtab = stage.daemon(Start::mode("enforce"));
+    let mut trimtab = stage.daemon(&Start::mode("enforce"));
     trimtab.ctl(&["pause"]).unwrap();
     trimtab.until("what was kept held, what was on trial back", |_| {
         let writers = stage.unlike(&untouched).into_iter().filter(|knob| knob.starts_with("writer")).count();
@@ -114,6 +114,6 @@ fn live_what_version_0_1_turned_is_taken_over() {
     // The original values are now only in the guest's metadata.
     trimtab.process_mut().kill().unwrap();
     restores(&stage, "--restore");
-    assert_eq!(stage.unlike(&untouched), NONE);
+    promise_eq!(stage.unlike(&untouched), NONE);
     pulse.beats();
 }

@@ -1,6 +1,7 @@
 //! Guests that hang, crash, start, stop or are renamed affect neither other guests nor the tick rate.
 
 use super::stage::{Ask, Pulse, SOON, Shown, endless_trial, quick};
+use trimtab_tests::promise_eq;
 use trimtab_tests::testbed::{proc, wait_for};
 use trimtab_tests::{Disk, GuestSpec, Place};
 
@@ -10,9 +11,10 @@ fn live_a_hung_qemu_holds_up_nobody() {
     let pulse = stage.pulse();
     let others = Pulse::of([stage.writer.clone(), stage.burners[1].clone()]);
     let hung = &stage.burners[0];
+    stage.trickle();
     let mut start = quick("observe");
     start.log = "info,trimtabd::tick=trace".to_owned();
-    let trimtab = stage.daemon(start);
+    let trimtab = stage.daemon(&start);
     trimtab.until("three guests", |status| status.guests == 3);
     trimtab.ticks(6);
     hung.stop().unwrap();
@@ -51,7 +53,7 @@ fn live_a_hung_qemu_holds_up_nobody() {
 fn live_a_guest_dies_in_a_trial() {
     let stage = stage!();
     let mut untouched = stage.knobs();
-    let trimtab = stage.daemon(endless_trial());
+    let trimtab = stage.daemon(&endless_trial());
     let open = trimtab.open_trial();
     // Prefer a burner that the trial changes. All three guests count towards its result.
     let victim = &stage.burners[usize::from(open.to.contains("burner2:") || open.guest == "burner2")];
@@ -67,7 +69,7 @@ fn live_a_guest_dies_in_a_trial() {
     trimtab.quiet();
     trimtab.given_back().unwrap();
     untouched.retain(|what, _| !what.starts_with(victim.name()));
-    assert_eq!(stage.knobs_of(&survivors), untouched);
+    promise_eq!(stage.knobs_of(&survivors), untouched);
     pulse.beats();
     trimtab.stop().unwrap();
 }
@@ -76,7 +78,7 @@ fn live_a_guest_dies_in_a_trial() {
 fn live_guests_come_go_and_are_renamed() {
     let stage = stage!();
     let pulse = stage.pulse();
-    let trimtab = stage.daemon(quick("enforce"));
+    let trimtab = stage.daemon(&quick("enforce"));
     trimtab.until("three guests", |status| status.guests == 3);
     let spec = GuestSpec {
         disk: Some(Disk { mib: 1, place: Place::Memory }),

@@ -5,9 +5,10 @@ use super::stage::{Ask, NONE, Stage, endless_trial, quick};
 use std::fs::File;
 use std::io::{Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
+use trimtab_tests::promise_eq;
 use trimtab_tests::trimtab::{Start, Trimtab};
 
-/// A small file system, visible only to the test host and unmounted on drop.
+/// A small file system, visible only to the test host.
 struct SmallDisk<'a> {
     stage: &'a Stage,
     at: PathBuf,
@@ -41,13 +42,6 @@ impl<'a> SmallDisk<'a> {
     }
 }
 
-impl Drop for SmallDisk<'_> {
-    fn drop(&mut self) {
-        // Lazy unmount: a failed test may have left a daemon using it.
-        let _ = self.stage.host.exec(&["umount", "-l", &self.path("")]);
-    }
-}
-
 /// Waits for a kept or pending decision newer than `after` and returns its ID.
 fn acts(trimtab: &Trimtab, after: u64) -> u64 {
     trimtab.decision("a decision", |d| d.id > after && matches!(d.verdict.as_str(), "pending" | "kept")).id
@@ -59,7 +53,7 @@ fn live_a_full_disk_stops_nobody() {
     stage.crowd();
     let (pulse, untouched) = (stage.pulse(), stage.knobs());
     let disk = SmallDisk::mount(&stage);
-    let trimtab = stage.daemon(quick("enforce"));
+    let trimtab = stage.daemon(&quick("enforce"));
     let first = acts(&trimtab, 0);
     trimtab.until("a journal in order", |status| status.store == "ok");
 
@@ -71,7 +65,7 @@ fn live_a_full_disk_stops_nobody() {
     let blind = acts(&trimtab, trimtab.decisions().unwrap()[0].id.max(first));
     trimtab.quiet();
     trimtab.restore().unwrap();
-    assert_eq!(stage.unlike(&untouched), NONE);
+    promise_eq!(stage.unlike(&untouched), NONE);
 
     disk.make_room();
     trimtab.until("the journal written again", |status| status.store.starts_with("ok"));
@@ -80,7 +74,7 @@ fn live_a_full_disk_stops_nobody() {
         notes.contains("was not written for") && notes.contains("disk is full")
     });
     trimtab.stop().unwrap();
-    let trimtab = stage.daemon(quick("observe"));
+    let trimtab = stage.daemon(&quick("observe"));
     trimtab.until("a journal in order", |status| status.store == "ok");
     let late = trimtab.decisions().unwrap();
     assert!(late.iter().any(|decision| decision.id == blind && decision.verdict != "pending"), "{late:#?}");
@@ -88,15 +82,15 @@ fn live_a_full_disk_stops_nobody() {
 
     // The disk is full from startup, so nothing is journalled. Knobs are still restored after a crash.
     disk.fill();
-    let mut trimtab = stage.daemon(endless_trial());
+    let mut trimtab = stage.daemon(&endless_trial());
     trimtab.open_trial();
     trimtab.until("word of the full disk", |status| status.store.starts_with("not writing"));
     assert_ne!(stage.knobs(), untouched);
     trimtab.process_mut().kill().unwrap();
-    let trimtab = stage.daemon(quick("observe"));
+    let trimtab = stage.daemon(&quick("observe"));
     trimtab.until("three guests", |status| status.guests == 3);
     trimtab.given_back().unwrap();
-    assert_eq!(stage.unlike(&untouched), NONE);
+    promise_eq!(stage.unlike(&untouched), NONE);
     trimtab.stop().unwrap();
     pulse.beats();
 }
@@ -124,7 +118,7 @@ fn moved_aside(state: &Path) -> Vec<String> {
 fn live_a_journal_damaged_under_the_daemon_stops_nobody() {
     let stage = stage!();
     let (pulse, untouched) = (stage.pulse(), stage.knobs());
-    let mut trimtab = stage.daemon(endless_trial());
+    let mut trimtab = stage.daemon(&endless_trial());
     trimtab.open_trial();
     assert_ne!(stage.knobs(), untouched);
     let journal = stage.state_dir().join("journal.db");
@@ -139,9 +133,9 @@ fn live_a_journal_damaged_under_the_daemon_stops_nobody() {
     trimtab.until("a journal in order", |status| status.store.starts_with("ok"));
     trimtab.ticks(2);
     trimtab.process_mut().kill().unwrap();
-    let trimtab = stage.daemon(quick("observe"));
+    let trimtab = stage.daemon(&quick("observe"));
     trimtab.given_back().unwrap();
-    assert_eq!(stage.unlike(&untouched), NONE);
+    promise_eq!(stage.unlike(&untouched), NONE);
     assert_eq!(moved_aside(&stage.state_dir()).len(), 1, "the new one is sound");
     trimtab.stop().unwrap();
     pulse.beats();
@@ -159,12 +153,12 @@ fn live_a_damaged_journal_is_moved_aside_at_the_start() {
         assert_ne!(stage.knobs(), untouched);
         damage(&journal, from);
         let start = trimtab.log().len();
-        let trimtab = stage.daemon(Start::mode("observe"));
+        let trimtab = stage.daemon(&Start::mode("observe"));
         trimtab.says(start, &["moved to", "a new one begun"]);
         assert_eq!(moved_aside(&stage.state_dir()).len(), n + 1);
         trimtab.until("three guests", |status| status.guests == 3);
         trimtab.given_back().unwrap();
-        assert_eq!(stage.unlike(&untouched), NONE, "damaged from byte {from}");
+        promise_eq!(stage.unlike(&untouched), NONE, "damaged from byte {from}");
         trimtab.stop().unwrap();
     }
     pulse.beats();

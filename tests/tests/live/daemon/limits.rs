@@ -2,17 +2,20 @@
 
 use super::ends::restores;
 use super::stage::{Ask, NONE, SOON, Stage, endless_trial, quick};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Instant;
 use trimtab_tests::Guest;
-use trimtab_tests::testbed::wait_for;
+use trimtab_tests::outcome::only_with;
+use trimtab_tests::promise_eq;
+use trimtab_tests::testbed::{proc, wait_for};
 use trimtab_tests::trimtab::Trimtab;
 
-/// Sets up an MPI job and a busy neighbour, with competing knob families excluded.
-fn play(stage: &Stage) {
+/// The loads of an MPI job and a busy neighbour.
+const JOB: [&str; 3] = ["idle", "ranks:2", "cpu:2"];
+
+/// Marks the job, and excludes competing knob families.
+fn mark(stage: &Stage) {
     let [job, neighbour] = &stage.burners;
-    stage.writer.load("idle").unwrap();
-    job.load("ranks:2").unwrap();
     let wish = |guest: &Guest, what: &str| {
         let wishes = format!("<guest>{what}<exclude>placement</exclude></guest>");
         let key = "--uri urn:trimtab:guest:1 --key trimtab --live";
@@ -25,57 +28,42 @@ fn holds_nothing(trimtab: &Trimtab) {
     trimtab.until_shown("no knob held", |shown| shown.iter().all(|guest| guest.originals.is_empty()));
 }
 
-/// Resets the guests to the state that other tests expect.
-fn end(stage: &Stage) {
-    let forget =
-        |guest: &Guest| format!("metadata {} --uri urn:trimtab:guest:1 --live --remove", guest.name());
-    let [job, neighbour] = &stage.burners;
-    stage.host.virsh(&[&forget(job), &forget(neighbour)]).unwrap();
-    job.load("cpu:2").unwrap();
-    stage.writer.load("io").unwrap();
-}
-
-/// The quota file of the guest's second vCPU, on cgroup v1 only. The kernel rejects a guest-wide quota below this one,
-/// and libvirt reports only the first vCPU's.
-fn limit_past_libvirt(guest: &Guest) -> Option<PathBuf> {
-    let read = |path: PathBuf| std::fs::read_to_string(path).unwrap_or_default();
-    let tasks = std::fs::read_dir(format!("/proc/{}/task", guest.qemu_pid().unwrap())).unwrap().flatten();
-    let task = tasks.map(|task| task.path()).find(|task| read(task.join("comm")).starts_with("CPU 1/"))?;
-    let groups = read(task.join("cgroup"));
-    let of_cpu =
-        |line: &&str| line.split(':').nth(1).is_some_and(|names| names.split(',').any(|name| name == "cpu"));
-    let group = groups.lines().find(of_cpu)?.splitn(3, ':').nth(2)?;
-    let file = Path::new("/sys/fs/cgroup/cpu").join(group.trim_start_matches('/')).join("cpu.cfs_quota_us");
-    file.exists().then_some(file)
+/// On cgroup v1 the kernel rejects a guest's quota below that of one of its vCPUs, and libvirt reports only the first vCPU's.
+#[test]
+fn loaded_a_limit_that_cgroup_v1_refuses_is_rolled_back() {
+    if Path::new("/sys/fs/cgroup/cgroup.controllers").exists() {
+        return only_with("cgroup v1");
+    }
+    let stage = stage!(JOB);
+    let untouched = stage.knobs();
+    mark(&stage);
+    let second = proc::vcpu_task(stage.burners[0].qemu_pid().unwrap(), 1).unwrap();
+    let quota = proc::cpu_group(&second).unwrap().join("cpu.cfs_quota_us");
+    std::fs::write(&quota, "150000").unwrap();
+    let trimtab = stage.daemon(&endless_trial());
+    // The kernel accepts the shares but rejects the limit, so both are rolled back.
+    let refused = "cpu.quota of burner1 was refused";
+    trimtab.decision("a refused limit", |d| d.verdict == "reverted" && d.outcome.contains(refused));
+    trimtab.quiet();
+    holds_nothing(&trimtab);
+    std::fs::write(&quota, "-1").unwrap();
+    promise_eq!(stage.unlike(&untouched), NONE);
+    stage.pulse().beats();
 }
 
 #[test]
-fn live_a_job_is_limited_refused_paused_and_left_by_a_killed_daemon() {
-    let stage = stage!();
+fn loaded_a_job_is_limited_paused_and_left_by_a_killed_daemon() {
+    let stage = stage!(JOB);
     let untouched = stage.knobs();
-    play(&stage);
-    let job = &stage.burners[0];
-    let past = limit_past_libvirt(job);
-    let limit_past = |quota: &str| past.iter().for_each(|file| std::fs::write(file, quota).unwrap());
-    limit_past("150000");
-    let mut trimtab = stage.daemon(endless_trial());
-    if past.is_some() {
-        // The kernel accepts the shares but rejects the limit, so both are rolled back.
-        let refused = "cpu.quota of burner1 was refused";
-        trimtab.decision("a refused limit", |d| d.verdict == "reverted" && d.outcome.contains(refused));
-        trimtab.quiet();
-        holds_nothing(&trimtab);
-        limit_past("-1");
-        assert_eq!(stage.unlike(&untouched), NONE, "after a refusal");
-        trimtab.ctl(&["resume"]).unwrap();
-    }
+    mark(&stage);
+    let mut trimtab = stage.daemon(&endless_trial());
     let open = trimtab.open_trial();
     assert_eq!(open.knob, "gang", "{open:?}");
     // Pausing the guest lifts its limit.
     stage.host.virsh(&["suspend burner1"]).unwrap();
     trimtab.decision("the end of the trial", |d| d.id == open.id && d.verdict == "reverted");
     holds_nothing(&trimtab);
-    assert_eq!(stage.unlike(&untouched), NONE, "of a paused guest");
+    promise_eq!(stage.unlike(&untouched), NONE, "of a paused guest");
     stage.host.virsh(&["resume burner1"]).unwrap();
 
     // The admin adds a vCPU quota of their own, then the daemon is killed.
@@ -90,8 +78,7 @@ fn live_a_job_is_limited_refused_paused_and_left_by_a_killed_daemon() {
     println!("limits are lifted {:.1} s after the daemon was killed", since.elapsed().as_secs_f64());
     assert_ne!(stage.unlike(&untouched), NONE, "the admin's stays");
     stage.host.virsh(&["schedinfo burner1 --live vcpu_quota=-1"]).unwrap();
-    assert_eq!(stage.unlike(&untouched), NONE);
-    end(&stage);
+    promise_eq!(stage.unlike(&untouched), NONE);
     stage.pulse().beats();
 }
 
@@ -102,7 +89,7 @@ fn live_a_limited_disk_gets_company_and_is_unplugged() {
     std::fs::create_dir_all(&rules).unwrap();
     let rule = "[rule.slow]\nguests = \"burner2\"\ndisk_mb_per_s = 5\ndisk_iops = 400\n";
     std::fs::write(rules.join("slow.toml"), rule).unwrap();
-    let trimtab = stage.daemon(quick("enforce"));
+    let trimtab = stage.daemon(&quick("enforce"));
     trimtab.ctl(&["pause"]).unwrap();
     let limits = |what: &str, wanted: [u32; 2]| {
         wait_for(what, SOON, || {
@@ -129,7 +116,4 @@ fn live_a_limited_disk_gets_company_and_is_unplugged() {
     stage.host.virsh(&["detach-disk burner2 vda --live"]).unwrap();
     holds_nothing(&trimtab);
     trimtab.stop().unwrap();
-    std::fs::remove_dir_all(&rules).unwrap();
-    // The next test starts it again, with its disk.
-    stage.host.virsh(&["destroy burner2"]).unwrap();
 }

@@ -1,57 +1,79 @@
-//! Ballooning reclaims memory from a real guest and returns it on demand.
+//! Ballooning reclaims memory from a real guest and returns it on demand, whatever happens to the guest meanwhile.
 
-use super::stage::{Ask, QUICK, SHARES, SOON, VERDICT};
-use trimtab_tests::GuestSpec;
+use super::stage::{QUICK, SOON, VERDICT};
+use std::time::Duration;
 use trimtab_tests::testbed::wait_for;
-use trimtab_tests::trimtab::Start;
+use trimtab_tests::trimtab::{Start, Trimtab};
+use trimtab_tests::{Error, Guest, GuestSpec, Site, live, promise_eq};
 
-/// The guest must shrink to this size (KiB) before its allocation burst, which needs more.
-const SQUEEZED: u64 = 160 << 10;
+const MIB: u64 = 256;
+/// The guest must shrink to this size before its allocation burst, which needs more.
+const SQUEEZED_MIB: u64 = 140;
+/// Allocates 120 MiB in /tmp, a tmpfs whose default limit is half of the memory.
+const BURST: &str =
+    "mount -o remount,size=90% /tmp; dd if=/dev/zero of=/tmp/m bs=1M count=120 2>/dev/null; echo $?";
+
+/// Waits until the guest's memory in MiB satisfies `fits`.
+fn until(guest: &Guest, what: &str, fits: impl Fn(u64) -> bool) -> trimtab_tests::Result<()> {
+    wait_for(what, VERDICT, || {
+        let told = guest.host().virsh(&["dommemstat lender"]).map_err(|error| error.to_string())?;
+        let kib = told.lines().find_map(|line| line.strip_prefix("actual ")?.parse::<u64>().ok());
+        if kib.is_some_and(|kib| fits(kib >> 10)) { Ok(()) } else { Err(told) }
+    })
+}
+
+/// Lets a guest lend memory, and then need it. `before` happens to it just before that, and `after` just after.
+fn lends_until_it_needs(before: fn(&Guest), after: fn(&Guest)) {
+    let site = live!(Site::of(1));
+    let spec = GuestSpec { mem_mib: MIB, max_mem_mib: MIB, lends: true, ..GuestSpec::new("lender").vcpus(1) };
+    let guest = site.host(0).guests(&[spec]).unwrap().remove(0);
+    let config = format!("{QUICK}[policy.memory]\nreclaim = true\ntake_below_pct = 100.0\n");
+    let trimtab = Trimtab::start(site.host(0), &Start { config, ..Start::mode("enforce") }).unwrap();
+    until(&guest, "memory that the guest lends", |mib| mib <= SQUEEZED_MIB).unwrap();
+    before(&guest);
+    promise_eq!(guest.shell(BURST).unwrap(), "0\n", "a process did not get its memory");
+    after(&guest);
+    until(&guest, "all of it back", |mib| mib >= MIB - 1).map_err(Error::broken).unwrap();
+    guest.wait_ticks(2).unwrap();
+    // The daemon must also recognise that all memory is back.
+    trimtab.restore().unwrap();
+    trimtab.stop().unwrap();
+}
 
 #[test]
 fn live_a_guest_lends_memory_until_it_needs_it() {
-    let stage = stage!();
-    let pulse = stage.pulse();
-    let mem_mib = 256;
-    let spec = GuestSpec {
-        mem_mib,
-        max_mem_mib: mem_mib,
-        lends: true,
-        shares: Some(SHARES),
-        disk: None,
-        net: false,
-        ..GuestSpec::new("lender")
+    lends_until_it_needs(|_| {}, |_| {});
+}
+
+#[test]
+fn live_a_guest_that_lends_memory_is_paused() {
+    let pause = |guest: &Guest| {
+        guest.host().virsh(&["suspend lender"]).unwrap();
+        std::thread::sleep(Duration::from_secs(8));
+        guest.host().virsh(&["resume lender"]).unwrap();
     };
-    let guest = stage.host.guest(&spec).unwrap();
-    guest.booted().unwrap();
-    let config = format!("{QUICK}[policy.memory]\nreclaim = true\ntake_below_pct = 100.0\n");
-    let trimtab = stage.daemon(Start { config, ..Start::mode("enforce") });
-    trimtab.until("four guests", |status| status.guests == 4);
-    // The balloon target, if Trimtab has set one.
-    let left = || {
-        let shown = trimtab.shown_one("lender");
-        shown
-            .originals
-            .iter()
-            .find(|knob| knob.knob == "memory.kib")
-            .map(|knob| knob.set.parse::<u64>().unwrap())
+    lends_until_it_needs(pause, |_| {});
+}
+
+#[test]
+fn live_a_guest_that_lends_memory_reboots() {
+    let reboot = |guest: &Guest| {
+        guest.host().virsh(&["reset lender"]).unwrap();
+        wait_for("another boot", SOON, || if guest.boots() == 2 { Ok(()) } else { Err(guest.console()) })
+            .unwrap();
+        // The tick count starts again, and by then the shell is up.
+        std::thread::sleep(Duration::from_secs(1));
+        guest.wait_ticks(1).unwrap();
     };
-    // Lending has to wait for trials among the other guests.
-    wait_for("memory that the guest lends", VERDICT, || match left() {
-        Some(kib) if kib < SQUEEZED => Ok(()),
-        other => Err(format!("it has {other:?} KiB")),
-    })
-    .unwrap_or_else(|error| panic!("{error}\n{}", trimtab.ctl(&["decisions"]).unwrap()));
-    guest.load("mem:120").unwrap();
-    wait_for("all of it back", SOON, || match left() {
-        None => Ok(()),
-        Some(kib) => Err(format!("it has {kib} KiB")),
-    })
-    .unwrap_or_else(|error| panic!("{error}\n{}", trimtab.ctl(&["decisions"]).unwrap()));
-    // No OOM kill: the allocating process and the guest are still running.
-    assert!(guest.shell("ps | grep -c '[d]d if=/dev/urandom'").unwrap().trim().parse::<u32>().unwrap() > 0);
-    guest.wait_ticks(2).unwrap();
-    pulse.beats();
-    trimtab.stop().unwrap();
-    stage.host.virsh(&["destroy lender", "undefine lender"]).unwrap();
+    lends_until_it_needs(reboot, |_| {});
+}
+
+#[test]
+fn live_a_guest_that_lends_memory_loses_its_balloon_driver() {
+    let load = |guest: &Guest| {
+        // The reloaded driver may inflate at once to the previous target.
+        std::thread::sleep(Duration::from_secs(5));
+        guest.shell("insmod /mod/virtio_balloon.ko").unwrap();
+    };
+    lends_until_it_needs(|guest| drop(guest.shell("rmmod virtio_balloon").unwrap()), load);
 }

@@ -1,6 +1,6 @@
 //! End-to-end tests of the daemon on a real host: its four guarantees, and faults that must not affect guests.
 //!
-//! The tests run one at a time on a shared host with a noisy-neighbour workload. Each starts its own daemon.
+//! Each test has a host of its own with three guests. For most of them the guests only seem to compete ([`counters`]).
 
 #[macro_use]
 mod stage;
@@ -8,6 +8,7 @@ mod stage;
 mod admin;
 mod clock;
 mod config;
+mod counters;
 mod cpus;
 mod ends;
 mod guests;

@@ -4,6 +4,7 @@ use super::stage::{Ask, NONE, Pulse, SOON, Shown, Stage, endless_trial, quick};
 use rustix::process::Signal;
 use std::time::{Duration, Instant};
 use trimtab_tests::Daemon;
+use trimtab_tests::promise_eq;
 use trimtab_tests::testbed::wait_for;
 use trimtab_tests::trimtab::{Start, Status, Trimtab};
 
@@ -11,7 +12,7 @@ use trimtab_tests::trimtab::{Start, Status, Trimtab};
 fn live_a_killed_daemon_finds_its_trial_and_closes_it() {
     let stage = stage!();
     let (pulse, untouched) = (stage.pulse(), stage.knobs());
-    let mut trimtab = stage.daemon(endless_trial());
+    let mut trimtab = stage.daemon(&endless_trial());
     let open = trimtab.open_trial();
     let turned = stage.knobs();
     assert_ne!(turned, untouched);
@@ -26,7 +27,7 @@ fn live_a_killed_daemon_finds_its_trial_and_closes_it() {
     let healthy = Pulse::of(others.iter().copied().cloned());
     let hung = hung[0];
     hung.stop().unwrap();
-    let mut trimtab = stage.daemon(quick("observe"));
+    let mut trimtab = stage.daemon(&quick("observe"));
     let mut of_others = untouched.clone();
     of_others.retain(|what, _| !what.starts_with(hung.name()));
     wait_for("the others' knobs back", SOON, || match stage.knobs_of(&others) {
@@ -36,12 +37,12 @@ fn live_a_killed_daemon_finds_its_trial_and_closes_it() {
     .unwrap();
     trimtab.process_mut().kill().unwrap();
 
-    let trimtab = stage.daemon(quick("observe"));
+    let trimtab = stage.daemon(&quick("observe"));
     trimtab.until("three guests", |status| status.guests == 3);
     healthy.beats();
     hung.cont().unwrap();
     trimtab.given_back().unwrap();
-    assert_eq!(stage.unlike(&untouched), NONE);
+    promise_eq!(stage.unlike(&untouched), NONE);
     let closed = trimtab.decision("its end", |d| d.id == open.id && d.verdict != "pending");
     assert_eq!(closed.verdict, "reverted", "{closed:?}");
     assert!(closed.outcome.contains("stopped while measuring"), "{closed:?}");
@@ -53,11 +54,11 @@ fn live_a_killed_daemon_finds_its_trial_and_closes_it() {
 fn live_a_stop_closes_the_trial() {
     let stage = stage!();
     let (pulse, untouched) = (stage.pulse(), stage.knobs());
-    let trimtab = stage.daemon(endless_trial());
+    let trimtab = stage.daemon(&endless_trial());
     let open = trimtab.open_trial();
     trimtab.stop().unwrap();
-    assert_eq!(stage.unlike(&untouched), NONE);
-    let trimtab = stage.daemon(quick("observe"));
+    promise_eq!(stage.unlike(&untouched), NONE);
+    let trimtab = stage.daemon(&quick("observe"));
     let closed = trimtab.decision("the decision", |decision| decision.id == open.id);
     assert_eq!(
         (closed.verdict.as_str(), closed.outcome.as_str()),
@@ -71,7 +72,7 @@ fn live_a_stop_closes_the_trial() {
 fn live_a_stalled_daemon_is_said_so_and_trusts_no_gap() {
     let stage = stage!();
     let (pulse, untouched) = (stage.pulse(), stage.knobs());
-    let trimtab = stage.daemon(endless_trial());
+    let trimtab = stage.daemon(&endless_trial());
     let open = trimtab.open_trial();
     let turned = stage.knobs();
     trimtab.process().signal(Signal::STOP).unwrap();
@@ -88,7 +89,7 @@ fn live_a_stalled_daemon_is_said_so_and_trusts_no_gap() {
     trimtab.quiet();
     // After a stall, guests count as unresponsive until their first reply, which delays the restore.
     trimtab.given_back().unwrap();
-    assert_eq!(stage.unlike(&untouched), NONE);
+    promise_eq!(stage.unlike(&untouched), NONE);
     trimtab.stop().unwrap();
 }
 
@@ -175,7 +176,7 @@ fn within(limit: Duration, trimtab: &Trimtab, fits: impl Fn(&Status) -> bool) ->
 fn live_libvirt_and_the_bus_may_restart() {
     let stage = stage!();
     let untouched = stage.knobs();
-    let trimtab = stage.daemon(endless_trial());
+    let trimtab = stage.daemon(&endless_trial());
     for fault in [Fault::Stopped(Daemon::LibvirtDbus), Fault::Killed(Daemon::Libvirtd), Fault::BusRestarted] {
         let open = trimtab.open_trial();
         outage(&stage, &trimtab, fault);
@@ -190,13 +191,13 @@ fn live_libvirt_and_the_bus_may_restart() {
         trimtab.quiet();
         // Calls that libvirtd rejected while reconnecting to its guests are retried.
         trimtab.given_back().unwrap();
-        assert_eq!(stage.unlike(&untouched), NONE, "after {fault:?}");
+        promise_eq!(stage.unlike(&untouched), NONE, "after {fault:?}");
         trimtab.ctl(&["resume"]).unwrap();
     }
     trimtab.quiet();
     hang(&stage, &trimtab);
     trimtab.stop().unwrap();
-    assert_eq!(stage.unlike(&untouched), NONE);
+    promise_eq!(stage.unlike(&untouched), NONE);
 }
 
 #[test]
@@ -204,7 +205,7 @@ fn live_a_daemon_before_its_bus_and_libvirt_finds_them() {
     let stage = stage!();
     let pulse = stage.pulse();
     stage.host.stop(Daemon::Libvirtd).unwrap();
-    let trimtab = stage.daemon(quick("enforce"));
+    let trimtab = stage.daemon(&quick("enforce"));
     let status = trimtab.ticks(3);
     assert!(status.libvirt != "connected" && status.guests == 0, "{status:?}");
     stage.host.start_daemon(Daemon::Libvirtd).unwrap();
@@ -214,8 +215,8 @@ fn live_a_daemon_before_its_bus_and_libvirt_finds_them() {
 
     // The daemon starts without a bus and becomes reachable once the bus is up.
     stage.host.stop(Daemon::Bus).unwrap();
-    let start = stage.with_state(Start::mode("observe"));
-    let mut trimtab = Trimtab::spawn(stage.host, &start).unwrap();
+    let start = Start::mode("observe");
+    let mut trimtab = Trimtab::spawn(&stage.host, &start).unwrap();
     std::thread::sleep(Duration::from_secs(2));
     assert!(trimtab.process().running(), "{}", trimtab.log());
     stage.host.restart(Daemon::Bus).unwrap();

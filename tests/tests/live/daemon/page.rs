@@ -1,23 +1,14 @@
 //! The page in Cockpit, in a real browser against the real daemon and its guests.
 
-use super::stage::{Ask, NONE, SOON, Stage, endless_trial};
+use super::stage::{Ask, NONE, SOON, endless_trial};
 use serde_json::Value;
 use trimtab_tests::browser::{Browser, can_browse};
+use trimtab_tests::promise_eq;
 use trimtab_tests::testbed::{odd_name, oddly_named, wait_for};
 use trimtab_tests::trimtab::Start;
 
 /// Accessibility checker: an unmodified copy of npm's axe-core, under the MPL 2.0.
 const AXE: &str = include_str!("../../../third-party/axe-4.14.1.min.js");
-
-/// Registers the daemon's actions with polkit, as installing the package does.
-fn tell_polkit(stage: &Stage) {
-    let actions = stage.host.dir().join("actions");
-    std::fs::create_dir_all(&actions).unwrap();
-    let policy = concat!(env!("CARGO_MANIFEST_DIR"), "/../systemd/org.trimtab1.policy");
-    std::fs::copy(policy, actions.join("org.trimtab1.policy")).unwrap();
-    let actions = actions.display().to_string();
-    stage.host.exec(&["mount", "--bind", &actions, "/usr/share/polkit-1/actions"]).unwrap();
-}
 
 /// The last point of a guest's speed graph, in per cent.
 fn speed(browser: &mut Browser, guest: &str) -> Option<f64> {
@@ -30,22 +21,21 @@ fn speed(browser: &mut Browser, guest: &str) -> Option<f64> {
 
 #[test]
 fn live_the_page_shows_guests_and_undoes_decisions() {
-    let stage = stage!();
     if !can_browse() {
         return;
     }
-    tell_polkit(&stage);
+    let stage = stage!();
     let untouched = stage.knobs();
     // Keep the daemon from retrying the undone decision during the test.
     let config = endless_trial().config.replace("after_command_ms = 0", "after_command_ms = 600000");
-    let trimtab = stage.daemon(Start { config, ..Start::mode("enforce") });
+    let trimtab = stage.daemon(&Start { config, ..Start::mode("enforce") });
     let open = trimtab.open_trial();
 
-    let mut browser = Browser::open(stage.host, "root").unwrap();
+    let mut browser = Browser::open(&stage.host, "root").unwrap();
     browser.reads(&["writer", "burner1", "burner2", "on trial", &open.why]).unwrap();
     browser.click(&format!("[aria-label='Undo decision {}']", open.id)).unwrap();
     browser.reads(&[&format!("Decision {} is undone", open.id), "taken back"]).unwrap();
-    assert_eq!(stage.unlike(&untouched), NONE);
+    promise_eq!(stage.unlike(&untouched), NONE);
 
     browser.click(".guests li:last-child summary").unwrap();
     browser.reads(&["CPU time, in CPUs", "in I/O threads", "waiting"]).unwrap();
@@ -56,7 +46,7 @@ fn live_the_page_shows_guests_and_undoes_decisions() {
         now.filter(|now| *now < 65.0).ok_or_else(|| format!("{now:?} %"))
     });
     let slow = slow.unwrap();
-    stage.burners.iter().for_each(|burner| burner.load("idle").unwrap());
+    stage.burners.iter().for_each(|burner| stage.counters.as_ref().unwrap().rest(burner));
     let faster = wait_for("a faster writer", SOON, || {
         let now = speed(&mut browser, "writer");
         if now.is_some_and(|now| now >= slow + 10.0) {
@@ -65,7 +55,6 @@ fn live_the_page_shows_guests_and_undoes_decisions() {
             Err(format!("{slow} %, then {now:?} %"))
         }
     });
-    stage.burners.iter().for_each(|burner| burner.load("cpu:2").unwrap());
     faster.unwrap();
 
     browser.click(".toggle button:first-child").unwrap();
@@ -74,7 +63,7 @@ fn live_the_page_shows_guests_and_undoes_decisions() {
     browser.reads(&["The mode is Observe now", "it changes nothing"]).unwrap();
     assert_eq!(trimtab.status().unwrap().mode, "observe");
 
-    oddly_named(stage.host).unwrap();
+    oddly_named(&stage.host).unwrap();
     let odd = odd_name().replace('\u{7f}', "\\u{7f}").replace('\u{202e}', "\\u{202e}");
     browser.reads(&[&odd]).unwrap();
 
@@ -86,7 +75,7 @@ fn live_the_page_shows_guests_and_undoes_decisions() {
     assert_eq!(browser.complaints().unwrap(), [Value::Null; 0]);
     drop(browser);
 
-    let mut browser = Browser::open(stage.host, "nobody").unwrap();
+    let mut browser = Browser::open(&stage.host, "nobody").unwrap();
     browser.reads(&["writer", "You may look, but not change anything"]).unwrap();
     assert_eq!(browser.value("document.querySelectorAll('.toggle button:disabled').length").unwrap(), 2);
     stage.host.virsh(&[&format!("destroy '{}'", odd_name())]).unwrap();

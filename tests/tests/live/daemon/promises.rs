@@ -2,6 +2,7 @@
 
 use super::stage::{Ask, NONE, Shown, quick};
 use std::collections::BTreeMap;
+use trimtab_tests::promise_eq;
 use trimtab_tests::trimtab::{Decision, Trimtab};
 
 /// Knob values of all guests: `writer cpu.shares` and so on.
@@ -24,7 +25,7 @@ fn live_observe_and_advise_change_nothing() {
     let stage = stage!();
     stage.crowd();
     let (pulse, untouched) = (stage.pulse(), stage.knobs());
-    let trimtab = stage.daemon(quick("observe"));
+    let trimtab = stage.daemon(&quick("observe"));
     trimtab.until("three guests", |status| status.guests == 3);
     // Long enough for a decision, as the next mode shows.
     trimtab.ticks(20);
@@ -32,14 +33,14 @@ fn live_observe_and_advise_change_nothing() {
     let whole = |guest: &Shown| guest.cpu_cores.is_some() && !guest.knobs.is_empty();
     trimtab.until_shown("figures and knobs", |shown| shown.iter().all(whole));
     assert_eq!(trimtab.decisions().unwrap(), []);
-    assert_eq!(stage.unlike(&untouched), NONE);
+    promise_eq!(stage.unlike(&untouched), NONE);
 
     trimtab.ctl(&["mode", "advise"]).unwrap();
     let advised = trimtab.decision("advice", |_| true);
     trimtab.ticks(12);
     let all = trimtab.decisions().unwrap();
     assert!(all.iter().all(|decision| decision.verdict == "advised"), "{all:#?}");
-    assert_eq!(stage.unlike(&untouched), NONE);
+    promise_eq!(stage.unlike(&untouched), NONE);
     assert!(trimtab.shown().iter().all(|guest| guest.originals.is_empty()));
     let story = trimtab.ctl(&["explain", &advised.id.to_string()]).unwrap();
     assert!(story.contains("Would do") && story.contains("nothing was changed"), "{story}");
@@ -48,15 +49,15 @@ fn live_observe_and_advise_change_nothing() {
     assert!(!trimtab.log().contains(": done"), "{}", trimtab.log());
     pulse.beats();
     trimtab.stop().unwrap();
-    assert_eq!(stage.unlike(&untouched), NONE);
+    promise_eq!(stage.unlike(&untouched), NONE);
 }
 
 #[test]
-fn live_every_change_is_on_record_and_can_be_reverted() {
-    let stage = stage!();
+fn loaded_every_change_is_on_record_and_can_be_reverted() {
+    let stage = stage!(["io", "cpu:2", "cpu:2"]);
     stage.crowd();
     let (pulse, untouched) = (stage.pulse(), stage.knobs());
-    let trimtab = stage.daemon(quick("observe"));
+    let trimtab = stage.daemon(&quick("observe"));
     trimtab.until("three guests", |status| status.guests == 3);
     // Five vCPU pins, plus seven knobs per guest: emulator, iothread, shares, quota, two disk limits, vCPU count.
     let before = values(&trimtab.until_shown("every knob", |shown| values(shown).len() == 1 + 2 + 2 + 3 * 7));
@@ -100,7 +101,7 @@ fn live_every_change_is_on_record_and_can_be_reverted() {
             trimtab.decision("the reverted one", |d| d.id == decision.id && d.verdict == "reverted");
         assert!(reverted.outcome.contains("by command"), "{reverted:?}");
     }
-    assert_eq!(stage.unlike(&untouched), NONE);
+    promise_eq!(stage.unlike(&untouched), NONE);
     let error = trimtab.refused(&["revert", &first.id.to_string()]);
     assert!(error.contains("reverted"), "{error}");
     let error = trimtab.refused(&["revert", "999999"]);
@@ -120,10 +121,10 @@ fn live_restore_names_what_cannot_go_back_yet() {
     assert!(error.contains("of burner1 (") && error.contains("exit status: 6"), "{error}");
     let mut of_others = untouched.clone();
     of_others.retain(|what, _| !what.starts_with("burner1"));
-    assert_eq!(stage.knobs_of(&others), of_others);
+    promise_eq!(stage.knobs_of(&others), of_others);
     hung.cont().unwrap();
     trimtab.restore().unwrap();
-    assert_eq!(stage.unlike(&untouched), NONE);
+    promise_eq!(stage.unlike(&untouched), NONE);
     pulse.beats();
     trimtab.stop().unwrap();
 }

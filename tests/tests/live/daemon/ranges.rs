@@ -41,9 +41,10 @@ fn shows_figures(trimtab: &Trimtab, config: &str) {
 fn live_both_ends_of_every_key_leave_figures_and_an_honest_status() {
     let stage = stage!();
     let pulse = stage.pulse();
+    stage.trickle();
     for (end, interval_end) in [(0, 0), (1, 0), (0, 1), (1, 1)] {
         let config = file(end, interval_end);
-        let trimtab = stage.daemon(Start { config: config.clone(), ..Start::mode("advise") });
+        let trimtab = stage.daemon(&Start { config: config.clone(), ..Start::mode("advise") });
         shows_figures(&trimtab, &config);
         trimtab.stop().unwrap();
     }

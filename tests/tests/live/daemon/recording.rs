@@ -7,7 +7,7 @@ use serde_json::Value;
 fn live_a_recording_begun_during_a_trial_replays_tick_by_tick() {
     let stage = stage!();
     stage.crowd();
-    let trimtab = stage.daemon(quick("enforce"));
+    let trimtab = stage.daemon(&quick("enforce"));
     trimtab.decision("a first trial", |_| true);
     let file = stage.host.dir().join("trial.rec");
     let file = file.to_str().unwrap();

@@ -1,135 +1,45 @@
-//! The shared test host: an I/O writer and two CPU burners, reset to libvirt's unpinned defaults before each test.
+//! The host of the daemon's tests: two CPUs, a writer of high weight and two burners.
 
+use super::counters::Counters;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 use trimtab_tests::testbed::wait_for;
-use trimtab_tests::trimtab::{Change, Decision, Start, Status, Trimtab, turn_and_leave};
-use trimtab_tests::{Guest, GuestSpec, GuestStats, Host, Options, Testbed, can_run};
+use trimtab_tests::trimtab::{Change, Decision, Start, Status, Trimtab, state_dir, turn_and_leave};
+use trimtab_tests::{Error, Guest, GuestSpec, GuestStats, Host, Site, promise_eq};
 
 /// The result of [`Stage::unlike`] when nothing has changed.
 pub(crate) const NONE: [String; 0] = [];
-/// The CPU shares of the three guests. Any other guest that has to run beside them needs as many: on cgroup v2 the default is 100.
-pub(crate) const SHARES: u64 = 1024;
+/// The host's CPUs.
+pub(crate) const CPUS: [u32; 2] = [0, 1];
+/// The CPU shares of the three guests, on cgroup v2 as on v1.
+const SHARES: u64 = 1024;
 /// Timeout for expected events, generous enough for a loaded machine.
 pub(crate) const SOON: Duration = Duration::from_secs(60);
 /// Timeout for a verdict, which may take several trials.
 pub(crate) const VERDICT: Duration = Duration::from_secs(150);
 
-/// Locks the shared host. If live tests cannot run, prints why and returns from the test.
+/// Starts a [`Stage`] with scripted counters, or with these real loads. Returns from the test if it cannot run here.
 macro_rules! stage {
-    () => {{
-        fn here() {}
-        match $crate::daemon::stage::enter(std::any::type_name_of_val(&here)) {
-            Some(stage) => stage,
-            None => return,
-        }
-    }};
+    () => {
+        $crate::daemon::stage::Stage::scripted(stage!(["idle"; 3]))
+    };
+    ($loads:expr) => {
+        $crate::daemon::stage::Stage::start(
+            trimtab_tests::live!(trimtab_tests::Site::of(1).cpus(&$crate::daemon::stage::CPUS)),
+            $loads,
+        )
+    };
 }
 
-/// Exclusive access to the shared host and its guests.
+/// The host and its guests.
 pub(crate) struct Stage {
-    pub(crate) host: &'static Host,
+    pub(crate) host: Host,
     pub(crate) writer: Guest,
     pub(crate) burners: [Guest; 2],
-    name: &'static str,
-    _turn: MutexGuard<'static, ()>,
-}
-
-/// The three guests, which compete for CPU so that there is something to tune.
-fn cast() -> [GuestSpec; 3] {
-    [
-        GuestSpec::new("writer").vcpus(1).weight(2048).load("io"),
-        GuestSpec::new("burner1").load("cpu:2"),
-        GuestSpec::new("burner2").load("cpu:2"),
-    ]
-}
-
-/// Locks and resets the shared host. Returns `None` if live tests cannot run here.
-pub(crate) fn enter(place: &'static str) -> Option<Stage> {
-    static TURN: Mutex<()> = Mutex::new(());
-    static TESTBED: OnceLock<Testbed> = OnceLock::new();
-    if !can_run(place) {
-        return None;
-    }
-    // A failed test poisons the lock and leaves the guests modified. They are reset below.
-    let turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
-    let host = TESTBED.get_or_init(|| Testbed::new(Options::plain(1)).unwrap()).host(0);
-    evict_strangers(host);
-    let guests = cast().map(|spec| present(host, &spec));
-    resume_paused(host);
-    guests.iter().for_each(|guest| guest.booted().unwrap());
-    reset(host);
-    // Remove rules left by a failed test.
-    let _ = std::fs::remove_dir_all(host.dir().join("trimtab/rules.d"));
-    // All daemons append to this log, and a test should see only its own output.
-    let _ = std::fs::remove_file(host.dir().join("log/trimtabd.out"));
-    let [writer, burner1, burner2] = guests;
-    let name = place.rsplit("::").nth(1).unwrap();
-    Some(Stage { host, writer, burners: [burner1, burner2], name, _turn: turn })
-}
-
-/// Removes extra guests left by a failed test. Tests expect exactly three.
-fn evict_strangers(host: &Host) {
-    for name in host.virsh(&["list --all --name"]).unwrap().lines().filter(|name| !name.is_empty()) {
-        if cast().iter().all(|spec| spec.name != name) {
-            // The guest may be defined, running or both.
-            let _ = host.virsh(&[&format!("destroy '{name}'")]);
-            let _ = host.virsh(&[&format!("undefine '{name}'")]);
-        }
-    }
-}
-
-/// Resumes the guests that a test has suspended.
-pub(crate) fn resume_paused(host: &Host) {
-    for name in host.virsh(&["list --state-paused --name"]).unwrap().split_whitespace() {
-        host.virsh(&[&format!("resume {name}")]).unwrap();
-    }
-}
-
-/// Returns the guest for `spec`, starting it if necessary.
-fn present(host: &Host, spec: &GuestSpec) -> Guest {
-    static KNOWN: Mutex<BTreeMap<String, Guest>> = Mutex::new(BTreeMap::new());
-    let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
-    match known.get(&spec.name) {
-        Some(guest) if guest.qemu_pid().is_ok() => {
-            guest.cont().unwrap();
-            guest.clone()
-        }
-        _ => {
-            // If its qemu has just been killed, libvirt may still take it for running.
-            let _ = host.virsh(&[&format!("destroy {}", spec.name)]);
-            let guest = host.guest(spec).unwrap();
-            known.insert(spec.name.clone(), guest.clone());
-            guest
-        }
-    }
-}
-
-/// Resets every knob to libvirt's default.
-fn reset(host: &Host) {
-    let all = host.exec(&["cat", "/sys/devices/system/cpu/online"]).unwrap();
-    // First remove original values saved by a failed test: they are valid only while the knob is unchanged.
-    let forget =
-        |spec: &GuestSpec| format!("metadata {} --uri urn:trimtab:held:1 --live --remove", spec.name);
-    let mut commands: Vec<String> = cast().iter().map(forget).collect();
-    commands.extend(pins(all.trim()));
-    commands.extend(cast().iter().map(|spec| format!("schedinfo {} --live cpu_shares={SHARES}", spec.name)));
-    host.virsh(&commands.iter().map(String::as_str).collect::<Vec<_>>()).unwrap();
-}
-
-/// The virsh commands that pin all vCPU, emulator and I/O threads to `cpus`.
-fn pins(cpus: &str) -> Vec<String> {
-    let of_guest = |GuestSpec { name, vcpus, .. }: GuestSpec| {
-        let vcpus = (0..vcpus).map(move |n| format!("vcpupin {name} {n} {cpus} --live"));
-        vcpus.collect::<Vec<_>>()
-    };
-    let services = |GuestSpec { name, .. }: GuestSpec| {
-        [format!("emulatorpin {name} {cpus} --live"), format!("iothreadpin {name} 1 {cpus} --live")]
-    };
-    cast().into_iter().flat_map(of_guest).chain(cast().into_iter().flat_map(services)).collect()
+    pub(crate) counters: Option<Counters>,
+    _site: Site,
 }
 
 /// Configuration that ticks twice a second, decides at once and accepts a gain at 60 % confidence.
@@ -172,12 +82,48 @@ pub(crate) struct ShownOriginal {
 }
 
 impl Stage {
+    /// Boots the guests with these loads.
+    pub(crate) fn start(site: Site, [writer, burner1, burner2]: [&str; 3]) -> Self {
+        let specs = [
+            GuestSpec::new("writer").vcpus(1).weight(2048).load(writer),
+            GuestSpec::new("burner1").load(burner1),
+            GuestSpec::new("burner2").load(burner2),
+        ];
+        let host = site.host(0).clone();
+        let guests = host.guests(&specs.map(|spec| GuestSpec { shares: Some(SHARES), ..spec })).unwrap();
+        let [writer, burners @ ..]: [Guest; 3] = guests.try_into().unwrap();
+        let stage = Self { host, writer, burners, counters: None, _site: site };
+        // libvirt would call a guest without pins one that may use all CPUs of the machine.
+        stage.pin("0-1");
+        stage
+    }
+
+    /// Makes all guests look busy.
+    pub(crate) fn scripted(self) -> Self {
+        Self { counters: Some(Counters::start(&self.host, &self.guests(), &CPUS)), ..self }
+    }
+
     /// Pins all guests to the first CPU, for tests that need a kept decision. On one CPU, raising the writer's shares
     /// has a predictable effect, regardless of the load balancer and other load.
     pub(crate) fn crowd(&self) {
-        let all = self.host.exec(&["cat", "/sys/devices/system/cpu/online"]).unwrap();
-        let first = all.trim().split(['-', ',']).next().unwrap();
-        self.host.virsh(&pins(first).iter().map(String::as_str).collect::<Vec<_>>()).unwrap();
+        self.pin("0");
+    }
+
+    /// Pins all vCPU, emulator and I/O threads.
+    fn pin(&self, cpus: &str) {
+        let of = |guest: &Guest| {
+            let name = guest.name();
+            let vcpus: String =
+                (0..guest.spec().vcpus).map(|n| format!("vcpupin {name} {n} {cpus} --live; ")).collect();
+            format!("{vcpus}emulatorpin {name} {cpus} --live; iothreadpin {name} 1 {cpus} --live")
+        };
+        self.host.virsh(&self.guests().map(of).each_ref().map(String::as_str)).unwrap();
+    }
+
+    /// Has the writer really write, a little.
+    pub(crate) fn trickle(&self) {
+        let write = "dd if=/dev/zero of=/dev/vda bs=64k count=1 oflag=direct";
+        self.writer.shell(&format!("(while :; do {write}; sleep 0.2; done) >/dev/null 2>&1 &")).unwrap();
     }
 
     /// All three guests, the writer first.
@@ -185,30 +131,23 @@ impl Stage {
         [&self.writer, &self.burners[0], &self.burners[1]]
     }
 
-    /// The state directory of this test's daemons.
+    /// The state directory of its daemons.
     pub(crate) fn state_dir(&self) -> PathBuf {
-        self.host.dir().join("state").join(self.name)
+        state_dir(&self.host)
     }
 
-    /// Starts a daemon and waits until it is up. Uses this test's state directory by default.
-    pub(crate) fn daemon(&self, start: Start) -> Trimtab {
-        let trimtab = Trimtab::spawn(self.host, &self.with_state(start)).unwrap();
-        trimtab.wait_up().unwrap();
-        trimtab
+    /// Starts a daemon and waits until it is up.
+    pub(crate) fn daemon(&self, start: &Start) -> Trimtab {
+        Trimtab::start(&self.host, start).unwrap()
     }
 
     /// Starts a paused daemon that inherits three changed knobs per guest, as after a restart.
     pub(crate) fn holds(&self, config: &str) -> Trimtab {
-        turn_and_leave(self.host, &self.guests().map(Guest::name)).unwrap();
-        let trimtab = self.daemon(Start { config: config.to_owned(), ..Start::mode("enforce") });
+        turn_and_leave(&self.host, &self.guests().map(Guest::name)).unwrap();
+        let trimtab = self.daemon(&Start { config: config.to_owned(), ..Start::mode("enforce") });
         trimtab.ctl(&["pause"]).unwrap();
         trimtab.until("nine knobs held", |_| trimtab.held().is_ok_and(|held| held == 9));
         trimtab
-    }
-
-    /// Fills in this test's state directory, unless `start` has one.
-    pub(crate) fn with_state(&self, start: Start) -> Start {
-        Start { state_dir: start.state_dir.clone().or_else(|| Some(self.state_dir())), ..start }
     }
 
     /// A snapshot of all guests' knobs from libvirt, the kernel and the persistent domain XML.
@@ -289,7 +228,7 @@ impl Pulse {
     /// Asserts that each guest has the same PID, still ticks and makes progress with its workload.
     pub(crate) fn beats(&self) {
         let look = |(guest, pid): &(Guest, i32)| -> (u64, GuestStats) {
-            assert_eq!(guest.qemu_pid().unwrap(), *pid, "{} is another process", guest.name());
+            promise_eq!(guest.qemu_pid().unwrap(), *pid, "{} is another process", guest.name());
             (guest.ticks().unwrap(), guest.stats_of(*pid).unwrap())
         };
         let before: Vec<_> = self.0.iter().map(look).collect();
@@ -304,6 +243,7 @@ impl Pulse {
                 let ticked = guest.ticks().is_some_and(|now| now >= ticks + 2);
                 if worked && ticked { Ok(()) } else { Err(format!("worked {worked}, ticked {ticked}")) }
             })
+            .map_err(Error::broken)
             .unwrap();
         }
         for alive in &self.0 {

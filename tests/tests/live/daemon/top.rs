@@ -6,7 +6,7 @@ use trimtab_tests::trimtab::program;
 #[test]
 fn live_top_draws_what_the_daemon_sees() {
     let stage = stage!();
-    let trimtab = stage.daemon(quick("observe"));
+    let trimtab = stage.daemon(&quick("observe"));
     trimtab.until("three guests", |status| status.guests == 3);
     trimtab.ticks(4);
     let ctl = program("trimtabctl").unwrap();

@@ -1,31 +1,26 @@
 //! A vCPU is hot-plugged into a real guest. After a revert, the guest gets no more CPU time than before.
 
-use super::stage::{Ask, SOON, VERDICT, endless_trial, resume_paused, threads};
-use trimtab_tests::GuestSpec;
+use super::counters::Counters;
+use super::stage::{Ask, CPUS, SOON, endless_trial};
 use trimtab_tests::testbed::wait_for;
+use trimtab_tests::trimtab::Trimtab;
+use trimtab_tests::{GuestSpec, Site, live};
 
 #[test]
 fn live_a_busy_guest_gets_a_vcpu_and_does_no_more_once_that_is_undone() {
-    let stage = stage!();
-    // A vCPU is added only while 0.75 CPUs are idle. On two cores, that leaves no room for idle emulated guests.
-    stage.host.virsh(&["suspend writer", "suspend burner1", "suspend burner2"]).unwrap();
+    let site = live!(Site::of(1).cpus(&CPUS));
     let others = ["placement", "priority"].map(|family| format!("<t:exclude>{family}</t:exclude>")).concat();
     let spec = GuestSpec {
         vcpus: 1,
         disk: None,
         net: false,
         metadata: format!("<t:guest xmlns:t='urn:trimtab:guest:1'><t:vcpus max='2'/>{others}</t:guest>"),
-        ..GuestSpec::new("narrow").load("cpu:2")
+        ..GuestSpec::new("narrow")
     };
-    let guest = stage.host.guest(&spec).unwrap();
+    let guest = site.host(0).guest(&spec).unwrap();
     guest.booted().unwrap();
-    let trimtab = stage.daemon(endless_trial());
-    // Polling with trimtabctl would take that room too, so watch for the vCPU's thread.
-    wait_for("the thread of the second vCPU", VERDICT, || {
-        let threads = threads(guest.qemu_pid().unwrap());
-        threads.iter().any(|(name, _)| name.starts_with("CPU 1/")).then_some(()).ok_or(format!("{threads:?}"))
-    })
-    .unwrap_or_else(|error| panic!("{error}\n{}", trimtab.ctl(&["guest", "narrow"]).unwrap()));
+    let _counters = Counters::start(site.host(0), &[&guest], &CPUS);
+    let trimtab = Trimtab::start(site.host(0), &endless_trial()).unwrap();
     let plugged = trimtab.open_trial();
     assert_eq!((plugged.knob.as_str(), plugged.guest.as_str()), ("vcpus", guest.name()), "{plugged:?}");
     wait_for("the second CPU in the guest", SOON, || {
@@ -51,7 +46,4 @@ fn live_a_busy_guest_gets_a_vcpu_and_does_no_more_once_that_is_undone() {
     knobs([["2", "-1"], ["1", "-1"]]);
     guest.wait_ticks(2).unwrap();
     trimtab.stop().unwrap();
-    stage.host.virsh(&["destroy narrow", "undefine narrow"]).unwrap();
-    resume_paused(stage.host);
-    stage.pulse().beats();
 }

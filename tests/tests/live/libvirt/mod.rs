@@ -14,8 +14,9 @@ use trimtab_policy::knob::{Knob, KnobValue};
 use trimtab_policy::sample::GuestState;
 use trimtab_policy::topology::CpuSet;
 use trimtab_policy::units::GuestId;
+use trimtab_tests::site::Builder;
 use trimtab_tests::testbed::{proc, wait_for};
-use trimtab_tests::{Daemon, Guest, GuestSpec, Host, Options, Testbed, live};
+use trimtab_tests::{Daemon, Guest, GuestSpec, Host, Site, live};
 use trimtabd::actuators::Actuator;
 use trimtabd::libvirt::knobs::KNOB_IO;
 use trimtabd::libvirt::{
@@ -36,12 +37,12 @@ const BACKUP: &str = "<domainbackup mode='pull'><server transport='unix' socket=
     <disks><disk name='vda' backup='yes' type='file'><scratch file='/run/backup.qcow2'/></disk></disks></domainbackup>";
 
 /// One host with libvirt-dbus's default thread count.
-fn one_host() -> Options {
-    Options::plain(1).each(|spec| spec.libvirt_dbus_threads = 4)
+fn one_host() -> Builder {
+    Site::of(1).each(|spec| spec.libvirt_dbus_threads = 4)
 }
 
-fn guests(tb: &Testbed, names: &[&str]) -> Vec<Guest> {
-    tb.host(0).guests(&names.iter().map(|name| GuestSpec::new(name)).collect::<Vec<_>>()).unwrap()
+fn guests(site: &Site, names: &[&str]) -> Vec<Guest> {
+    site.host(0).guests(&names.iter().map(|name| GuestSpec::new(name)).collect::<Vec<_>>()).unwrap()
 }
 
 /// Directory for guest PID files that are valid in the test's PID namespace. libvirt's own refer to the test host's.
@@ -134,10 +135,10 @@ async fn turn(
 
 #[test]
 fn live_knobs_are_turned_undone_and_given_up_to_the_admin() {
-    let Some(tb) = live!(one_host()) else { return };
-    let guests = tb.host(0).guests(&[GuestSpec { max_vcpus: 3, ..GuestSpec::new("a") }]).unwrap();
+    let site = live!(one_host());
+    let guests = site.host(0).guests(&[GuestSpec { max_vcpus: 3, ..GuestSpec::new("a") }]).unwrap();
     let a = &guests[0];
-    let host = tb.host(0).clone();
+    let host = site.host(0).clone();
     run(async {
         let libvirt = client(&host).await;
         let actuator = Actuator::new(libvirt.clone(), "/sys".into());
@@ -250,8 +251,8 @@ async fn check_hot_plug(actuator: &Actuator<LibvirtDbus>, a: &Guest) {
 
 #[test]
 fn live_metadata_is_read_and_its_changes_are_seen() {
-    let Some(tb) = live!(one_host()) else { return };
-    let host = tb.host(0).clone();
+    let site = live!(one_host());
+    let host = site.host(0).clone();
     let specs = [GuestSpec::new("a"), GuestSpec::new("weighty").weight(2048)];
     let guests = host.guests(&specs).unwrap();
     run(async {
@@ -271,8 +272,8 @@ fn live_metadata_is_read_and_its_changes_are_seen() {
 
 #[test]
 fn live_guests_appear_disappear_and_are_renamed() {
-    let Some(tb) = live!(one_host()) else { return };
-    let host = tb.host(0).clone();
+    let site = live!(one_host());
+    let host = site.host(0).clone();
     run(async {
         let libvirt = client(&host).await;
         assert_eq!(libvirt.guests().await.unwrap(), []);
@@ -328,10 +329,10 @@ async fn rhythm(libvirt: &LibvirtDbus, others: &[&Guest], seconds: u32) -> (Dura
 
 #[test]
 fn live_a_hung_qemu_concerns_nobody_else() {
-    let Some(tb) = live!(one_host()) else { return };
-    let guests = guests(&tb, &["a", "b", "c"]);
+    let site = live!(one_host());
+    let guests = guests(&site, &["a", "b", "c"]);
     let [a, b, c] = &guests[..] else { panic!() };
-    let host = tb.host(0).clone();
+    let host = site.host(0).clone();
     run(async {
         let libvirt = client(&host).await;
         let actuator = Actuator::new(libvirt.clone(), "/sys".into());
@@ -392,9 +393,9 @@ fn live_a_hung_qemu_concerns_nobody_else() {
 
 #[test]
 fn live_every_daemon_may_be_restarted() {
-    let Some(tb) = live!(one_host()) else { return };
-    let a = &guests(&tb, &["a"])[0];
-    let host = tb.host(0).clone();
+    let site = live!(one_host());
+    let a = &guests(&site, &["a"])[0];
+    let host = site.host(0).clone();
     run(async {
         let libvirt = client(&host).await;
         let before = libvirt.knobs(id(a)).await.unwrap();
@@ -449,9 +450,9 @@ fn live_every_daemon_may_be_restarted() {
 
 #[test]
 fn live_nobody_asks_and_still_events_of_a_new_libvirtd_arrive() {
-    let Some(tb) = live!(one_host()) else { return };
-    let a = &guests(&tb, &["a"])[0];
-    let host = tb.host(0).clone();
+    let site = live!(one_host());
+    let a = &guests(&site, &["a"])[0];
+    let host = site.host(0).clone();
     run(async {
         let libvirt = client(&host).await;
         host.stop(Daemon::Libvirtd).unwrap();

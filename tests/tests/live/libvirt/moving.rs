@@ -4,15 +4,16 @@ use super::{PATIENCE, allowed, client, cpus, id, run, turn};
 use std::time::{Duration, Instant};
 use trimtab_policy::decision::Outcome;
 use trimtab_policy::family::placement::vcpu;
+use trimtab_tests::outcome::can_migrate;
 use trimtab_tests::trimtab::{Start, command};
-use trimtab_tests::{GuestSpec, Options, live};
+use trimtab_tests::{GuestSpec, Site, live};
 use trimtabd::actuators::Actuator;
 use trimtabd::libvirt::Hypervisor;
 
 #[test]
 fn live_a_migrating_guest_is_not_tuned() {
-    let Some(tb) = live!(Options::plain(2).each(|spec| spec.libvirt_dbus_threads = 4)) else { return };
-    let (from, to) = (tb.host(0).clone(), tb.host(1).clone());
+    let site = live!(can_migrate(), Site::of(2).each(|spec| spec.libvirt_dbus_threads = 4));
+    let (from, to) = (site.host(0).clone(), site.host(1).clone());
     let spec = GuestSpec { disk: None, iothreads: 0, ..GuestSpec::new("a").load("mem:32") };
     let a = from.guest(&spec).unwrap();
     run(async {

@@ -1,6 +1,7 @@
 //! What a guest has besides disks goes with it, or keeps it where it is.
 
 use super::{has_stayed, leave, start, with_hosts};
+use trimtab_tests::promise_eq;
 use trimtab_tests::scenario::disks::{Hosts, LOCAL, Scribe, Work};
 
 const TPM: &str = "<tpm model='tpm-tis'><backend type='emulator' version='2.0'/></tpm>";
@@ -39,7 +40,7 @@ fn live_backup_checkpoints_are_not_lost() {
             hosts.wait_until_known(0).unwrap();
             hosts.host(0).virsh(&["checkpoint-create-as mail monday"]).unwrap();
             has_stayed(hosts, &hosts.evacuate(0).unwrap(), "mail", "checkpoint");
-            assert_eq!(hosts.host(0).virsh(&["checkpoint-list mail --name"]).unwrap().trim(), "monday");
+            promise_eq!(hosts.host(0).virsh(&["checkpoint-list mail --name"]).unwrap().trim(), "monday");
         });
     }
 }
@@ -100,12 +101,6 @@ fn live_a_guest_stays_with_a_network_that_ends_at_its_host() {
         for (guest, network) in [("nat", "default"), ("nat-bridge", "default"), ("inside", "isolated")] {
             has_stayed(hosts, &told, guest, network);
         }
-        for host in [0, 1] {
-            hosts
-                .host(host)
-                .virsh(&["net-destroy default", "net-destroy isolated", "net-destroy lan"])
-                .unwrap();
-        }
     });
 }
 
@@ -124,9 +119,9 @@ fn live_uefi_variables_and_a_tpm_go_there_and_back() {
         let before = state(0);
         for host in [0, 1] {
             leave(hosts, host, &["win"]);
-            assert_eq!(state(1 - host), before);
+            promise_eq!(state(1 - host), before);
             hosts.sh(1 - host, "virsh -q destroy win; virsh -q start win").unwrap();
-            assert_eq!(state(1 - host), before);
+            promise_eq!(state(1 - host), before);
         }
     });
 }
@@ -141,7 +136,7 @@ fn live_uefi_variables_of_another_guest_with_the_same_path_are_spared() {
         let before = [secrets(hosts, 0, "web"), secrets(hosts, 1, "accounts")];
         let told = hosts.evacuate(0).unwrap();
         let host = hosts.place("web").unwrap();
-        assert_eq!([secrets(hosts, host, "web"), secrets(hosts, 1, "accounts")], before, "{told:?}");
+        promise_eq!([secrets(hosts, host, "web"), secrets(hosts, 1, "accounts")], before, "{told:?}");
         assert_eq!(told.reason("web").is_some(), host == 0, "{told:?}");
 
         // A namesake was removed there with --keep-nvram.
@@ -150,7 +145,7 @@ fn live_uefi_variables_of_another_guest_with_the_same_path_are_spared() {
         hosts.start(0, &uefi(hosts, "mail", file, "")).unwrap();
         let before = secrets(hosts, 0, "mail");
         leave(hosts, 0, &["mail"]);
-        assert_eq!(
+        promise_eq!(
             [secrets(hosts, 1, "mail"), hosts.sh(1, &format!("cat {file}")).unwrap()],
             [&*before, "kept\n"]
         );
@@ -174,10 +169,7 @@ fn live_uefi_variables_and_tpm_state_on_a_shared_file_system_survive() {
             let host = hosts.place(name).unwrap();
             assert_eq!(told.reason(name).is_some(), host == 0, "{told:?}");
             hosts.host(host).virsh(&[&format!("destroy {name}")]).unwrap();
-            assert_eq!(secrets(hosts, host, name), before, "{name}: {told:?}");
-        }
-        for host in [0, 1] {
-            hosts.sh(host, &format!("umount {SWTPM}")).unwrap();
+            promise_eq!(secrets(hosts, host, name), before, "{name}: {told:?}");
         }
     });
 }
@@ -211,7 +203,6 @@ fn live_a_poisoned_page_keeps_guests_that_their_qemu_would_crash_on() {
         // The kernel never hands that page out again.
         hosts.start(0, &Scribe::new("newcomer", Work::Idle, "")).unwrap();
         has_stayed(hosts, &leave(hosts, 0, &["newcomer"]), "survivor", "poisoned");
-        hosts.sh(0, "umount -l /proc/meminfo").unwrap();
     });
 }
 
@@ -222,7 +213,6 @@ fn live_cluster_check_covers_disks_and_tries_rdma() {
         hosts
             .start(0, &Scribe::new("web", Work::Idle, &hosts.disks(&[format!("{LOCAL}/web.qcow2")])))
             .unwrap();
-        // It fails in any case, because the bus of these hosts has its files elsewhere.
         let check = || hosts.ctl(0, &["cluster", "check"]).unwrap_or_else(|error| error.to_string());
         let checked = check();
         assert!(

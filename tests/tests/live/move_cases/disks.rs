@@ -3,15 +3,16 @@
 use super::{has_stayed, leave, start, with_hosts};
 use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
-use trimtab_tests::scenario::disks::random::Tally;
-use trimtab_tests::scenario::disks::{Files, Hosts, LOCAL, NBD_SERVER, Scribe, Work};
+use trimtab_tests::outcome::can_run;
+use trimtab_tests::promise_eq;
+use trimtab_tests::scenario::disks::{Files, Hosts, LOCAL, NBD_SERVER, Scribe, Work, random};
 use trimtab_tests::testbed::wait_for;
 
 /// Asserts that the files that a host had are as they were.
 #[track_caller]
 fn is_untouched(hosts: &Hosts, host: usize, before: &Files) {
     let changed = before.changed(&hosts.files().unwrap());
-    assert!(changed.keys().all(|(at, _)| *at != host), "{changed:?}");
+    promise_eq!(changed.keys().find(|(at, _)| *at == host), None, "{changed:?}");
 }
 
 fn local(hosts: &Hosts, name: &str, work: Work, file: &str) -> Scribe {
@@ -30,7 +31,7 @@ fn live_a_copy_spares_the_disk_of_a_shut_off_guest_with_the_same_path() {
         let (files, web) =
             (hosts.files().unwrap(), start(hosts, &local(hosts, "web", Work::Write, "debian12.qcow2")));
         leave(hosts, 0, &["web"]);
-        assert_eq!(hosts.lost_bytes("web", &web).unwrap(), 0);
+        promise_eq!(hosts.lost_bytes("web", &web).unwrap(), 0);
         is_untouched(hosts, 1, &files);
     });
 }
@@ -54,7 +55,7 @@ fn live_a_copy_spares_files_that_the_target_knows_by_other_names() {
         hosts.sh(0, "image $LOCAL/dangling.raw raw 1").unwrap();
         hosts.start(0, &local(hosts, "other", Work::Idle, "dangling.raw")).unwrap();
         leave(hosts, 0, &["web", "other"]);
-        assert_eq!(hosts.lost_bytes("web", &before).unwrap(), 0);
+        promise_eq!(hosts.lost_bytes("web", &before).unwrap(), 0);
         is_untouched(hosts, 1, &files);
         hosts
             .sh(1, "test ! -e $SHARED/unmounted.raw; test -L $LOCAL/dangling.raw; test -L $LOCAL/link.raw")
@@ -74,7 +75,7 @@ fn live_only_the_local_disk_is_copied_and_no_acknowledged_write_is_lost() {
         let sources = [format!("{LOCAL}/app.qcow2"), qcow2, raw, format!("nbd://{NBD_SERVER}:10809")];
         let before = start(hosts, &Scribe::new("app", Work::Flood, &hosts.disks(&sources)));
         leave(hosts, 0, &["app"]);
-        assert_eq!(hosts.lost_bytes("app", &before).unwrap(), 0);
+        promise_eq!(hosts.lost_bytes("app", &before).unwrap(), 0);
         let there: Vec<_> = hosts.sources(1, "app").unwrap().into_iter().map(|(source, _)| source).collect();
         assert_eq!((there, hosts.sh(1, "ls $LOCAL").unwrap()), (sources.to_vec(), "app.qcow2\n".to_owned()));
     });
@@ -90,7 +91,7 @@ fn live_an_overlay_moves_whole_and_a_disk_that_is_only_defined_stays() {
             virsh -q attach-disk pending $LOCAL/data.qcow2 vdb --subdriver qcow2 --config";
         hosts.sh(0, script).unwrap();
         has_stayed(hosts, &leave(hosts, 0, &["vm"]), "pending", "vdb");
-        assert_eq!(hosts.lost_bytes("vm", &before).unwrap(), 0);
+        promise_eq!(hosts.lost_bytes("vm", &before).unwrap(), 0);
     });
 }
 
@@ -122,8 +123,6 @@ fn live_a_thin_disk_does_not_fill_the_pool_of_the_target() {
             println!("{file:?}: {kib} KiB");
             assert!(kib < 2 << 10, "{file:?} takes {kib} KiB");
         }
-        hosts.reset("copied", "").unwrap();
-        hosts.sh(1, &pool("umount")).unwrap();
     });
 }
 
@@ -146,7 +145,7 @@ fn live_an_old_copy_is_named_and_reused_only_while_it_is_nobody_elses() {
         let is_reused = |name| hosts.sources(0, name).unwrap()[0].0 == format!("{LOCAL}/{name}.qcow2");
         assert_eq!(guests.map(is_reused), [true, false, false]);
         for (name, before) in guests.iter().zip(&before) {
-            assert_eq!(hosts.lost_bytes(name, before).unwrap(), 0, "{name}");
+            promise_eq!(hosts.lost_bytes(name, before).unwrap(), 0, "{name}");
         }
         is_untouched(hosts, 0, &files);
     });
@@ -165,7 +164,7 @@ fn live_a_volume_and_a_disk_that_was_plugged_in_are_copied() {
         hosts.sh(0, "virsh -q attach-disk web $LOCAL/plugged.raw vdb --subdriver raw --persistent").unwrap();
         let (files, before) = (hosts.files().unwrap(), hosts.contents(0, "web").unwrap());
         leave(hosts, 0, &["web"]);
-        assert!(before.len() == 2 && hosts.contents(1, "web").unwrap() == before);
+        promise_eq!((before.len(), hosts.contents(1, "web").unwrap() == before), (2, true));
         is_untouched(hosts, 1, &files);
     });
 }
@@ -197,13 +196,20 @@ fn live_guests_that_must_stay_are_in_the_plan_and_hold_back_nobody() {
     });
 }
 
-/// The first evacuations of `cargo xtask bench cluster --part disks`, which have each value of `cluster.disks`.
-#[test]
-fn live_nobody_loses_data_on_random_pairs_of_hosts() {
-    with_hosts("copied", |hosts| {
-        let mut tally = Tally::default();
-        (0..4).for_each(|number| tally.evacuate(hosts, number).unwrap());
-        assert_eq!((tally.lost_bytes, tally.faults), (0, 0), "{tally:#?}");
+/// Evacuates four times this many random pairs of hosts. The first four evacuations have each value of `cluster.disks`.
+fn evacuates_random_pairs(evacuations: u64) {
+    if can_run() {
+        let tally = random::play(0..evacuations).unwrap();
         assert!(tally.movable >= 8 && 10 * tally.moved >= 9 * tally.movable, "{tally:#?}");
-    });
+    }
+}
+
+#[test]
+fn live_nobody_loses_data_on_16_random_pairs_of_hosts() {
+    evacuates_random_pairs(4);
+}
+
+#[test]
+fn long_nobody_loses_data_on_100_random_pairs_of_hosts() {
+    evacuates_random_pairs(25);
 }

@@ -2,6 +2,7 @@
 
 use super::{has_stayed, leave, start, with_hosts};
 use std::time::{Duration, Instant};
+use trimtab_tests::promise_eq;
 use trimtab_tests::scenario::disks::{Hosts, LOCAL, Scribe, Work};
 use trimtab_tests::testbed::wait_for;
 
@@ -21,7 +22,7 @@ fn throttle(hosts: &Hosts, guest: &str) -> u32 {
 fn runs_at_full_speed(hosts: &Hosts, guest: &str) {
     let qemu = hosts.host(0).virsh(&[&format!("qemu-monitor-command {guest} query-migrate")]).unwrap();
     assert!(qemu.contains("\"status\":\"cancelled\"") && !qemu.contains("throttle"), "{qemu}");
-    assert_eq!(hosts.host(1).virsh(&["list --all --name"]).unwrap().trim(), "");
+    promise_eq!(hosts.host(1).virsh(&["list --all --name"]).unwrap().trim(), "");
     hosts.goes_on(guest).unwrap();
 }
 
@@ -129,7 +130,7 @@ fn live_a_disk_that_is_written_faster_than_the_link_carries_moves_only_if_its_gu
         let [here, there] = [0, 1].map(|host| hosts.last_move(host).unwrap().unwrap());
         println!("{here:?}");
         assert_eq!(here.expected_s, there.expected_s, "the promise outlasts the first attempt");
-        assert_eq!(hosts.lost_bytes("log", &before).unwrap(), 0);
+        promise_eq!(hosts.lost_bytes("log", &before).unwrap(), 0);
     });
 }
 
@@ -150,7 +151,7 @@ fn live_a_link_that_dies_while_a_disk_is_copied_costs_no_write() {
         hosts.ctl(0, &["uncordon"]).unwrap();
         assert!(over.state.starts_with("stayed"), "{over}");
         is_cleared_away(hosts);
-        assert_eq!(hosts.lost_bytes("log", &before).unwrap(), 0);
+        promise_eq!(hosts.lost_bytes("log", &before).unwrap(), 0);
     });
 }
 
@@ -169,11 +170,6 @@ fn live_a_target_that_is_slow_to_start_qemu_is_waited_for() {
         leave(hosts, 0, &["first"]);
         hosts.start(0, &Scribe::new("slow", Work::Idle, "")).unwrap();
         leave(hosts, 0, &["slow"]);
-        assert_eq!(
-            hosts
-                .sh(1, &format!("wc -l < /run/guests/starts; rm /etc/libvirt/hooks/qemu; {reload}"))
-                .unwrap(),
-            "1\n"
-        );
+        assert_eq!(hosts.sh(1, "wc -l < /run/guests/starts").unwrap(), "1\n");
     });
 }

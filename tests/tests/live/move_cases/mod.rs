@@ -1,33 +1,19 @@
-//! Guests as people have them leave a host whole, or stay and say why; and every move ends. The cases mostly wait, so several
-//! run at a time, each on a pair of real hosts that an earlier one has left.
+//! Guests as people have them leave a host whole, or stay and say why; and every move ends.
 
 mod belongings;
 mod disks;
 mod ends;
 
-use std::sync::Mutex;
-use trimtab_tests::can_run;
+use trimtab_tests::outcome::can_run;
 use trimtab_tests::scenario::disks::{Evacuation, Hosts, Scribe};
 
-/// Runs a case on hosts without guests, with this `cluster.disks`. The hosts of a case that fails are not used again.
+/// Runs a case on two hosts without guests, with this `cluster.disks`.
 fn with_hosts(disks: &str, case: impl FnOnce(&Hosts)) {
-    struct ShowLogs<'a>(&'a Hosts);
-    impl Drop for ShowLogs<'_> {
-        fn drop(&mut self) {
-            if std::thread::panicking() {
-                println!("{}", self.0.logs());
-            }
-        }
+    if can_run() {
+        let hosts = Hosts::new(disks).unwrap();
+        case(&hosts);
+        hosts.site.down().unwrap();
     }
-    static IDLE: Mutex<Vec<Hosts>> = Mutex::new(Vec::new());
-    if !can_run(std::any::type_name_of_val(&case)) {
-        return;
-    }
-    let idle = IDLE.lock().unwrap().pop();
-    let hosts = idle.unwrap_or_else(|| Hosts::new().unwrap());
-    hosts.reset(disks, "").unwrap();
-    case(ShowLogs(&hosts).0);
-    IDLE.lock().unwrap().push(hosts);
 }
 
 /// Starts a guest on the first host, and returns what its disks held before.

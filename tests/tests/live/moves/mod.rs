@@ -1,25 +1,52 @@
 //! Guests move between two real hosts, also while something breaks: afterwards each runs once, with its memory, and nothing is open.
 
+mod rounds;
+
+use rounds::{Fault, Rounds};
 use std::time::Duration;
 use trimtab_tests::browser::{Browser, can_browse};
-use trimtab_tests::scenario::faults::Fault;
-use trimtab_tests::scenario::moves::{Cluster, Disks, moving};
+use trimtab_tests::outcome::can_migrate;
+use trimtab_tests::scenario::moves::{SHARED, moving};
 use trimtab_tests::testbed::wait_for;
-use trimtab_tests::{Guest, GuestSpec, Host, Options, Process, can_run};
+use trimtab_tests::{Guest, GuestSpec, Host, Process, Site, live, promise_eq};
 
-/// Of all faults, which `cargo xtask bench cluster --part faults` injects, so many in one run of the tests.
-const FAULTS: usize = 4;
+/// Makes two tests of each list of faults: one with shared storage, and a long one with disks that are copied.
+macro_rules! faults {
+    ($($name:ident: $($fault:ident),+;)+) => {$(
+        mod $name {
+            use super::{Fault, play};
 
-/// The faults named in `TRIMTAB_FAULTS` (`AnswerLost,Cut`). By default they vary with the commit, so that all get their turn.
-fn faults() -> Vec<Fault> {
-    if let Ok(names) = std::env::var("TRIMTAB_FAULTS") {
-        let named = |name| Fault::ALL.into_iter().find(|fault| format!("{fault:?}") == name).expect(name);
-        return names.split(',').map(named).collect();
+            #[test]
+            fn live_with_shared_disks() {
+                play(false, &[$(Fault::$fault),+]);
+            }
+
+            #[test]
+            fn long_with_copied_disks() {
+                play(true, &[$(Fault::$fault),+]);
+            }
+        }
+    )+};
+}
+
+faults! {
+    trimtabd_or_qemu_is_killed: SourceKilled, TargetKilled, TargetQemu;
+    libvirt_is_killed: SourceLibvirtd, TargetLibvirtd, SourceBridge, TargetBridge;
+    the_network_fails: Cut, SourceDeaf, TargetDeaf, Loss, Slow;
+    the_last_call_fails: AnswerLost, FinishLate, KilledAtFinish;
+    a_host_is_not_as_expected: TargetFull, Clocks, ByHand, OneName, Held;
+}
+
+fn play(copies_disks: bool, faults: &[Fault]) {
+    if !can_migrate() {
+        return;
     }
-    let head = std::process::Command::new("git").args(["rev-parse", "HEAD"]).output();
-    let text = head.map(|head| head.stdout).unwrap_or_default();
-    let seed = text.iter().fold(0_usize, |sum, &byte| sum.wrapping_mul(31).wrapping_add(byte.into()));
-    (0..FAULTS).map(|n| Fault::ALL[(seed + n) % Fault::ALL.len()]).collect()
+    let mut rounds = Rounds::start(copies_disks).unwrap();
+    let (guest, mut at) = (rounds.guest().unwrap(), 0);
+    for fault in faults {
+        println!("fault: {fault:?}");
+        at = rounds.leave(&guest, at, *fault).unwrap();
+    }
 }
 
 /// Tells whether the memory of a guest can be read on the wire between both hosts: it has long runs of zeros, and what is encrypted has none.
@@ -44,19 +71,21 @@ impl Eavesdropper {
 }
 
 /// Gives both hosts certificates for qemu.
-fn certify(cluster: &Cluster) {
+fn certify(site: &Site) {
     let script = "cd \"$1\"; key='-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 9'
         openssl req -x509 $key -keyout ca-key.pem -out ca-cert.pem -subj /CN=ca
         openssl req -x509 $key -CA ca-cert.pem -CAkey ca-key.pem -keyout server-key.pem -out server-cert.pem -subj /CN=host \
             -addext subjectAltName=DNS:hosta,DNS:hostb -addext basicConstraints=critical,CA:FALSE
         cp server-key.pem client-key.pem; cp server-cert.pem client-cert.pem; cp *.pem \"$2\"";
-    let [a, b] = [0, 1].map(|index| cluster.host(index).dir().join("etc/pki").display().to_string());
-    cluster.host(0).exec(&["sh", "-ec", script, "sh", &a, &b]).unwrap();
+    let [a, b] = [0, 1].map(|index| site.host(index).dir().join("etc/pki").display().to_string());
+    site.host(0).exec(&["sh", "-ec", script, "sh", &a, &b]).unwrap();
 }
 
 /// Guests of OpenStack and Pacemaker stay on the first host when it is evacuated, and the plan says why.
-fn stay_with_their_managers(cluster: &Cluster) {
-    let (host, daemon) = (cluster.host(0), cluster.daemon(0));
+#[test]
+fn live_guests_stay_with_their_managers() {
+    let site = live!(Site::of(2).calm().cluster(SHARED));
+    let (host, daemon) = (site.host(0), &site.daemons[0]);
     let start = |spec: GuestSpec| {
         host.guest(&spec).unwrap();
         wait_for("the daemon to read the guest", Duration::from_secs(60), || {
@@ -76,13 +105,12 @@ fn stay_with_their_managers(cluster: &Cluster) {
     assert!(error.contains("adopted stays: belongs to Pacemaker"), "{error}");
     let plan = daemon.ctl(&["plan"]).unwrap();
     assert!(plan.contains("belongs to OpenStack Nova"), "{plan}");
-    daemon.ctl(&["uncordon"]).unwrap();
-    host.virsh(&["destroy nova", "destroy adopted"]).unwrap();
+    site.down().unwrap();
 }
 
 /// An admin has the guest go from the second host to the first with the page in Cockpit; where it is then.
-fn leaves_by_the_page(cluster: &Cluster, guest: &Guest) -> usize {
-    let mut browser = Browser::open(cluster.host(1), "root").unwrap();
+fn leaves_by_the_page(site: &Site, guest: &Guest) -> usize {
+    let mut browser = Browser::open(site.host(1), "root").unwrap();
     browser
         .reads(&["This host takes guests.", "hosta\n", "0 guests", "hostb\nthis host\n1 guest\ng"])
         .unwrap();
@@ -95,79 +123,56 @@ fn leaves_by_the_page(cluster: &Cluster, guest: &Guest) -> usize {
     browser.click("[data-admission=open]").unwrap();
     browser.reads(&["This host takes guests."]).unwrap();
     assert!(browser.complaints().unwrap().is_empty(), "{:?}", browser.complaints());
-    cluster.settled(guest).unwrap()
+    site.settled(guest).unwrap()
 }
 
 #[test]
-fn live_a_guest_leaves_its_host_whatever_breaks() {
-    if !can_run("live_a_guest_leaves_its_host_whatever_breaks") {
-        return;
-    }
-    let mut cluster = Cluster::new(Disks::Shared).unwrap();
+fn live_a_guest_leaves_by_command_and_comes_back_encrypted_by_the_page() {
+    let site = live!(can_migrate() && can_browse(), Site::of(2).calm().cluster(SHARED));
     let console = "<graphics type='vnc' port='-1' autoport='yes' passwd='sesame'/>".to_owned();
-    let guest = cluster.guest(&GuestSpec { devices: console, ..moving("mem:16") }).unwrap();
+    let guest = site.host(0).guests(&[GuestSpec { devices: console, ..moving("idle") }]).unwrap().remove(0);
     // libvirt keeps pins to all CPUs of a guest that was pinned before. On a larger host they would be a limit.
     let all = std::fs::read_to_string("/sys/devices/system/cpu/online").unwrap();
-    cluster.host(0).virsh(&[&format!("vcpupin g 0 {} --live", all.trim())]).unwrap();
-    let eavesdropper = Eavesdropper::on(cluster.host(0));
-    let mut at = cluster.round(&guest, 0, Fault::None).unwrap();
-    let log = cluster.daemon(0).log();
+    site.host(0).virsh(&[&format!("vcpupin g 0 {} --live", all.trim())]).unwrap();
+    let eavesdropper = Eavesdropper::on(site.host(0));
+    let text = site.ctl(0, &["evacuate", "--wait"]).unwrap();
+    assert!(text.contains("Every running guest has left"), "{text}");
+    site.ctl(0, &["uncordon"]).unwrap();
+    let (at, log) = (site.settled(&guest).unwrap(), site.daemons[0].log());
     assert_eq!((at, log.contains("unencrypted"), eavesdropper.has_read()), (1, true, true), "{log}");
-    let there = cluster.host(1).virsh(&["dumpxml g --security-info"]).unwrap();
+    let there = site.host(1).virsh(&["dumpxml g --security-info"]).unwrap();
     assert!(!there.contains("vcpupin") && there.contains("passwd='sesame'"), "{there}");
-    let [here, there] = [1, 0].map(|index| cluster.moves(index).unwrap());
+    let [here, there] = [1, 0].map(|index| site.daemons[index].moves().unwrap());
     assert_eq!((here[0].state.as_str(), &here[0].id), ("moved", &there[0].id), "one number on both ends");
     assert!(here[0].expected_s.is_some() && here[0].expected_s == there[0].expected_s, "{here:?}, {there:?}");
-    // The bus of these hosts has its files elsewhere: that is all that is missing.
-    let checked = cluster.daemon(0).ctl(&["cluster", "check"]).unwrap_err().to_string();
+    let checked = site.ctl(0, &["cluster", "check"]).unwrap();
     assert!(checked.contains("hostb: guests can move there and back"), "{checked}");
     assert!(checked.contains("their memory is not encrypted on the way"), "{checked}");
-    stay_with_their_managers(&cluster);
-    certify(&cluster);
-    let eavesdropper = Eavesdropper::on(cluster.host(1));
-    at = if can_browse() {
-        leaves_by_the_page(&cluster, &guest)
-    } else {
-        cluster.round(&guest, at, Fault::None).unwrap()
-    };
-    assert_eq!((at, eavesdropper.has_read()), (0, false), "{}", cluster.daemon(1).log());
-    // An encrypted copy takes longer, and the longer it takes, the more memory of an emulated guest qemu 7.2 loses.
-    for index in [0, 1] {
-        let certificates = cluster.host(index).dir().join("etc/pki");
-        std::fs::remove_dir_all(&certificates).unwrap();
-        std::fs::create_dir(&certificates).unwrap();
-    }
-    let text = cluster.daemon(0).ctl(&["evacuate", "--wait"]).unwrap();
-    assert!(text.contains("Every running guest has left") && text.contains("nova is shut off"), "{text}");
-    assert_eq!(cluster.host(1).virsh(&["domstate g"]).unwrap().trim(), "running");
-    cluster.daemon(0).ctl(&["uncordon"]).unwrap();
-    at = cluster.settled(&guest).unwrap();
-    for fault in faults() {
-        println!("fault: {fault:?}");
-        at = cluster.round(&guest, at, fault).unwrap();
-    }
-    cluster.down().unwrap();
+    certify(&site);
+    let eavesdropper = Eavesdropper::on(site.host(1));
+    assert_eq!(leaves_by_the_page(&site, &guest), 0);
+    promise_eq!(eavesdropper.has_read(), false, "its memory was on the wire");
+    guest.wait_ticks(2).unwrap();
+    promise_eq!(guest.boots() + guest.on(site.host(1)).boots(), 1);
+    site.down().unwrap();
 }
 
 #[test]
 fn live_cluster_check_tries_the_migration_network() {
-    if !can_run("live_cluster_check_tries_the_migration_network") {
-        return;
-    }
-    let cluster =
-        Cluster::with(Options::plain(2), Disks::Shared, "migrate_uri = 'tcp://{short}-ib'").unwrap();
-    let file = cluster.host(0).dir().with_file_name("hosts");
+    let site = live!(Site::of(2).cluster(&format!("{SHARED}migrate_uri = 'tcp://{{short}}-ib'")));
+    let file = site.host(0).dir().with_file_name("hosts");
     let names = std::fs::read_to_string(&file).unwrap();
-    let [a, b] = [0, 1].map(|index| cluster.host(index).address());
+    let [a, b] = [0, 1].map(|index| site.host(index).address());
     for (a_ib, b_ib, expected) in [
         (&a, &a, " over tcp://hostb-ib: "),
         (&b, &b, " over tcp://hosta-ib: "),
         (&a, &b, "hostb: guests can move there and back"),
     ] {
         std::fs::write(&file, format!("{names}\n{a_ib} hosta-ib\n{b_ib} hostb-ib\n")).unwrap();
-        // It fails in any case, because the bus of these hosts has its files elsewhere.
-        let checked = cluster.daemon(0).ctl(&["cluster", "check"]).unwrap_err().to_string();
+        let checked = site.ctl(0, &["cluster", "check"]);
+        assert_eq!(checked.is_ok(), a_ib != b_ib, "{checked:?}");
+        let checked = checked.unwrap_or_else(|error| error.to_string());
         assert!(checked.contains(expected), "{checked}");
     }
-    cluster.down().unwrap();
+    site.down().unwrap();
 }

@@ -5,6 +5,7 @@ use serde_json::Value;
 use std::time::Instant;
 use trimtab_tests::testbed::wait_for;
 use trimtab_tests::trimtab::turn_and_leave;
+use trimtab_tests::{Error, promise_eq};
 
 /// Restarts the service so that it inherits six changed knobs. Returns a snapshot of all knobs.
 pub(crate) fn holds(machine: &Machine<'_>) -> String {
@@ -37,6 +38,7 @@ pub(crate) fn gave_back(machine: &Machine<'_>, after: &str, since: Instant, unto
         now if now == untouched => Ok(()),
         now => Err(now),
     })
+    .map_err(Error::broken)
     .unwrap_or_else(|error| panic!("after {after}: {error}\n{}", machine.log()));
     println!("{after}: every knob back after {:.1} s", since.elapsed().as_secs_f64());
 }
@@ -48,7 +50,7 @@ pub(crate) fn keeps_over_a_restart_and_gives_back_at_a_stop(machine: &Machine<'_
     still_holds(machine, "a restart", &turned);
     let begin = Instant::now();
     machine.ok(&["systemctl", "stop", "trimtabd"]);
-    assert_eq!(machine.knobs(), untouched, "{}", machine.log());
+    promise_eq!(machine.knobs(), untouched, "{}", machine.log());
     gave_back(machine, "a stop", begin, &untouched);
 }
 

@@ -2,13 +2,16 @@
 //! running.
 
 mod ends;
+mod vcluster;
 mod work;
 
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
-use trimtab_tests::testbed::wait_for;
-use trimtab_tests::{Guest, GuestSpec, Host, Options, live};
+use trimtab_tests::testbed::{run, wait_for};
+use trimtab_tests::trimtab::program;
+use trimtab_tests::{Guest, GuestSpec, Host, Site, live, promise_eq};
 
 const SOON: Duration = Duration::from_secs(60);
 /// The admin's configuration drop-in.
@@ -18,38 +21,61 @@ fn said(output: &Output) -> String {
     [String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr)].concat()
 }
 
-/// Builds the daemon, Cockpit, lab and virtual cluster packages from the binaries under test.
-fn packages(out: &Path) -> [PathBuf; 4] {
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let mut xtask = Command::new(cargo);
-    xtask.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(".."));
-    let output = xtask.args(["xtask", "dist", "--dev", "--no-install", "--out"]).arg(out).output().unwrap();
-    assert!(output.status.success(), "{}", said(&output));
-    let paths: Vec<_> = String::from_utf8(output.stdout).unwrap().lines().map(PathBuf::from).collect();
-    let (debs, rpms) = paths.split_first_chunk().unwrap();
+/// Copies the daemon, Cockpit, lab and virtual cluster packages to a site. They are made of the binaries under test, once for all tests of
+/// a run.
+fn packages(site: &Site) -> [PathBuf; 4] {
+    let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("packages");
+    fs::create_dir_all(&dir).unwrap();
+    let lock = File::create(dir.join("lock")).unwrap();
+    lock.lock().unwrap();
+    let this_run = format!("{}\n", std::env::var("NEXTEST_RUN_ID").unwrap());
+    let made = fs::read_to_string(dir.join("made")).unwrap_or_default();
+    let paths = made.strip_prefix(&this_run).map_or_else(|| build(&dir), str::to_owned);
+    fs::write(dir.join("made"), this_run + &paths).unwrap();
+    let mut paths = paths.lines().map(Path::new);
+    [(); 4].map(|()| {
+        let deb = paths.next().unwrap();
+        let copy = site.work().join("shared").join(deb.file_name().unwrap());
+        fs::copy(deb, &copy).unwrap();
+        copy
+    })
+}
+
+/// Builds all packages, and returns their paths, a line each.
+fn build(out: &Path) -> String {
+    let mut xtask = Command::new(program("xtask").unwrap());
+    let paths = run(xtask.args(["dist", "--dev", "--no-install", "--out"]).arg(out)).unwrap();
     // No RPM is built if the programs need a newer glibc than RHEL 9 has.
-    for rpm in rpms {
-        let query = Command::new("rpm").args(["-qp", "--list", "--requires"]).arg(rpm).output().unwrap();
+    for rpm in paths.lines().skip(4) {
+        let listed = run(Command::new("rpm").args(["-qp", "--list", "--requires", rpm])).unwrap();
         for line in ["/usr/sbin/trimtabd", "/usr/lib/systemd/system/trimtabd.service", "libvirt-dbus"] {
-            assert!(said(&query).lines().any(|listed| listed == line), "{line}: {}", said(&query));
+            assert!(listed.lines().any(|listed| listed == line), "{line}: {listed}");
         }
     }
-    debs.clone()
+    paths
+}
+
+/// Installs the first packages on a host.
+fn install(host: &Host, debs: &[&Path]) -> trimtab_tests::Result<String> {
+    // Containers forbid packages to start services; a real host does not.
+    host.exec(&["rm", "-f", "/usr/sbin/policy-rc.d"])?;
+    // When a policy file changes, dbus-daemon looks up its users in systemd-machined. If machined is calling the bus
+    // just then, both block for 90 s. docs/guide/UPGRADE.md has this remedy for admins.
+    host.exec(&["rm", "-f", "/run/systemd/userdb/io.systemd.Machine"])?;
+    run(host.command("dpkg").args(["--force-unsafe-io", "--no-triggers", "--install"]).args(debs))
 }
 
 /// Repacks `deb` with another version number.
 fn as_version(deb: &Path, version: &str) -> PathBuf {
     let (tree, new) = (deb.with_extension("tree"), deb.with_extension(format!("{version}.deb")));
-    let run = |command: &mut Command| {
-        let output = command.output().unwrap();
-        assert!(output.status.success(), "{command:?}: {}", said(&output));
-    };
-    run(Command::new("dpkg-deb").arg("-R").arg(deb).arg(&tree));
+    run(Command::new("dpkg-deb").arg("-R").arg(deb).arg(&tree)).unwrap();
     run(Command::new("sed")
         .arg("-i")
         .arg(format!("s/^Version: .*/Version: {version}/"))
-        .arg(tree.join("DEBIAN/control")));
-    run(Command::new("dpkg-deb").args(["--root-owner-group", "-Znone", "--build"]).arg(&tree).arg(&new));
+        .arg(tree.join("DEBIAN/control")))
+    .unwrap();
+    run(Command::new("dpkg-deb").args(["--root-owner-group", "-Znone", "--build"]).arg(&tree).arg(&new))
+        .unwrap();
     new
 }
 
@@ -105,48 +131,61 @@ impl Machine<'_> {
     }
     /// Writes the admin's drop-in, which takes effect at the next start or reload.
     fn configure(&self, text: &str) {
-        std::fs::write(self.host.dir().join("run/site.toml"), text).unwrap();
+        fs::write(self.host.dir().join("run/site.toml"), text).unwrap();
         self.ok(&["cp", "/run/site.toml", SITE]);
     }
 }
 
-#[test]
-fn live_the_package_lives_and_dies_under_systemd() {
+/// Runs a case on a host with two guests and the package `trimtab`, given all four packages. The guests must go on.
+fn with_package(case: impl FnOnce(&Machine<'_>, &[PathBuf; 4])) {
     // Use libvirt-dbus's default thread count, as on a stock system.
-    let Some(testbed) = live!(Options::systemd(1).each(|spec| spec.libvirt_dbus_threads = 4)) else { return };
-    let host = testbed.host(0);
+    let site = live!(Site::of(1).systemd().each(|spec| spec.libvirt_dbus_threads = 4));
+    let (host, debs) = (site.host(0), packages(&site));
     let guests = host.guests(&[GuestSpec::new("web").weight(4096), GuestSpec::new("batch")]).unwrap();
     let [guest, other] = <[Guest; 2]>::try_from(guests).unwrap();
     let machine = Machine { host, guest, other };
-    let [deb, page, lab, _] = packages(&testbed.work().join("shared"));
-    installs(&machine, &deb);
-    brings_its_page_to_cockpit(&machine, &page);
-    brings_the_lab(&machine, &lab);
-    is_confined(&machine);
-    asks_polkit(&machine);
-    enters_a_cluster(&machine);
-    runs_the_admins_programs(&machine);
-    refuses_a_bad_configuration(&machine);
-    work::brings_its_own_libvirt_dbus(&machine);
-    work::sees_and_tunes(&machine);
-    work::feeds_prometheus(&machine);
-    is_restarted_when_it_hangs_or_dies(&machine);
-    ends::keeps_over_a_restart_and_gives_back_at_a_stop(&machine);
-    ends::gives_back_when_it_is_given_up(&machine);
-    upgrades(&machine, &deb);
-    is_removed(&machine);
+    installs(&machine, &debs[0]);
+    case(&machine, &debs);
     machine.guest.wait_ticks(2).unwrap();
     machine.other.wait_ticks(2).unwrap();
-    testbed.down().unwrap();
+    site.down().unwrap();
+}
+
+#[test]
+fn live_the_service_is_confined_asks_polkit_and_runs_its_helpers() {
+    with_package(|machine, [_, page, lab, _]| {
+        brings_its_page_to_cockpit(machine, page);
+        brings_the_lab(machine, lab);
+        is_confined(machine);
+        asks_polkit(machine);
+        enters_a_cluster(machine);
+        runs_the_admins_programs(machine);
+        refuses_a_bad_configuration(machine);
+    });
+}
+
+#[test]
+fn live_the_service_dies_is_upgraded_and_is_removed_without_leaving_a_knob() {
+    with_package(|machine, [deb, ..]| {
+        is_restarted_when_it_hangs_or_dies(machine);
+        ends::keeps_over_a_restart_and_gives_back_at_a_stop(machine);
+        ends::gives_back_when_it_is_given_up(machine);
+        upgrades(machine, deb);
+        is_removed(machine);
+    });
+}
+
+#[test]
+fn loaded_the_service_sees_tunes_and_feeds_prometheus() {
+    with_package(|machine, _| {
+        work::brings_its_own_libvirt_dbus(machine);
+        work::sees_and_tunes(machine);
+        work::feeds_prometheus(machine);
+    });
 }
 
 fn installs(machine: &Machine<'_>, deb: &Path) {
-    // Containers forbid packages to start services; a real host does not.
-    machine.ok(&["rm", "-f", "/usr/sbin/policy-rc.d"]);
-    // When a policy file changes, dbus-daemon looks up its users in systemd-machined. If machined is calling the bus
-    // just then, both block for 90 s. docs/guide/UPGRADE.md has this remedy for admins.
-    machine.ok(&["rm", "-f", "/run/systemd/userdb/io.systemd.Machine"]);
-    machine.dpkg(&["--install", deb.to_str().unwrap()]);
+    install(machine.host, &[deb]).unwrap();
     machine.wait_active("trimtabd after its installation");
     assert_eq!(machine.ok(&["systemctl", "is-enabled", "trimtabd"]).trim(), "enabled");
     wait_for("the guests", SOON, || {
@@ -364,7 +403,7 @@ fn upgrades(machine: &Machine<'_>, deb: &Path) {
     machine.ok(&["test", "-s", SITE]);
     ends::still_holds(machine, "its upgrade", &turned);
     machine.ok(&["trimtabctl", "restore", "--all"]);
-    assert_eq!(machine.knobs(), untouched);
+    promise_eq!(machine.knobs(), untouched);
 }
 
 fn is_removed(machine: &Machine<'_>) {

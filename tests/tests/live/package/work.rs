@@ -5,7 +5,7 @@ use serde_json::Value;
 use std::path::Path;
 use std::time::Duration;
 use trimtab_tests::testbed::wait_for;
-use trimtab_tests::{Daemon, Guest};
+use trimtab_tests::{Daemon, Guest, promise_eq};
 use trimtabd::sensors::{Sensors, SensorsConfig};
 
 /// The unit that starts libvirt-dbus.
@@ -82,12 +82,10 @@ pub(crate) fn sees_and_tunes(machine: &Machine<'_>) {
     assert_eq!(kept["knob"], "priority", "{kept:#}");
     assert_ne!(machine.knobs(), untouched, "{kept:#}");
     machine.ok(&["trimtabctl", "restore", "--all"]);
-    assert_eq!(machine.knobs(), untouched, "{}", machine.log());
+    promise_eq!(machine.knobs(), untouched, "{}", machine.log());
     machine.guest.load("idle").unwrap();
     finds_cpu_limits_at_every_level(machine);
     machine.other.load("idle").unwrap();
-    // Takes effect at the upcoming restart.
-    machine.configure("[policy]\nmode = \"observe\"\n");
 }
 
 /// A busy guest's bottleneck is `quota`, whether the limit is above its cgroup (systemd's slice) or below it (libvirt's).

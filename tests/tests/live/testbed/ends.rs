@@ -8,32 +8,34 @@ use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
+use trimtab_tests::outcome::can_run;
 use trimtab_tests::testbed::{proc, reap, wait_for};
 use trimtab_tests::trimtab::program;
-use trimtab_tests::{GuestSpec, Options, can_run, live};
+use trimtab_tests::{GuestSpec, Site, live};
 
 #[test]
 fn live_nothing_is_left_behind() {
-    let Some(tb) = live!(Options::plain(2)) else { return };
-    let (tag, work, namespaces) = (tb.tag().to_owned(), tb.work().to_owned(), namespaces_of(&tb));
-    tb.host(0).guest(&GuestSpec::new("g")).unwrap();
-    let mut sleeper = tb.host(1).command("setsid");
+    let site = live!(Site::of(2));
+    let (tag, work, namespaces) =
+        (site.testbed().tag().to_owned(), site.work().to_owned(), namespaces_of(site.testbed()));
+    site.host(0).guest(&GuestSpec::new("g")).unwrap();
+    let mut sleeper = site.host(1).command("setsid");
     sleeper.args(["sleep", "1000"]);
-    let _sleeper = tb.host(1).spawn(sleeper, &work.join("sleeper.out")).unwrap();
+    let _sleeper = site.host(1).spawn(sleeper, &work.join("sleeper.out")).unwrap();
     let seen = Traces::of(&tag, &work, &namespaces);
     assert!(
         seen.processes.len() > 8 && !seen.groups.is_empty() && seen.files,
         "the search finds a living one: {seen:?}"
     );
-    tb.down().unwrap();
+    site.down().unwrap();
     assert_eq!(Traces::of(&tag, &work, &namespaces), Traces::none());
 
     // A panic in the middle of a test.
-    let Some(tb) = live!(Options::plain(1)) else { return };
-    let (tag, work, namespaces) = (tb.tag().to_owned(), tb.work().to_owned(), namespaces_of(&tb));
+    let site = live!(Site::of(1));
+    let (tag, work, namespaces) =
+        (site.testbed().tag().to_owned(), site.work().to_owned(), namespaces_of(site.testbed()));
     let panicked = std::thread::spawn(move || {
-        let tb = tb;
-        assert!(tb.hosts().is_empty(), "this panic is part of the test");
+        assert!(site.hosts().is_empty(), "this panic is part of the test");
     });
     assert!(panicked.join().is_err());
     assert_eq!(Traces::of(&tag, &work, &namespaces), Traces::none());
@@ -43,10 +45,11 @@ fn live_nothing_is_left_behind() {
 #[test]
 #[ignore = "only a part of live_nothing_is_left_after_a_crash"]
 fn crash_victim() {
-    let Some(tb) = live!(Options::plain(1)) else { return };
-    tb.host(0).guest(&GuestSpec::new("g")).unwrap().booted().unwrap();
-    let namespaces: Vec<String> = namespaces_of(&tb).into_iter().collect();
-    let said = format!("{}\n{}\n{}\nup\n", tb.work().display(), tb.keeper_pid(), namespaces.join(" "));
+    let site = live!(Site::of(1));
+    site.host(0).guest(&GuestSpec::new("g")).unwrap().booted().unwrap();
+    let namespaces: Vec<String> = namespaces_of(site.testbed()).into_iter().collect();
+    let said =
+        format!("{}\n{}\n{}\nup\n", site.work().display(), site.testbed().keeper_pid(), namespaces.join(" "));
     std::fs::write(std::env::var_os("TRIMTAB_VICTIM").unwrap(), said).unwrap();
     std::thread::sleep(Duration::from_secs(600));
 }
@@ -123,7 +126,7 @@ fn odd_directory() -> tempfile::TempDir {
 
 #[test]
 fn live_nothing_is_left_after_a_crash() {
-    if !can_run("live_nothing_is_left_after_a_crash") {
+    if !can_run() {
         return;
     }
     // Testbeds must run concurrently, in any directory, and survive each other's teardown.
@@ -154,7 +157,7 @@ fn live_nothing_is_left_after_a_crash() {
 
 #[test]
 fn live_ctrl_c_takes_the_demo_down() {
-    if !can_run("live_ctrl_c_takes_the_demo_down") {
+    if !can_run() {
         return;
     }
     let temp = odd_directory();
@@ -202,9 +205,9 @@ fn live_ctrl_c_takes_the_demo_down() {
 }
 
 #[test]
-fn missing_prerequisites_are_said() {
+fn live_missing_prerequisites_are_said() {
     // Without root and with nothing in PATH, expect one sentence that lists the missing packages.
-    if !can_run("missing_prerequisites_are_said") {
+    if !can_run() {
         return;
     }
     let exe = std::env::current_exe().unwrap();
@@ -217,7 +220,9 @@ fn missing_prerequisites_are_said() {
     let run = |require: bool| {
         let mut command = Command::new("setpriv");
         command.args(["--reuid", "65534", "--clear-groups"]).arg(&target);
-        command.args(["--exact", "testbed::live_processes_run_inside_the_host"]).env_remove("TRIMTAB_REQUIRE_LIVE");
+        command
+            .args(["--exact", "testbed::live_processes_run_inside_the_host"])
+            .env_remove("TRIMTAB_REQUIRE_LIVE");
         if require {
             command.env("TRIMTAB_REQUIRE_LIVE", "1");
         }
@@ -228,9 +233,6 @@ fn missing_prerequisites_are_said() {
         )
     };
     let (ok, said) = run(false);
-    assert!(
-        ok && said.contains("SKIPPED testbed::live_processes_run_inside_the_host: real hosts need root"),
-        "{said}"
-    );
+    assert!(ok && said.contains("SKIPPED ") && said.contains(": real hosts need root"), "{said}");
     assert!(!run(true).0);
 }

@@ -8,19 +8,19 @@ use std::path::Path;
 use std::time::Duration;
 use trimtab_tests::testbed::{proc, wait_for};
 use trimtab_tests::trimtab::program;
-use trimtab_tests::{Accel, Daemon, Guest, GuestSpec, Host, Init, Options, live};
+use trimtab_tests::{Accel, Daemon, Guest, GuestSpec, Host, Init, Site, live};
 
 /// Arguments of `busctl call` that list the domains.
 const LIST_DOMAINS: [&str; 6] =
     ["org.libvirt", "/org/libvirt/QEMU", "org.libvirt.Connect", "ListDomains", "u", "0"];
 
 #[test]
-fn live_guests_run_their_loads_and_daemons_restart() {
-    let Some(tb) = live!(Options::plain(1)) else { return };
-    let host = tb.host(0);
+fn loaded_guests_run_their_loads_and_daemons_restart() {
+    let site = live!(Site::of(1));
+    let host = site.host(0);
     let specs = [
         GuestSpec::new("busy").load("cpu:1").weight(2048),
-        GuestSpec { shares: (tb.accel() == Accel::Tcg).then_some(512), ..GuestSpec::new("quiet") },
+        GuestSpec { shares: (host.accel() == Accel::Tcg).then_some(512), ..GuestSpec::new("quiet") },
     ];
     let guests = host.guests(&specs).unwrap();
     let (busy, quiet) = (&guests[0], &guests[1]);
@@ -56,7 +56,7 @@ fn live_guests_run_their_loads_and_daemons_restart() {
     })
     .unwrap();
     assert!(quiet.qemu_pid().is_err());
-    tb.down().unwrap();
+    site.down().unwrap();
 }
 
 /// Guests run the requested load, which can be changed at run time.
@@ -123,8 +123,8 @@ fn check_killed_and_frozen_services(host: &Host) {
 
 #[test]
 fn live_processes_run_inside_the_host() {
-    let Some(tb) = live!(Options::plain(2)) else { return };
-    let (a, b) = (tb.host(0), tb.host(1));
+    let site = live!(Site::of(2));
+    let (a, b) = (site.host(0), site.host(1));
     // Two hosts can reach each other until the link is cut.
     let ping = |to: &Host| {
         let script = format!("exec 3<>/dev/tcp/{}/16509", to.address());
@@ -151,16 +151,16 @@ fn live_processes_run_inside_the_host() {
     assert!(!proc::alive(pid));
     let error = a.exec(&["sh", "-c", "echo why >&2; exit 3"]).unwrap_err().to_string();
     assert!(error.contains("why") && error.contains('3'), "{error}");
-    tb.down().unwrap();
+    site.down().unwrap();
 }
 
 #[test]
 fn live_systemd_host_runs_guests() {
     let unit =
         "[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart=/bin/sh -c 'echo ran > /run/tb-unit-ran'\n";
-    let options = Options::systemd(1).each(|h| h.units.push(("probe.service".into(), unit.into())));
-    let Some(tb) = live!(options) else { return };
-    let host = tb.host(0);
+    let options = Site::of(1).systemd().each(|h| h.units.push(("probe.service".into(), unit.into())));
+    let site = live!(options);
+    let host = site.host(0);
     assert_eq!(host.spec().init, Init::Systemd);
     assert_eq!(proc::comm(host.init_pid()).unwrap(), "systemd");
     host.exec(&["systemctl", "start", "probe.service"]).unwrap();
@@ -181,5 +181,5 @@ fn live_systemd_host_runs_guests() {
     // Writes to the root file system stay in the overlay.
     host.exec(&["sh", "-c", "echo x > /etc/trimtab-testbed-was-here"]).unwrap();
     assert!(!Path::new("/etc/trimtab-testbed-was-here").exists());
-    tb.down().unwrap();
+    site.down().unwrap();
 }

@@ -1,28 +1,22 @@
 //! Times moving and parking, 30 times each.
 
-use super::{JOB, Job, SOON, Site, failed};
+use super::{JOB, Job, SOON, busier, evacuate, failed};
 use crate::scenario::Result;
 use crate::scenario::bench::{Bound, Sheet};
 use crate::scenario::progress::Progress;
-use crate::scenario::vcluster::{Nodes, Pair};
 use crate::testbed::wait_for;
-use crate::vcluster::images;
-use crate::{Host, Options, Testbed};
+use crate::{Host, Nodes, Site};
 use std::time::{Duration, Instant};
 
 const ROUNDS: usize = 30;
-const WRONG: &str =
-    "an MPI job that verifies itself, after 30 moves of a node, and after 30 times parked: wrong results";
-const STEP: &str = "the same: longest step while its nodes move";
+const STEP: &str =
+    "an MPI job that verifies itself, moved and parked 30 times: longest step while its nodes move";
 const PARK: &str = "the same: from `park` to free memory, worst";
 const BACK: &str = "the same: from `unpark` to the next step, worst";
 const SPREAD: &str = "16 stub nodes on 4 hosts: spread of the moments at which they are stopped, worst of 5";
 
 pub(in crate::scenario::vcluster) fn rows(sheet: Sheet) -> Sheet {
-    let sheet = sheet
-        .with(WRONG, Bound::AtMost(0.0), "1")
-        .with(STEP, Bound::AtMost(2.0), "s")
-        .figure("vc.move", STEP);
+    let sheet = sheet.with(STEP, Bound::AtMost(2.0), "s").figure("vc.move", STEP);
     sheet
         .with(PARK, Bound::AtMost(3.0), "s")
         .figure("vc.park", PARK)
@@ -34,71 +28,56 @@ pub(in crate::scenario::vcluster) fn rows(sheet: Sheet) -> Sheet {
 pub(in crate::scenario::vcluster) fn measure(progress: &Progress, sheet: &mut Sheet) -> Result<()> {
     progress.step("16 stub nodes on 4 hosts");
     sheet.fill(SPREAD, Some(spread()?));
+    [STEP, PARK, BACK].iter().zip(play(progress)?).for_each(|(row, seconds)| sheet.fill(row, Some(seconds)));
+    Ok(())
+}
+
+/// Moves one job and parks another, 30 times each. Returns the worst seconds of a step while nodes move, of parking, and of unparking.
+///
+/// # Errors
+/// Also if a job's result is wrong.
+pub fn play(progress: &Progress) -> Result<[f64; 3]> {
     progress.step("an MPI job on two hosts");
-    let site = Site::start(Testbed::new(Site::options())?)?;
-    let (job, mut moves) = (site.run()?, 0);
+    let site = super::site().start()?;
+    let (job, mut moves) = (Job::start(&site)?, 0);
     while moves < ROUNDS {
         progress.step(format!("{moves} moves so far"));
         moves += evacuate(&site, busier(&site))?;
     }
-    let moved = site.finish(job);
-    sheet.fill(STEP, moved.as_ref().ok().copied());
-    let (job, mut times) = (site.run()?, [Vec::new(), Vec::new()]);
+    let step_s = job.finish(&site)?;
+    let (job, mut park_s, mut back_s) = (Job::start(&site)?, 0.0, 0.0);
     for round in 0..ROUNDS {
         progress.step(format!("parked {round} times so far"));
         // At another point of a step each time.
         std::thread::sleep(Duration::from_millis(37 * round as u64 % 300));
-        times.iter_mut().zip(park_and_unpark(&site, &job)?).for_each(|(all, seconds)| all.push(seconds));
+        let [park, back] = park_and_unpark(&site, &job)?;
+        (park_s, back_s) = (park.max(park_s), back.max(back_s));
     }
-    for (row, mut all) in [PARK, BACK].into_iter().zip(times) {
-        all.sort_by(f64::total_cmp);
-        progress.say(&format!("  {row}: median {:.2} s", all[ROUNDS / 2]));
-        sheet.fill(row, Some(all[ROUNDS - 1]));
-    }
-    let parked = site.finish(job);
-    sheet.fill(WRONG, Some(f64::from(moved.is_err()) + f64::from(parked.is_err())));
-    moved.and(parked)?;
-    site.down()
+    job.finish(&site)?;
+    site.down()?;
+    Ok([step_s, park_s, back_s])
 }
 
 /// Stubs cannot be saved, so each attempt to park them stops them and lets them go on.
 fn spread() -> Result<f64> {
-    let testbed = Testbed::new(Options::plain(4))?;
-    let config = format!("[park]\ndir = '{}/parked'", testbed.work().display());
-    let hosts = Pair::start_on(testbed.hosts(), &images()?, Nodes::Stubs, &config)?;
-    hosts.vc(&["up", JOB, "-n", "16", "--mem", "96M"])?;
+    let site = Site::of(4).vcd(Nodes::Stubs, "[park]\ndir = '$WORK/parked'").start()?;
+    site.vc(0, &["up", JOB, "-n", "16", "--mem", "96M"])?;
     let mut worst: f64 = 0.0;
     for round in 0..5 {
-        drop(hosts.vc(&["park", JOB]));
+        drop(site.vc(0, &["park", JOB]));
         let of = |host: &Host| {
             let log = std::fs::read_to_string(host.dir().join("log/nodes.out")).unwrap_or_default();
             let times = log.lines().filter_map(|line| line.strip_prefix("suspended ")?.parse::<f64>().ok());
             times.skip(4 * round).collect::<Vec<_>>()
         };
-        let mut times: Vec<f64> = testbed.hosts().iter().flat_map(of).collect();
+        let mut times: Vec<f64> = site.hosts().iter().flat_map(of).collect();
         times.sort_by(f64::total_cmp);
         if times.len() != 16 {
             return failed(format!("{} of 16 nodes were stopped", times.len()));
         }
         worst = worst.max(times[15] - times[0]);
     }
-    drop(hosts);
-    Ok(testbed.down().map(|()| worst)?)
-}
-
-/// The host with most of the nodes.
-pub(super) fn busier(site: &Site) -> usize {
-    usize::from(site.guests()[1] > site.guests()[0])
-}
-
-/// Empties a host and opens it again. Returns the number of nodes that have moved.
-pub(super) fn evacuate(site: &Site, host: usize) -> Result<usize> {
-    let before = site.guests()[host];
-    site.ctl(host, &["evacuate", "--wait"]).or_else(|why| failed(format!("{why}\n{}", site.logs())))?;
-    let name = site.testbed.host(host).name();
-    site.until("the end of the moves", |record| record.nodes.iter().all(|node| node.host != name))?;
-    site.ctl(host, &["uncordon"])?;
-    Ok(before)
+    Ok(site.down().map(|()| worst)?)
 }
 
 /// The seconds until no guest is left, and those from `unpark` to the next step.

@@ -1,7 +1,6 @@
 //! The `survive` demo: a host is emptied under an MPI job, then the job is parked for an urgent one, and goes on to the right result.
 
-use super::{Job, Site};
-use crate::Testbed;
+use super::{Job, run_urgent};
 use crate::scenario::progress::Progress;
 use crate::scenario::{Result, report};
 use std::path::Path;
@@ -16,9 +15,9 @@ const CALM: Duration = Duration::from_secs(8);
 pub fn run(json: Option<&Path>, report_file: &Path) -> Result<bool> {
     let progress = Progress::new(Duration::from_secs(120));
     progress.step("starting two private libvirt hosts, and building an image for nodes");
-    let site = Site::start(Testbed::new(Site::options())?)?;
+    let site = super::site().start()?;
     progress.step("an MPI job with a node on each host");
-    let job = site.run()?;
+    let job = Job::start(&site)?;
     let (begin, mut marks) = (Instant::now(), Vec::new());
     let mut event = |text: &str, happen: &dyn Fn() -> Result<()>| -> Result<f64> {
         std::thread::sleep(CALM);
@@ -27,14 +26,14 @@ pub fn run(json: Option<&Path>, report_file: &Path) -> Result<bool> {
         happen()?;
         let to = begin.elapsed().as_secs_f64();
         marks.push(Mark { from, to: Some(to), text: text.to_owned(), tone: Tone::Plain });
-        site.goes_on(&job).map(|()| to - from)
+        job.goes_on(&site).map(|()| to - from)
     };
     let evacuation_s =
-        event("its first host is emptied", &|| site.ctl(0, &["evacuate", "--wait"]).map(drop))?;
-    let urgent_s = event("parked while an urgent job runs", &|| site.run_urgent())?;
+        event("its first host is emptied", &|| Ok(site.ctl(0, &["evacuate", "--wait"]).map(drop)?))?;
+    let urgent_s = event("parked while an urgent job runs", &|| run_urgent(&site))?;
     std::thread::sleep(CALM);
     let (chart, steps, hosts) = (chart(&job, begin, marks), job.steps().len(), site.vc(0, &["ls"])?);
-    let longest_s = site.finish(job)?;
+    let longest_s = job.finish(&site)?;
     let text = format!(
         "The job's first host was emptied in {evacuation_s:.0} s. Then the job was parked for an urgent one, which took {urgent_s:.0} s.\n\
          It went on by itself, and its result is right. The longest of its {steps} steps took {longest_s:.1} s, not counting the time parked."

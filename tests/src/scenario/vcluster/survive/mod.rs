@@ -1,14 +1,14 @@
-//! An MPI job on two hosts whose nodes move, are parked and go on: what the demo, the benchmark and the live test share.
+//! An MPI job on two hosts whose nodes move, are parked and go on: what the demo, the benchmark and the live tests share.
 
-pub(super) mod bench;
+pub mod bench;
 pub mod demo;
-pub(super) mod faults;
 
-use super::{Nodes, Pair, Result, ScenarioError};
-use crate::testbed::wait_for;
-use crate::vcluster::images;
-use crate::{Error, Options, Testbed};
+use super::{Result, ScenarioError};
+use crate::site::Builder;
+use crate::testbed::{proc, run, wait_for};
+use crate::{Error, Nodes, Site};
 use std::io::{BufRead as _, BufReader};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
@@ -17,15 +17,14 @@ use trimtab_vc::order::now_s;
 use trimtab_vc::record::Record;
 
 /// The name of the job's cluster.
-const JOB: &str = "job";
+pub const JOB: &str = "job";
 /// Timeout for what takes seconds on an idle machine.
-const SOON: Duration = Duration::from_secs(120);
+pub const SOON: Duration = Duration::from_secs(120);
 
-/// Two hosts with room for four vCPUs each, and a directory for parked nodes that both see.
-pub struct Site {
-    /// Their services.
-    pub pair: Pair,
-    testbed: Testbed,
+/// Two hosts with room for four vCPUs each, whatever the machine has, and a directory for parked nodes that both see.
+pub fn site() -> Builder {
+    let config = "vcpus_per_cpu = 2.0\ngrace_s = 60\n[quota]\nurgent_nodes = 2\n[park]\ndir = '$WORK/parked'\nat_shutdown = true";
+    Site::of(2).cpus(&[0, 1]).vcd(Nodes::Guests, config)
 }
 
 /// The job, as its user sees it.
@@ -42,49 +41,20 @@ fn failed<T>(why: impl Into<String>) -> Result<T> {
     Err(ScenarioError::Failed(why.into()))
 }
 
-impl Site {
-    /// Starts the services on a testbed of [`Site::options`], and compiles the job.
-    pub fn start(testbed: Testbed) -> Result<Self> {
-        let mut compile = Command::new("mpicc.openmpi");
-        compile.args(["-O2", concat!(env!("CARGO_MANIFEST_DIR"), "/guest/steps.c"), "-o"]);
-        compile.arg(testbed.work().join("steps"));
-        super::stdout_of(compile)?;
-        let parked = testbed.work().join("parked");
-        let config = format!(
-            "vcpus_per_cpu = 2.0\ngrace_s = 60\n[quota]\nurgent_nodes = 2\n[park]\ndir = '{}'\nat_shutdown = true",
-            parked.display()
-        );
-        Ok(Self { pair: Pair::start(&testbed, &images()?, Nodes::Guests, &config)?, testbed })
+impl Job {
+    /// Compiles the job, starts it from the first host with a node on each host, and waits for its first steps.
+    pub fn start(site: &Site) -> Result<Self> {
+        let program = site.work().join("steps").display().to_string();
+        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/guest/steps.c");
+        run(Command::new("mpicc.openmpi").args(["-O2", source, "-o", &program]))?;
+        let run = ["run", "-n", "2", "--mem", "128M", "--name", JOB, "--may-park", "--", &program];
+        let job = Self::follow(site, 0, &run, Lines::default())?;
+        job.goes_on(site).map(|()| job)
     }
 
-    /// The testbed that it needs. Its hosts have two CPUs, whatever the machine has.
-    pub fn options() -> Options {
-        Options::plain(2).each(|host| host.cpus = Some([0, 1].into_iter().collect()))
-    }
-
-    /// Starts the job from the first host, with a node on each host, and waits for its first steps.
-    pub fn run(&self) -> Result<Job> {
-        let program = self.testbed.work().join("steps");
-        let run = [
-            "run",
-            "-n",
-            "2",
-            "--mem",
-            "128M",
-            "--name",
-            JOB,
-            "--may-park",
-            "--",
-            &program.to_string_lossy(),
-        ];
-        let job = self.follow(0, &run, Lines::default())?;
-        self.goes_on(&job).map(|()| job)
-    }
-
-    fn follow(&self, host: usize, arguments: &[&str], lines: Lines) -> Result<Job> {
-        let log =
-            std::fs::File::options().create(true).append(true).open(self.testbed.work().join("client.log"));
-        let mut command = self.pair.services[host].command(arguments)?;
+    fn follow(site: &Site, host: usize, arguments: &[&str], lines: Lines) -> Result<Self> {
+        let log = std::fs::File::options().create(true).append(true).open(client_log(site));
+        let mut command = site.services[host].command(arguments);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log.map_err(Error::io("open a log"))?);
         let mut client = command.spawn().map_err(Error::io("trimtab-vc"))?;
         let (out, sink) = (client.stdout.take(), lines.clone());
@@ -93,114 +63,55 @@ impl Site {
                 sink.lock().unwrap_or_else(PoisonError::into_inner).push((Instant::now(), line));
             }
         });
-        Ok(Job { client, reader, lines })
+        Ok(Self { client, reader, lines })
     }
 
     /// Hangs up on the job's client, as a lost terminal does, and attaches from a host.
-    pub fn reattach(&self, mut job: Job, host: usize) -> Result<Job> {
-        for pid in self.testbed.hosts().iter().flat_map(|host| host.processes("trimtab-vc")) {
-            crate::testbed::proc::signal(pid, rustix::process::Signal::HUP)?;
+    pub fn reattach(mut self, site: &Site, host: usize) -> Result<Self> {
+        for pid in site.hosts().iter().flat_map(|host| host.processes("trimtab-vc")) {
+            proc::signal(pid, rustix::process::Signal::HUP)?;
         }
-        job.client.wait().map_err(Error::io("wait for trimtab-vc"))?;
-        drop(job.reader.join());
-        self.follow(host, &["attach", JOB], job.lines)
-    }
-
-    /// Runs trimtab-vc on a host.
-    pub fn vc(&self, host: usize, arguments: &[&str]) -> Result<String> {
-        super::stdout_of(self.pair.services[host].command(arguments)?)
-    }
-
-    /// Runs trimtabctl on a host.
-    pub fn ctl(&self, host: usize, arguments: &[&str]) -> Result<String> {
-        Ok(self.pair.daemons[host].ctl(arguments)?)
-    }
-
-    /// The job's record on the first host that has one.
-    pub fn record(&self) -> Result<Record> {
-        let all = (0..2).filter_map(|host| {
-            serde_json::from_str::<Vec<Record>>(&self.vc(host, &["--json", "ls"]).ok()?).ok()
-        });
-        all.flatten().find(|record| record.name == JOB).map_or_else(|| failed("the job has no cluster"), Ok)
-    }
-
-    /// Waits until the job's record satisfies `fits`.
-    pub fn until(&self, what: &str, fits: impl Fn(&Record) -> bool) -> Result<Record> {
-        let look = || match self.record() {
-            Ok(record) if fits(&record) => Ok(record),
-            other => Err(format!("{other:?}")),
-        };
-        wait_for(what, SOON, look).or_else(|error| failed(format!("{error}\n{}", self.logs())))
-    }
-
-    /// The number of guests on each host.
-    pub fn guests(&self) -> [usize; 2] {
-        [0, 1].map(|host| self.testbed.host(host).processes("qemu-system-x86").len())
+        self.client.wait().map_err(Error::io("wait for trimtab-vc"))?;
+        drop(self.reader.join());
+        Self::follow(site, host, &["attach", JOB], self.lines)
     }
 
     /// Waits until the job has made some more steps, and the clock of its first node is right.
-    pub fn goes_on(&self, job: &Job) -> Result<()> {
-        let before = job.steps().len();
-        let look = || match job.steps().as_slice() {
+    pub fn goes_on(&self, site: &Site) -> Result<()> {
+        let before = self.steps().len();
+        let look = || match self.steps().as_slice() {
             all @ [.., (_, _, clock)] if all.len() > before + 10 && clock.abs_diff(now_s()) <= 4 => Ok(()),
             all => Err(format!("{:?} at {}", all.last(), now_s())),
         };
-        wait_for("further steps of the job", SOON, look)
-            .or_else(|error| failed(format!("{error}\n{}", self.logs())))
-    }
-
-    /// Runs a job for which there is room only on an empty host.
-    pub fn run_urgent(&self) -> Result<()> {
-        self.vc(0, &["run", "-n", "1", "--vcpus", "3", "--mem", "128M", "--urgent", "--", "true"]).map(drop)
+        wait_for("further steps of the job", SOON, look).or_else(|error| {
+            let what = format!("{error}\n{}", site.logs());
+            // A job that has run must not be lost.
+            if before > 0 { Err(Error::Broken(what).into()) } else { failed(what) }
+        })
     }
 
     /// Lets the job end, checks its result and that nothing is left, and returns the seconds that its longest step took.
-    pub fn finish(&self, mut job: Job) -> Result<f64> {
-        let host = usize::from(self.record()?.coordinator != self.testbed.host(0).name());
+    pub fn finish(mut self, site: &Site) -> Result<f64> {
+        let host = usize::from(record(site)?.coordinator != site.host(0).name());
         // The job may end, and its cluster with it, before this command does.
-        drop(self.vc(host, &["ssh", JOB, "--", "touch", "/tmp/stop"]));
+        drop(site.vc(host, &["ssh", JOB, "--", "touch", "/tmp/stop"]));
         let ended = wait_for("the end of the job", SOON, || {
-            job.client.try_wait().ok().flatten().ok_or_else(|| self.logs())
+            self.client.try_wait().ok().flatten().ok_or_else(|| site.logs())
         })?;
-        let steps = job.steps();
-        drop(job.reader.join());
-        let last = job.lines.lock().unwrap_or_else(PoisonError::into_inner).pop().map(|(_, line)| line);
+        let steps = self.steps();
+        drop(self.reader.join());
+        let last = self.lines.lock().unwrap_or_else(PoisonError::into_inner).pop().map(|(_, line)| line);
         let longest = last.as_ref().and_then(|line| line.strip_prefix("right ")?.parse().ok());
         // Output that was on its way when a client was killed is shown again, but none may be missing.
         let gap = steps.windows(2).find(|pair| pair[1].1 > pair[0].1 + 1);
-        match longest.filter(|_| ended.success() && gap.is_none()) {
-            Some(longest) => self.pair.clean(SOON).map(|()| longest),
-            None => failed(format!(
-                "the job ended with {ended} and {last:?}; missing steps: {gap:?}\n{}",
-                self.logs()
-            )),
-        }
-    }
-
-    /// What the job's user has been told.
-    pub fn told(&self) -> String {
-        std::fs::read_to_string(self.testbed.work().join("client.log")).unwrap_or_default()
-    }
-
-    /// The last lines that the client and all services have written.
-    fn logs(&self) -> String {
-        let services = self.pair.services.iter().map(crate::vcluster::Vcluster::log);
-        let all =
-            services.chain(self.pair.daemons.iter().map(crate::trimtab::Trimtab::log)).chain([self.told()]);
-        let tail = |log: String| {
-            log.lines().skip(log.lines().count().saturating_sub(15)).collect::<Vec<_>>().join("\n")
+        let Some(longest) = longest.filter(|_| ended.success() && gap.is_none()) else {
+            let what = format!("the job ended with {ended} and {last:?}; missing steps: {gap:?}");
+            return Err(Error::Broken(format!("{what}\n{}", site.logs())).into());
         };
-        all.map(tail).collect::<Vec<_>>().join("\n--\n")
+        site.clean(SOON)?;
+        Ok(longest)
     }
 
-    /// Shuts the hosts down.
-    pub fn down(self) -> Result<()> {
-        drop(self.pair);
-        Ok(self.testbed.down()?)
-    }
-}
-
-impl Job {
     /// Each step so far: when its line came, its number, and the node's clock.
     fn steps(&self) -> Vec<(Instant, u64, u64)> {
         let parse = |(at, line): &(Instant, String)| {
@@ -209,4 +120,50 @@ impl Job {
         };
         self.lines.lock().unwrap_or_else(PoisonError::into_inner).iter().filter_map(parse).collect()
     }
+}
+
+fn client_log(site: &Site) -> PathBuf {
+    site.host(0).dir().join("log/trimtab-vc.out")
+}
+
+/// What the job's user has been told.
+pub fn told(site: &Site) -> String {
+    std::fs::read_to_string(client_log(site)).unwrap_or_default()
+}
+
+/// The job's record on the first host that has one.
+pub fn record(site: &Site) -> Result<Record> {
+    let of = |host| serde_json::from_str::<Vec<Record>>(&site.vc(host, &["--json", "ls"]).ok()?).ok();
+    let found = (0..2).filter_map(of).flatten().find(|record| record.name == JOB);
+    found.map_or_else(|| failed("the job has no cluster"), Ok)
+}
+
+/// Waits until the job's record satisfies `fits`.
+pub fn until(site: &Site, what: &str, fits: impl Fn(&Record) -> bool) -> Result<Record> {
+    let look = || match record(site) {
+        Ok(record) if fits(&record) => Ok(record),
+        other => Err(format!("{other:?}")),
+    };
+    wait_for(what, SOON, look).or_else(|error| failed(format!("{error}\n{}", site.logs())))
+}
+
+/// Runs a job for which there is room only on an empty host.
+pub fn run_urgent(site: &Site) -> Result<()> {
+    site.vc(0, &["run", "-n", "1", "--vcpus", "3", "--mem", "128M", "--urgent", "--", "true"])?;
+    Ok(())
+}
+
+/// The host with most of the nodes.
+pub fn busier(site: &Site) -> usize {
+    usize::from(site.guests()[1] > site.guests()[0])
+}
+
+/// Empties a host and opens it again. Returns the number of nodes that have moved.
+pub fn evacuate(site: &Site, host: usize) -> Result<usize> {
+    let before = site.guests()[host];
+    site.ctl(host, &["evacuate", "--wait"]).or_else(|why| failed(format!("{why}\n{}", site.logs())))?;
+    let name = site.host(host).name();
+    until(site, "the end of the moves", |record| record.nodes.iter().all(|node| node.host != name))?;
+    site.ctl(host, &["uncordon"])?;
+    Ok(before)
 }

@@ -1,23 +1,25 @@
 //! Injects faults into a migration between two hosts, and clears them afterwards.
 //!
-//! The expected outcome is the same for every fault; `moves::Cluster::settled` checks it.
+//! The expected outcome is the same for every fault; [`Rounds::leave`] checks it.
 
-use super::{Cluster, SETTLED};
-use crate::scenario::Result;
-use crate::scenario::finish::{self, Break};
-use crate::testbed::wait_for;
-use crate::{Daemon, Error, Guest, GuestSpec, Host};
+use super::{Rounds, URI};
 use rustix::process::Signal;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
+use trimtab_tests::scenario::Result;
+use trimtab_tests::scenario::finish::{self, Break};
+use trimtab_tests::scenario::moves::migrate;
+use trimtab_tests::testbed::wait_for;
+use trimtab_tests::trimtab::Start;
+use trimtab_tests::{Daemon, Error, Guest, GuestSpec, Host, Site};
 
 /// Duration of a network fault: long enough for trimtabd to lose its peer, too short for libvirt to time out.
 const BROKEN: Duration = Duration::from_secs(10);
 /// Long enough for one plan, which is made every 10 s.
 const PLANNED: Duration = Duration::from_secs(12);
 /// Link rate in Mbit/s and maximum queueing delay in ms. The link is throttled so that the copy is still running when the fault hits.
-pub const WIRE: (u32, u32) = (200, 50);
+pub(super) const WIRE: (u32, u32) = (200, 50);
 /// A packet delay long enough to affect libvirt and Trimtab.
 const SLOW_MS: u32 = 500;
 /// Configuration that always reclaims unused guest memory.
@@ -27,9 +29,7 @@ const RULE: &str = "[rule.first]\nguests = \"g\"\nweight = 4096\n";
 
 /// A fault during a migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fault {
-    /// No fault.
-    None,
+pub(crate) enum Fault {
     /// The source's trimtabd is killed and restarted.
     SourceKilled,
     /// The target's trimtabd is killed and restarted.
@@ -73,30 +73,6 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// Every variant except `None`.
-    pub const ALL: [Self; 20] = [
-        Self::SourceKilled,
-        Self::TargetKilled,
-        Self::SourceLibvirtd,
-        Self::TargetLibvirtd,
-        Self::SourceBridge,
-        Self::TargetQemu,
-        Self::Cut,
-        Self::AnswerLost,
-        Self::FinishLate,
-        Self::KilledAtFinish,
-        Self::TargetBridge,
-        Self::SourceDeaf,
-        Self::TargetDeaf,
-        Self::Loss,
-        Self::Slow,
-        Self::TargetFull,
-        Self::Clocks,
-        Self::ByHand,
-        Self::OneName,
-        Self::Held,
-    ];
-
     /// How this fault disrupts the Finish call, if it does.
     fn at_finish(self) -> Option<Break> {
         match self {
@@ -127,48 +103,53 @@ fn kill(host: &Host, daemon: Daemon) -> Result<()> {
     Ok(host.start_daemon(daemon)?)
 }
 
-impl Cluster {
+impl Rounds {
     /// Sets up the part of a fault that must precede the move.
     pub(super) fn prepare(&mut self, guest: &Guest, from: usize, to: usize, fault: Fault) -> Result<Broken> {
         if let Some(broken) = fault.at_finish() {
-            finish::prepare(self.host(from), broken)?;
+            finish::prepare(self.site.host(from), broken)?;
         }
         let mut broken = Broken::default();
         match fault {
             Fault::Slow => self.wire(WIRE.0, SLOW_MS)?,
             Fault::Clocks => {
-                let clock = ("LD_PRELOAD".to_owned(), self.host(to).clock_ahead()?);
+                let clock = ("LD_PRELOAD".to_owned(), self.site.host(to).clock_ahead()?);
                 self.restart(to, vec![clock])?;
-                self.meet()?;
+                self.site.meet()?;
             }
             Fault::OneName => {
-                name(self.host(to), self.host(from).name())?;
+                name(self.site.host(to), self.site.host(from).name())?;
                 self.restart(to, Vec::new())?;
-                self.meet()?;
+                self.site.meet()?;
             }
             Fault::ByHand => {
                 let mut hand = Command::new("virsh");
-                hand.args(["-q", "-c", &self.host(from).libvirt_uri()]).args(self.migrate(guest.name()));
+                hand.args(["-q", "-c", &self.site.host(from).libvirt_uri()]).arg(migrate(
+                    guest.name(),
+                    URI,
+                    self.copies_disks,
+                ));
                 let child = hand.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
                 broken.by_hand = Some(child.map_err(Error::io("start virsh"))?);
             }
             Fault::Held => {
                 let untouched = self.knobs(guest, from)?;
-                let rules = rules(self.host(from));
+                let rules = rules(self.site.host(from));
                 std::fs::create_dir_all(&rules).map_err(Error::io("make a directory"))?;
                 std::fs::write(rules.join("first.toml"), RULE).map_err(Error::io("write a rule"))?;
-                self.enforce(from, LENDS)?;
-                self.meet()?;
-                wait_for("knobs turned", SETTLED, || {
+                let config = format!("{}{LENDS}", self.start.config);
+                self.site.daemons[from].restart_with(&Start { config, ..Start::mode("enforce") })?;
+                self.site.meet()?;
+                wait_for("knobs turned", Site::SETTLED, || {
                     let found = self.knobs(guest, from).map_err(|error| error.to_string())?;
                     let stays = untouched.lines().any(|line| found.contains(line));
                     if stays { Err(found) } else { Ok(()) }
                 })?;
             }
-            Fault::TargetFull if self.copies_disks() => {
+            Fault::TargetFull if self.copies_disks => {
                 // A disk of zeroes would be copied sparsely and need no space.
-                guest.on(self.host(from)).shell("dd if=/dev/urandom of=/dev/vda bs=1M count=16")?;
-                self.host(to).fill_images(guest.name())?;
+                guest.on(self.site.host(from)).shell("dd if=/dev/urandom of=/dev/vda bs=1M count=16")?;
+                self.site.host(to).fill_images(guest.name())?;
             }
             _ => {}
         }
@@ -184,19 +165,14 @@ impl Cluster {
         fault: Fault,
         broken: &mut Broken,
     ) -> Result<()> {
-        let (source, target) = (self.host(from).clone(), self.host(to).clone());
+        let (source, target) = (self.site.host(from).clone(), self.site.host(to).clone());
         match fault {
-            Fault::None
-            | Fault::Held
-            | Fault::Slow
-            | Fault::AnswerLost
-            | Fault::FinishLate
-            | Fault::Clocks => {}
+            Fault::Held | Fault::Slow | Fault::AnswerLost | Fault::FinishLate | Fault::Clocks => {}
             Fault::KilledAtFinish => {
                 let end = || {
                     if source.processes("libvirtd").is_empty() { Ok(()) } else { Err("it runs".to_owned()) }
                 };
-                wait_for("end of libvirtd", SETTLED, end)?;
+                wait_for("end of libvirtd", Site::SETTLED, end)?;
                 source.start_daemon(Daemon::Libvirtd)?;
             }
             Fault::SourceKilled => self.restart(from, Vec::new())?,
@@ -208,7 +184,7 @@ impl Cluster {
             // The process may be gone already if the copy was quick.
             Fault::TargetQemu => drop(guest.on(&target).kill()),
             Fault::Cut => {
-                let wire = self.host(from.max(to));
+                let wire = self.site.host(from.max(to));
                 wire.cut()?;
                 std::thread::sleep(BROKEN);
                 wire.mend()?;
@@ -216,7 +192,7 @@ impl Cluster {
             Fault::SourceDeaf => deaf(&[(&source, &target)], 1.0)?,
             Fault::TargetDeaf => deaf(&[(&target, &source)], 1.0)?,
             Fault::Loss => deaf(&[(&source, &target), (&target, &source)], 0.3)?,
-            Fault::TargetFull if self.copies_disks() => {}
+            Fault::TargetFull if self.copies_disks => {}
             Fault::TargetFull => {
                 let mem_mib = 9 * machine_mib()? / 10;
                 let spec =
@@ -238,22 +214,22 @@ impl Cluster {
         match fault {
             Fault::Held => {
                 let from = 1 - to;
-                std::fs::remove_dir_all(rules(self.host(from))).map_err(Error::io("remove a rule"))?;
+                std::fs::remove_dir_all(rules(self.site.host(from))).map_err(Error::io("remove a rule"))?;
                 self.restart(from, Vec::new())?;
-                self.meet()?;
+                self.site.meet()?;
             }
             Fault::Slow => self.wire(WIRE.0, WIRE.1)?,
             Fault::Clocks => {
                 self.restart(to, Vec::new())?;
-                self.meet()?;
+                self.site.meet()?;
             }
             Fault::OneName => {
-                name(self.host(to), self.host(to).name())?;
+                name(self.site.host(to), self.site.host(to).name())?;
                 self.restart(to, Vec::new())?;
-                self.meet()?;
+                self.site.meet()?;
             }
-            Fault::TargetFull if self.copies_disks() => {
-                self.host(to).empty_images()?;
+            Fault::TargetFull if self.copies_disks => {
+                self.site.host(to).empty_images()?;
             }
             _ => {}
         }

@@ -3,81 +3,67 @@
 //! Nodes are containers, except where libvirt is killed. Killed services are restarted as systemd would; all other recovery is up to
 //! trimtab-vcd.
 
-use super::containers::{Nodes, set_fault};
-use super::pair::{Pair, SMALL};
-use super::{Result, ScenarioError};
-use crate::scenario::bench::{Bound, Sheet};
-use crate::scenario::progress::Progress;
-use crate::testbed::{proc, wait_for};
-use crate::vcluster::images;
-use crate::{Daemon, Error, Options, Testbed};
 use rustix::process::Signal;
 use std::fs;
 use std::process::{Child, Output, Stdio};
 use std::thread::sleep;
 use std::time::Duration;
+use trimtab_tests::scenario::vcluster::SMALL;
+use trimtab_tests::scenario::{Result, ScenarioError};
+use trimtab_tests::site::containers::set_fault;
+use trimtab_tests::testbed::{proc, wait_for};
+use trimtab_tests::{Daemon, Error, Nodes, Site, live};
 
-const BAD: &str = "faults of 10 kinds, 3 rounds each: something left, or no reason given";
-const LIBVIRT: &str = "the same with guests: libvirtd and libvirt-dbus are killed";
-const ROUNDS: usize = 3;
 /// Cleanup timeout: the 60 s lease, plus a margin for a busy machine.
 const CLEAN: Duration = Duration::from_secs(75);
-/// A short boot timeout, for nodes that never boot.
-const CONFIG: &str = "boot_s = 15";
 
-/// Injects a fault in the given round and checks the outcome.
-type FaultCase = fn(&mut Pair, usize) -> Result<()>;
+/// Injects a fault in the given round and checks the outcome. The round, 0 to 2, says when and where it strikes.
+type Fault = fn(&mut Site, usize) -> Result<()>;
 
-const FAULTS: [(&str, FaultCase); 10] = [
-    ("a host is lost: while it gets the image, while nodes boot, while the job runs", lose_host),
-    ("libvirt refuses a node", refuse_node),
-    ("an image is damaged on disk", corrupt_image),
-    ("the disk is full", fill_disk),
-    ("trimtab-vc is killed", kill_client),
-    ("trimtab-vcd is killed while the job runs: here, there, on both hosts", kill_service),
-    ("trimtabd is killed: while room is looked for, while nodes boot, while the job runs", daemon),
-    ("a node never boots", never_boot),
-    ("two users want the last room at once", race_for_room),
-    ("trimtab-vcd is killed while nodes boot", kill_service_during_boot),
-];
-
-const LIBVIRT_FAULTS: [(&str, FaultCase); 2] = [
-    ("libvirtd is killed: before there are guests, while they boot, while the job runs", libvirtd),
-    ("libvirt-dbus is killed: the same", libvirt_dbus),
-];
-
-pub(super) fn rows(sheet: Sheet) -> Sheet {
-    sheet.with(BAD, Bound::AtMost(0.0), "1").with(LIBVIRT, Bound::AtMost(0.0), "1")
+#[test]
+fn live_a_host_is_lost() {
+    play(Nodes::Containers, &[lose_host]);
 }
 
-pub(super) fn measure(progress: &Progress, sheet: &mut Sheet) -> Result<()> {
-    sheet.fill(BAD, Some(rounds(progress, Nodes::Containers, CONFIG, &FAULTS)?));
-    sheet.fill(LIBVIRT, Some(rounds(progress, Nodes::Guests, "", &LIBVIRT_FAULTS)?));
-    Ok(())
+#[test]
+fn live_a_node_is_refused_an_image_damaged_the_disk_full_or_the_last_room_wanted_twice() {
+    play(Nodes::Containers, &[refuse_node, corrupt_image, fill_disk, race_for_room]);
 }
 
-/// Runs every round of these faults and returns the number of failures.
-fn rounds(progress: &Progress, nodes: Nodes, config: &str, faults: &[(&str, FaultCase)]) -> Result<f64> {
-    progress.step(format!("two hosts whose nodes are {nodes:?}"));
-    let testbed = Testbed::new(Options::plain(2))?;
-    let mut pair = Pair::start(&testbed, &images()?, nodes, config)?;
+#[test]
+fn live_a_node_never_boots() {
+    play(Nodes::Containers, &[never_boot]);
+}
+
+#[test]
+fn live_trimtab_vc_or_trimtabd_is_killed() {
+    play(Nodes::Containers, &[kill_client, kill_daemon]);
+}
+
+#[test]
+fn live_trimtab_vcd_is_killed() {
+    play(Nodes::Containers, &[kill_service, kill_service_during_boot]);
+}
+
+#[test]
+fn long_libvirtd_or_libvirt_dbus_is_killed() {
+    play(Nodes::Guests, &[libvirtd, libvirt_dbus]);
+}
+
+fn play(nodes: Nodes, faults: &[Fault]) {
+    // A short boot timeout, for containers that never boot.
+    let config = if nodes == Nodes::Containers { "boot_s = 15" } else { "" };
+    let mut site = live!(Site::of(2).vcd(nodes, config));
     // Brings the image to the second host.
-    pair.job(&["hostname"])?;
-    let mut bad = 0.0;
-    for (name, fault) in faults {
-        progress.step(*name);
-        for round in 0..ROUNDS {
-            if let Err(why) = fault(&mut pair, round).and_then(|()| pair.clean(CLEAN)) {
-                progress.say(&format!("  {name}, round {round}: {why}"));
-                bad += 1.0;
-                // Do not let this job spill into the next round.
-                kill_clients(&pair).and_then(|()| pair.clean(CLEAN))?;
-            }
+    expect_success(&run_job(&site).unwrap()).unwrap();
+    for (number, fault) in faults.iter().enumerate() {
+        for round in 0..3 {
+            println!("fault {number}, round {round}");
+            fault(&mut site, round).unwrap();
+            site.clean(CLEAN).unwrap();
         }
     }
-    drop(pair);
-    testbed.down()?;
-    Ok(bad)
+    site.down().unwrap();
 }
 
 fn unexpected(what: &str, output: &Output) -> ScenarioError {
@@ -107,10 +93,14 @@ fn expect_error(output: &Output, why: &[&str]) -> Result<()> {
 }
 
 /// Starts a job that sleeps for `seconds`.
-fn start_job(pair: &Pair, seconds: u32) -> Result<Child> {
+fn start_job(site: &Site, seconds: u32) -> Result<Child> {
     let line = format!("sleep {seconds}; echo done");
-    let mut run = pair.services[0].command(&[&SMALL[..], &["sh", "-c", &line]].concat())?;
+    let mut run = site.services[0].command(&[&SMALL[..], &["sh", "-c", &line]].concat());
     Ok(run.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().map_err(Error::io("trimtab-vc"))?)
+}
+
+fn run_job(site: &Site) -> Result<Output> {
+    wait_for_job(start_job(site, 0)?)
 }
 
 fn wait_for_job(job: Child) -> Result<Output> {
@@ -118,67 +108,67 @@ fn wait_for_job(job: Child) -> Result<Output> {
 }
 
 /// Waits until that job is running on the second host.
-fn wait_until_running(pair: &Pair, seconds: u32) -> Result<()> {
+fn wait_until_running(site: &Site, seconds: u32) -> Result<()> {
     let line = format!("sleep {seconds}");
     Ok(wait_for("the job", Duration::from_secs(30), || {
-        let found = pair.services[1].host().exec(&["pgrep", "-fx", &line]);
+        let found = site.host(1).exec(&["pgrep", "-fx", &line]);
         found.map(drop).map_err(|_| "it does not run".to_owned())
     })?)
 }
 
 /// Kills every trimtab-vc on the first host.
-fn kill_clients(pair: &Pair) -> Result<()> {
-    let clients = pair.services[0].host().processes("trimtab-vc");
+fn kill_clients(site: &Site) -> Result<()> {
+    let clients = site.host(0).processes("trimtab-vc");
     Ok(clients.into_iter().try_for_each(|pid| proc::signal(pid, Signal::KILL))?)
 }
 
 /// Empties the second host's image cache and slows its download to about 10 s, or lifts that limit.
-fn throttle_download(pair: &Pair, is_on: bool) -> Result<()> {
-    let network = pair.services[0].host();
-    let peer = format!("to-{}", pair.services[1].host().name());
+fn throttle_download(site: &Site, is_on: bool) -> Result<()> {
+    let network = site.host(0);
+    let peer = format!("to-{}", site.host(1).name());
     if !is_on {
         network.exec(&["tc", "qdisc", "del", "dev", &peer, "root"])?;
         return Ok(());
     }
-    let blobs = pair.services[1].images().join("blobs");
+    let blobs = site.services[1].images().join("blobs");
     fs::remove_dir_all(&blobs).and_then(|()| fs::create_dir(&blobs)).map_err(Error::io("empty the cache"))?;
     let slow = ["rate", "24mbit", "burst", "64kb", "latency", "50ms"];
     network.exec(&[&["tc", "qdisc", "add", "dev", &peer, "root", "tbf"][..], &slow].concat())?;
     Ok(())
 }
 
-fn lose_host(pair: &mut Pair, round: usize) -> Result<()> {
+fn lose_host(site: &mut Site, round: usize) -> Result<()> {
     if round == 0 {
-        throttle_download(pair, true)?;
+        throttle_download(site, true)?;
     }
-    let job = start_job(pair, 1000)?;
+    let job = start_job(site, 1000)?;
     match round {
         0 => sleep(Duration::from_secs(2)),
         1 => sleep(Duration::from_millis(500)),
-        _ => wait_until_running(pair, 1000)?,
+        _ => wait_until_running(site, 1000)?,
     }
-    pair.services[1].process_mut().kill()?;
-    for pid in pair.services[1].host().processes("unshare") {
+    site.services[1].process_mut().kill()?;
+    for pid in site.host(1).processes("unshare") {
         proc::signal(pid, Signal::KILL)?;
     }
     let output = wait_for_job(job)?;
     if round == 0 {
-        throttle_download(pair, false)?;
+        throttle_download(site, false)?;
     }
-    pair.services[1].start_again()?;
+    site.services[1].start_again()?;
     expect_error(&output, &["hostb is lost", "on hostb: ", "hostb: "])
 }
 
-fn refuse_node(pair: &mut Pair, round: usize) -> Result<()> {
-    let host = pair.services[round % 2].host().clone();
+fn refuse_node(site: &mut Site, round: usize) -> Result<()> {
+    let host = site.host(round % 2).clone();
     set_fault(&host, "refuse", Some("cannot allocate memory"))?;
-    let output = pair.run(&["true"]);
+    let output = run_job(site);
     set_fault(&host, "refuse", None)?;
     expect_error(&output?, &["cannot allocate memory"])
 }
 
-fn corrupt_image(pair: &mut Pair, _: usize) -> Result<()> {
-    let blobs = pair.services[1].images().join("blobs");
+fn corrupt_image(site: &mut Site, _: usize) -> Result<()> {
+    let blobs = site.services[1].images().join("blobs");
     let largest = fs::read_dir(blobs).map_err(Error::io("list the cache"))?.flatten();
     let largest = largest.max_by_key(|file| file.metadata().map_or(0, |metadata| metadata.len()));
     let path = largest.ok_or_else(|| ScenarioError::Failed("the cache is empty".to_owned()))?.path();
@@ -187,14 +177,14 @@ fn corrupt_image(pair: &mut Pair, _: usize) -> Result<()> {
         .open(&path)
         .and_then(|file| std::os::unix::fs::FileExt::write_all_at(&file, b"noise", 1 << 20))
         .map_err(Error::io("damage an image"))?;
-    expect_success(&wait_for_job(start_job(pair, 0)?)?)
+    expect_success(&run_job(site)?)
 }
 
-fn fill_disk(pair: &mut Pair, _: usize) -> Result<()> {
-    let (host, images) = (pair.services[1].host().clone(), pair.services[1].images().display().to_string());
+fn fill_disk(site: &mut Site, _: usize) -> Result<()> {
+    let (host, images) = (site.host(1).clone(), site.services[1].images().display().to_string());
     let small = format!("mount -t tmpfs -o size=4m small {images} && mkdir {images}/blobs {images}/names");
     host.exec(&["sh", "-c", &small])?;
-    let output = pair.run(&["true"]);
+    let output = run_job(site);
     let left = host.exec(&["ls", "-A", &format!("{images}/blobs")])?;
     host.exec(&["umount", "-l", &images])?;
     expect_error(&output?, &["No space left on device"])?;
@@ -204,52 +194,51 @@ fn fill_disk(pair: &mut Pair, _: usize) -> Result<()> {
     Ok(())
 }
 
-fn kill_client(pair: &mut Pair, round: usize) -> Result<()> {
-    let job = start_job(pair, 1000)?;
+fn kill_client(site: &mut Site, round: usize) -> Result<()> {
+    let job = start_job(site, 1000)?;
     sleep(Duration::from_millis(300 + 700 * round as u64));
-    kill_clients(pair)?;
+    kill_clients(site)?;
     wait_for_job(job)?;
-    pair.clean(Duration::from_secs(10))
+    Ok(site.clean(Duration::from_secs(10))?)
 }
 
-fn kill_service(pair: &mut Pair, round: usize) -> Result<()> {
-    let job = start_job(pair, 6)?;
-    wait_until_running(pair, 6)?;
+fn kill_service(site: &mut Site, round: usize) -> Result<()> {
+    let job = start_job(site, 6)?;
+    wait_until_running(site, 6)?;
     for at in if round == 2 { 0..2 } else { round..round + 1 } {
-        pair.services[at].start_again()?;
+        site.services[at].start_again()?;
     }
     expect_success(&wait_for_job(job)?)
 }
 
-fn daemon(pair: &mut Pair, round: usize) -> Result<()> {
-    let job = start_job(pair, 4)?;
+fn kill_daemon(site: &mut Site, round: usize) -> Result<()> {
+    let job = start_job(site, 4)?;
     match round {
         0 => {}
         1 => sleep(Duration::from_millis(500)),
-        _ => wait_until_running(pair, 4)?,
+        _ => wait_until_running(site, 4)?,
     }
-    pair.restart_daemon(0)?;
+    site.restart_daemon(0)?;
     let output = wait_for_job(job)?;
     // A cluster that was still starting may have failed to reach its peer.
     expect_success(&output)
         .or_else(|why| if round == 2 { Err(why) } else { expect_error(&output, &["hostb"]) })
 }
 
-fn libvirtd(pair: &mut Pair, round: usize) -> Result<()> {
-    restart_during_job(pair, round, Daemon::Libvirtd)
+fn libvirtd(site: &mut Site, round: usize) -> Result<()> {
+    restart_during_job(site, round, Daemon::Libvirtd)
 }
 
-fn libvirt_dbus(pair: &mut Pair, round: usize) -> Result<()> {
-    restart_during_job(pair, round, Daemon::LibvirtDbus)
+fn libvirt_dbus(site: &mut Site, round: usize) -> Result<()> {
+    restart_during_job(site, round, Daemon::LibvirtDbus)
 }
 
 /// Kills a daemon of the second host at some moment, and starts it again as systemd and the bus would.
-fn restart_during_job(pair: &mut Pair, round: usize, daemon: Daemon) -> Result<()> {
-    let job = start_job(pair, 5)?;
+fn restart_during_job(site: &mut Site, round: usize, daemon: Daemon) -> Result<()> {
+    let job = start_job(site, 5)?;
     let is = |stage: &str| {
         wait_for(stage, Duration::from_secs(60), || {
-            let all = pair.services[0].command(&["ls"]).map_err(|error| error.to_string())?;
-            let all = super::stdout_of(all).map_err(|error| error.to_string())?;
+            let all = site.vc(0, &["ls"]).map_err(|error| error.to_string())?;
             if all.contains(stage) { Ok(()) } else { Err(all) }
         })
     };
@@ -258,7 +247,7 @@ fn restart_during_job(pair: &mut Pair, round: usize, daemon: Daemon) -> Result<(
         1 => is("boot ")?,
         _ => is("ready")?,
     }
-    let host = pair.services[1].host();
+    let host = site.host(1);
     host.signal(daemon, Signal::KILL)?;
     host.start_daemon(daemon)?;
     let output = wait_for_job(job)?;
@@ -266,19 +255,19 @@ fn restart_during_job(pair: &mut Pair, round: usize, daemon: Daemon) -> Result<(
         .or_else(|why| if round == 2 { Err(why) } else { expect_error(&output, &["on hostb: "]) })
 }
 
-fn never_boot(pair: &mut Pair, round: usize) -> Result<()> {
-    let host = pair.services[round % 2].host().clone();
+fn never_boot(site: &mut Site, round: usize) -> Result<()> {
+    let host = site.host(round % 2).clone();
     set_fault(&host, "silent", Some(""))?;
-    let output = pair.run(&["true"]);
+    let output = run_job(site);
     set_fault(&host, "silent", None)?;
     expect_error(&output?, &["no answer within 15 s from"])
 }
 
-fn race_for_room(pair: &mut Pair, _: usize) -> Result<()> {
+fn race_for_room(site: &mut Site, _: usize) -> Result<()> {
     // Each wants most of what both hosts have.
     let want = ["run", "-n", "2", "--vcpus", "9", "--mem", "128M", "--", "sh", "-c", "sleep 1; echo ran"];
     let start = || -> Result<Child> {
-        let mut run = pair.services[0].command(&want)?;
+        let mut run = site.services[0].command(&want);
         Ok(run.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().map_err(Error::io("trimtab-vc"))?)
     };
     let users = [start()?, start()?];
@@ -294,10 +283,10 @@ fn race_for_room(pair: &mut Pair, _: usize) -> Result<()> {
     if ran == 0 { Err(ScenarioError::Failed("neither of them got it".to_owned())) } else { Ok(()) }
 }
 
-fn kill_service_during_boot(pair: &mut Pair, round: usize) -> Result<()> {
-    let job = start_job(pair, 1)?;
+fn kill_service_during_boot(site: &mut Site, round: usize) -> Result<()> {
+    let job = start_job(site, 1)?;
     sleep(Duration::from_millis(400));
-    pair.services[round % 2].start_again()?;
+    site.services[round % 2].start_again()?;
     let output = wait_for_job(job)?;
     // Its nodes may have been up already.
     expect_success(&output).or_else(|_| {

@@ -2,29 +2,42 @@
 //!
 //! Killed services are restarted as systemd would, and a refused command is given again as its user would.
 
-use super::bench::{busier, evacuate};
-use super::{JOB, Job, SOON, Site, failed};
-use crate::scenario::Result;
-use crate::scenario::bench::Sheet;
-use crate::scenario::progress::Progress;
-use crate::testbed::wait_for;
-use crate::{Daemon, Error, Testbed};
 use rustix::process::Signal;
+use std::ops::Range;
 use std::process::Stdio;
 use std::thread::sleep;
 use std::time::Duration;
+use trimtab_tests::outcome::{can_migrate, can_run_with};
+use trimtab_tests::scenario::vcluster::survive::{self, JOB, Job, SOON, busier, evacuate, until};
+use trimtab_tests::scenario::{Result, ScenarioError};
+use trimtab_tests::testbed::wait_for;
+use trimtab_tests::{Daemon, Error, Site, live};
 use trimtab_vc::record::Stage;
 
-pub(in crate::scenario::vcluster) const PARKING: &str =
-    "parking and unparking, faults of 9 kinds, 3 rounds each: job lost or wrong, or something left";
-pub(in crate::scenario::vcluster) const MOVING: &str =
-    "moving, faults of 7 kinds, 3 rounds each: job lost or wrong, or something left";
-const ROUNDS: usize = 3;
-
-/// Injects a fault in the given round, and leaves the job running.
+/// Injects a fault in the given round, and leaves the job running. The round, 0 to 2, says when and where it strikes.
 type Fault = fn(&mut Site, usize) -> Result<()>;
 
-pub(in crate::scenario::vcluster) fn parking(progress: &Progress, sheet: &mut Sheet) -> Result<()> {
+#[test]
+fn live_a_job_survives_each_fault_of_parking() {
+    parking(1..2);
+}
+
+#[test]
+fn long_a_job_survives_each_fault_of_parking_at_three_moments() {
+    parking(0..3);
+}
+
+#[test]
+fn live_a_job_survives_each_fault_of_a_move() {
+    moving(1..2);
+}
+
+#[test]
+fn long_a_job_survives_each_fault_of_a_move_at_three_moments() {
+    moving(0..3);
+}
+
+fn parking(rounds: Range<usize>) {
     let faults: [(&str, Fault); 9] = [
         ("trimtab-vcd is killed on the coordinator's host", |site, round| {
             while_parking(site, round, |site| restart(site, 0))
@@ -33,7 +46,7 @@ pub(in crate::scenario::vcluster) fn parking(progress: &Progress, sheet: &mut Sh
             while_parking(site, round, |site| restart(site, 1))
         }),
         ("trimtabd is killed", |site, round| {
-            while_parking(site, round, |site| site.pair.restart_daemon(round % 2))
+            while_parking(site, round, |site| Ok(site.restart_daemon(round % 2)?))
         }),
         ("libvirtd is killed", |site, round| {
             while_parking(site, round, |site| kill(site, 1, Daemon::Libvirtd))
@@ -48,17 +61,16 @@ pub(in crate::scenario::vcluster) fn parking(progress: &Progress, sheet: &mut Sh
             with_clock_ahead(site, round, |site| while_parking(site, 0, |_| Ok(())))
         }),
     ];
-    sheet.fill(PARKING, Some(rounds(progress, &faults)?));
-    Ok(())
+    play(&faults, &rounds);
 }
 
-pub(in crate::scenario::vcluster) fn moving(progress: &Progress, sheet: &mut Sheet) -> Result<()> {
+fn moving(rounds: Range<usize>) {
     let faults: [(&str, Fault); 7] = [
         ("trimtab-vcd is killed", |site, round| {
             while_moving(site, round, |site, _| restart(site, 0).and_then(|()| restart(site, 1)))
         }),
         ("trimtabd is killed", |site, round| {
-            while_moving(site, round, |site, host| site.pair.restart_daemon(host))
+            while_moving(site, round, |site, host| Ok(site.restart_daemon(host)?))
         }),
         ("libvirtd is killed", |site, round| {
             while_moving(site, round, |site, host| kill(site, host, Daemon::Libvirtd))
@@ -72,41 +84,44 @@ pub(in crate::scenario::vcluster) fn moving(progress: &Progress, sheet: &mut She
             with_clock_ahead(site, round, |site| evacuate(site, busier(site)).map(drop))
         }),
     ];
-    sheet.fill(MOVING, Some(rounds(progress, &faults)?));
-    Ok(())
+    if can_migrate() {
+        play(&faults, &rounds);
+    }
 }
 
-/// Runs all rounds under one job, and returns the number of failures. After the first, the job's state is unknown, so the rest count too.
-fn rounds(progress: &Progress, faults: &[(&str, Fault)]) -> Result<f64> {
-    progress.step("an MPI job on two hosts");
-    let mut site = Site::start(Testbed::new(Site::options())?)?;
-    let job: Job = site.run()?;
-    let all = faults.iter().flat_map(|fault| (0..ROUNDS).map(move |round| (fault, round)));
-    for (done, ((name, fault), round)) in all.enumerate() {
-        progress.step(format!("{name}, round {}", round + 1));
-        if let Err(why) = fault(&mut site, round).and_then(|()| site.goes_on(&job)) {
-            progress.say(&format!("  {name}, round {}: {why}\n{}", round + 1, site.logs()));
-            return Ok((faults.len() * ROUNDS - done) as f64);
-        }
+/// Plays all faults under one job.
+fn play(faults: &[(&str, Fault)], rounds: &Range<usize>) {
+    let mut site = live!(can_run_with("mpicc.openmpi"), survive::site());
+    let job = Job::start(&site).unwrap();
+    for ((name, fault), round) in
+        faults.iter().flat_map(|fault| rounds.clone().map(move |round| (fault, round)))
+    {
+        println!("{name}, round {round}");
+        fault(&mut site, round).unwrap();
+        job.goes_on(&site).unwrap();
     }
-    site.finish(job)?;
-    site.down().map(|()| 0.0)
+    job.finish(&site).unwrap();
+    site.down().unwrap();
+}
+
+fn failed(why: String) -> Result<()> {
+    Err(ScenarioError::Failed(why))
 }
 
 fn restart(site: &mut Site, host: usize) -> Result<()> {
-    Ok(site.pair.services[host].start_again()?)
+    Ok(site.services[host].start_again()?)
 }
 
 fn kill(site: &Site, host: usize, daemon: Daemon) -> Result<()> {
-    let host = site.testbed.host(host);
+    let host = site.host(host);
     host.signal(daemon, Signal::KILL)?;
     Ok(host.start_daemon(daemon)?)
 }
 
 fn cut(site: &Site) -> Result<()> {
-    site.testbed.host(1).cut()?;
+    site.host(1).cut()?;
     sleep(Duration::from_secs(5));
-    Ok(site.testbed.host(1).mend()?)
+    Ok(site.host(1).mend()?)
 }
 
 /// Gives a command until it succeeds.
@@ -118,7 +133,7 @@ fn insist(site: &Site, command: &str) -> Result<()> {
 /// Parks and unparks the job with a fault in each: while nodes are paused, while they are copied, or just after.
 fn while_parking(site: &mut Site, round: usize, fault: impl Fn(&mut Site) -> Result<()>) -> Result<()> {
     for command in ["park", "unpark"] {
-        let mut given = site.pair.services[0].command(&[command, JOB])?;
+        let mut given = site.services[0].command(&[command, JOB]);
         let mut given =
             given.stdout(Stdio::null()).stderr(Stdio::null()).spawn().map_err(Error::io("trimtab-vc"))?;
         sleep(Duration::from_millis([150, 450, 900][round]));
@@ -130,7 +145,7 @@ fn while_parking(site: &mut Site, round: usize, fault: impl Fn(&mut Site) -> Res
 }
 
 fn fill_disk(site: &mut Site, round: usize) -> Result<()> {
-    let (host, dir) = (site.testbed.host(1), site.testbed.work().join("parked/hostb").display().to_string());
+    let (host, dir) = (site.host(1), site.work().join("parked/hostb").display().to_string());
     host.exec(&[
         "sh",
         "-c",
@@ -161,10 +176,10 @@ fn fill_disk(site: &mut Site, round: usize) -> Result<()> {
 fn reboot(site: &mut Site, round: usize) -> Result<()> {
     insist(site, "park")?;
     for host in if round == 2 { 0..2 } else { round..round + 1 } {
-        site.pair.services[host].process_mut().kill()?;
-        site.testbed.host(host).exec(&["rm", "-r", "/run/trimtab-vc"])?;
+        site.services[host].process_mut().kill()?;
+        site.host(host).exec(&["rm", "-r", "/run/trimtab-vc"])?;
         kill(site, host, Daemon::Libvirtd)?;
-        site.pair.restart_daemon(host)?;
+        site.restart_daemon(host)?;
         restart(site, host)?;
     }
     insist(site, "unpark")
@@ -173,20 +188,20 @@ fn reboot(site: &mut Site, round: usize) -> Result<()> {
 /// With `park.at_shutdown` the job is parked, and comes back by itself.
 fn shut_down(site: &mut Site, round: usize) -> Result<()> {
     let host = round % 2;
-    site.pair.services[host].process_mut().stop()?;
+    site.services[host].process_mut().stop()?;
     if site.guests() != [0, 0] {
         return failed(format!("guests after the shutdown: {:?}", site.guests()));
     }
     if host == 1 {
-        site.until("the end of parking", |record| record.stage == Stage::Parked)?;
+        until(site, "the end of parking", |record| record.stage == Stage::Parked)?;
     }
-    site.testbed.host(host).exec(&["rm", "-r", "/run/trimtab-vc"])?;
+    site.host(host).exec(&["rm", "-r", "/run/trimtab-vc"])?;
     restart(site, host)?;
-    site.until("the job's return", |record| record.stage == Stage::Ready).map(drop)
+    until(site, "the job's return", |record| record.stage == Stage::Ready).map(drop)
 }
 
 fn with_clock_ahead(site: &mut Site, round: usize, work: impl Fn(&mut Site) -> Result<()>) -> Result<()> {
-    site.pair.services[round % 2].start_ahead()?;
+    site.services[round % 2].start_ahead()?;
     work(site)?;
     restart(site, round % 2)
 }
@@ -196,7 +211,7 @@ fn while_moving(site: &mut Site, round: usize, fault: impl Fn(&mut Site, usize) 
     let (source, before) = (busier(site), site.guests());
     site.ctl(source, &["evacuate"])?;
     if round == 0 {
-        site.until("a target", |record| record.nodes.iter().any(|node| node.moving_to.is_some()))?;
+        until(site, "a target", |record| record.nodes.iter().any(|node| node.moving_to.is_some()))?;
     } else {
         let is_copied =
             || if site.guests()[1 - source] > before[1 - source] { Ok(()) } else { Err(site.logs()) };
@@ -206,7 +221,8 @@ fn while_moving(site: &mut Site, round: usize, fault: impl Fn(&mut Site, usize) 
     fault(site, if round == 2 { 1 - source } else { source })?;
     // A new evacuation tries again at once what has failed.
     let empty = || {
-        site.ctl(source, &["uncordon"]).and_then(|_| evacuate(site, source)).map_err(|why| why.to_string())
+        site.ctl(source, &["uncordon"]).map_err(|why| why.to_string())?;
+        evacuate(site, source).map_err(|why| why.to_string())
     };
     Ok(wait_for("an empty host", 2 * SOON, empty).map(drop)?)
 }
@@ -226,7 +242,7 @@ fn fill_target(site: &mut Site, _: usize) -> Result<()> {
     site.vc(0, &["down", "full"])?;
     match refused {
         Err(why) if why.contains("job-1 stays: there is no room") => {
-            site.until("a move", |record| record.nodes.iter().any(|node| node.host == "hosta"))?;
+            until(site, "a move", |record| record.nodes.iter().any(|node| node.host == "hosta"))?;
             evacuate(site, 1).map(drop)
         }
         other => failed(format!("{other:?}")),

@@ -1,25 +1,20 @@
-//! Installs, uses and removes virtual nodes at a running Slurm site, following docs/guide/VCLUSTER.md, and counts the harm done to the site.
+//! Installs, uses and removes virtual nodes at a running Slurm site, following docs/guide/VCLUSTER.md. No physical node may go down, no job
+//! be lost, and no setting change.
 
-use super::containers::Nodes;
-use super::pair::Pair;
-use super::slurm::{munge, no_cgroups, write};
-use super::{Result, ScenarioError, stdout_of};
-use crate::scenario::bench::{Bound, Sheet};
-use crate::scenario::progress::Progress;
-use crate::vcluster::images;
-use crate::{Error, Host, Options, Process, Testbed};
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
+use trimtab_tests::outcome::can_run_with;
+use trimtab_tests::scenario::vcluster::slurm::{CONFIG, make_key, munge, no_cgroups, write};
+use trimtab_tests::scenario::vcluster::stdout_of;
+use trimtab_tests::scenario::{Result, ScenarioError};
+use trimtab_tests::{Error, Host, Nodes, Process, Site, live, promise_eq};
 
 const LIMIT: Duration = Duration::from_secs(240);
 
 /// A kind of site.
-pub(super) struct Profile {
-    /// Row names: physical nodes down, jobs lost, settings changed.
-    rows: [&'static str; 3],
-    rounds: usize,
+struct Profile {
     nodes: Nodes,
     /// Whether another provider has cloud nodes here, with its own resume and suspend programs.
     has_provider: bool,
@@ -28,13 +23,7 @@ pub(super) struct Profile {
 }
 
 /// A site that already uses power saving for another provider's cloud nodes.
-pub(super) const WITH_PROVIDER: Profile = Profile {
-    rows: [
-        "a site's own Slurm, 3 rounds of installing, 20 jobs, removing: physical nodes down",
-        "the same: jobs lost",
-        "the same: settings changed",
-    ],
-    rounds: 3,
+const WITH_PROVIDER: Profile = Profile {
     nodes: Nodes::Containers,
     has_provider: true,
     conf: "ProctrackType=proctrack/linuxproc
@@ -48,13 +37,7 @@ PartitionName=DEFAULT DefMemPerCPU=4000 MinNodes=3 MaxTime=60
 };
 
 /// A site with physical nodes only, which confines jobs with cgroups.
-pub(super) const PLAIN: Profile = Profile {
-    rows: [
-        "a site with cgroups and no power saving, real guests, 1 round: physical nodes down",
-        "that site: jobs lost",
-        "that site: settings changed",
-    ],
-    rounds: 1,
+const PLAIN: Profile = Profile {
     nodes: Nodes::Guests,
     has_provider: false,
     conf: "ProctrackType=proctrack/cgroup\nTaskPlugin=task/cgroup,task/affinity\n",
@@ -108,49 +91,48 @@ const MAY_CHANGE: [&str; 9] = [
     "NodeName=mpi",
 ];
 
-impl Profile {
-    pub(super) fn rows(&self, sheet: Sheet) -> Sheet {
-        self.rows.iter().fold(sheet, |sheet, row| sheet.with(*row, Bound::AtMost(0.0), "1"))
-    }
-
-    pub(super) fn measure(&self, progress: &Progress, sheet: &mut Sheet) -> Result<()> {
-        progress.step("a site with physical nodes");
-        let testbed = Testbed::new(Options::plain(2))?;
-        let config = super::slurm::config(&testbed).replace("'root'", "'slurm'");
-        let pair = Pair::start(&testbed, &images()?, self.nodes, &config)?;
-        let (dir, shared) = (testbed.host(0).dir().join("slurm"), testbed.work().join("shared"));
-        let mut site = Site { profile: self, progress, pair, dir, shared, down: 0, lost: 0, changed: 0 };
-        let helpers = site.start()?;
-        progress.say(site.sh("scontrol -V")?.trim());
-        for round in 1..=self.rounds {
-            progress.step(format!("round {round}"));
-            site.round()?;
-        }
-        for (row, count) in self.rows.iter().zip([site.down, site.lost, site.changed]) {
-            sheet.fill(row, Some(count as f64));
-        }
-        drop((helpers, site));
-        Ok(testbed.down()?)
-    }
+#[test]
+fn live_at_a_site_with_another_provider() {
+    play(&WITH_PROVIDER, 1);
 }
 
-struct Site<'a> {
+#[test]
+fn long_three_times_at_a_site_with_another_provider() {
+    play(&WITH_PROVIDER, 3);
+}
+
+#[test]
+fn long_real_guests_at_a_site_with_cgroups_and_no_power_saving() {
+    play(&PLAIN, 1);
+}
+
+fn play(profile: &Profile, rounds: usize) {
+    let config = CONFIG.replace("'root'", "'slurm'");
+    let site = live!(can_run_with("sinfo"), Site::of(2).vcd(profile.nodes, &config));
+    let (dir, shared) = (site.host(0).dir().join("slurm"), site.work().join("shared"));
+    let mut admin = Admin { profile, site: &site, dir, shared, harm: Vec::new() };
+    let helpers = admin.start().unwrap();
+    (0..rounds).for_each(|_| admin.round().unwrap());
+    promise_eq!(admin.harm, [""; 0]);
+    drop(helpers);
+    site.down().unwrap();
+}
+
+/// The admin of the site's Slurm.
+struct Admin<'a> {
     profile: &'a Profile,
-    progress: &'a Progress,
-    pair: Pair,
+    site: &'a Site,
     /// Stands in for /etc/slurm on the controller. The physical nodes have their copy in `physical`.
     dir: PathBuf,
     shared: PathBuf,
-    /// Polls that found a physical node unusable.
-    down: usize,
-    /// Jobs that did not run exactly once, in the right partition and with the site's prolog.
-    lost: usize,
-    changed: usize,
+    /// Physical nodes that were unusable, settings that changed, and jobs that did not run exactly once, in the right partition and with
+    /// the site's prolog.
+    harm: Vec<String>,
 }
 
-impl Site<'_> {
+impl Admin<'_> {
     fn head(&self) -> &Host {
-        self.pair.services[0].host()
+        self.site.host(0)
     }
 
     fn fill_in(&self, text: &str) -> String {
@@ -161,7 +143,7 @@ impl Site<'_> {
     fn sh(&self, script: &str) -> Result<String> {
         let mut command = self.head().command("sh");
         command.args(["-ec", &self.fill_in(&format!("cd DIR; {script}"))]);
-        command.env("SLURM_CONF", self.dir.join("slurm.conf")).env("vc", self.pair.services[0].inner(&[])?);
+        command.env("SLURM_CONF", self.dir.join("slurm.conf")).env("vc", self.site.services[0].inner(&[]));
         stdout_of(command)
     }
 
@@ -171,7 +153,7 @@ impl Site<'_> {
 
     fn start(&mut self) -> Result<Vec<Process>> {
         fs::create_dir_all(self.dir.join("physical")).map_err(Error::io("make a directory"))?;
-        write(&self.dir.join("munge.key"), &"0123456789abcdef".repeat(64), 0o400)?;
+        make_key(self.site, &self.dir)?;
         write(&self.dir.join("site.orig"), &self.fill_in(&[SLURM_CONF, self.profile.conf].concat()), 0o644)?;
         let none = no_cgroups(self.head())?;
         let cgroups = if self.profile.nodes == Nodes::Guests {
@@ -183,21 +165,21 @@ impl Site<'_> {
         write(&self.dir.join("physical/cgroup.conf"), none, 0o644)?;
         SCRIPTS.iter().try_for_each(|(name, text)| self.script(name, text))?;
         for name in ["resume", "suspend", "fail", "ready"] {
-            let run = self.pair.services[0].inner(&["power", name])?;
+            let run = self.site.services[0].inner(&["power", name]);
             self.script(name, &format!("SLURM_CONF=DIR/slurm.conf exec {run} \"$@\" 2>>DIR/power.log"))?;
         }
         // Makes them appear in /usr/libexec/trimtab-vc, on this host only.
         self.sh("mkdir state /run/libexec /run/libexec.own; mount --bind /usr/libexec /run/libexec.own
             ln -s /run/libexec.own/* /run/libexec; ln -sfn DIR /run/libexec/trimtab-vc
             mount --bind /run/libexec /usr/libexec; chown slurm . state; cp site.orig slurm.conf")?;
-        let helpers = self.pair.services.iter().map(|service| munge(service.host(), &self.dir));
+        let helpers = self.site.services.iter().map(|service| munge(service.host(), &self.dir));
         let mut helpers = helpers.collect::<Result<Vec<_>>>()?;
         helpers.push(
             self.head().spawn(self.head().command(self.dir.join("cloud")), &self.dir.join("cloud.out"))?,
         );
         self.restart()?;
         self.wait("[ \"$(sinfo -h -p debug -o '%D %t')\" = '2 idle' ]")?;
-        self.down = 0;
+        self.harm.clear();
         Ok(helpers)
     }
 
@@ -209,7 +191,7 @@ impl Site<'_> {
             [ ! -e trimtab.conf ] || cp trimtab.conf physical
             sed '/^TaskPlugin/d; s,proctrack/cgroup,proctrack/linuxproc\\nSlurmdParameters=config_overrides,' slurm.conf > physical/new
             mv physical/new physical/slurm.conf")?;
-        for host in self.pair.services.iter().map(crate::vcluster::Vcluster::host) {
+        for host in self.site.hosts() {
             host.exec(&[
                 "env",
                 &self.fill_in("SLURM_CONF=DIR/physical/slurm.conf"),
@@ -224,7 +206,7 @@ impl Site<'_> {
             .map(drop)
     }
 
-    /// Waits until a shell condition holds, counting unusable physical nodes meanwhile.
+    /// Waits until a shell condition holds, noting unusable physical nodes meanwhile.
     fn wait(&mut self, condition: &str) -> Result<()> {
         let begin = Instant::now();
         while begin.elapsed() < LIMIT {
@@ -234,8 +216,7 @@ impl Site<'_> {
                 ["idle", "alloc", "mix", "comp", "plnd"].contains(&state.trim_end_matches(['-', '+']))
             };
             if states.lines().filter(is_up).count() != 2 {
-                self.down += 1;
-                self.progress.say(&format!("  physical nodes are {states:?} while waiting for {condition}"));
+                self.harm.push(format!("physical nodes are {states:?} while waiting for {condition}"));
             }
             if self.sh(condition).is_ok() {
                 return Ok(());
@@ -259,8 +240,7 @@ impl Site<'_> {
     fn compare(&mut self, before: &BTreeSet<String>, except: &[&str]) -> Result<()> {
         for line in before.symmetric_difference(&self.settings()?) {
             if !except.iter().any(|key| line.starts_with(key)) {
-                self.progress.say(&format!("  changed: {line}"));
-                self.changed += 1;
+                self.harm.push(format!("changed: {line}"));
             }
         }
         Ok(())
@@ -304,11 +284,10 @@ impl Site<'_> {
             let words: Vec<&str> = log.split_whitespace().collect();
             if !matches!(words[..], [id, node, "done"] if node.starts_with(expected) && prologs.lines().any(|line| line == id))
             {
-                self.progress.say(&format!(
-                    "  lost: {name}: {log} {:?}",
+                self.harm.push(format!(
+                    "lost: {name}: {log} {:?}",
                     self.sh(&format!("cat SHARED/jobs/{name}.out"))
                 ));
-                self.lost += 1;
             }
         }
         self.compare(&before, &[])
@@ -330,7 +309,7 @@ impl Site<'_> {
         self.sh("echo Include trimtab.conf >> slurm.conf")?;
         self.restart()?;
         self.sh("$vc slurm-check; ! $vc slurm-check --wrapper ready")?;
-        let mut reconcile = self.pair.services[0].command(&["power", "reconcile"])?;
+        let mut reconcile = self.site.services[0].command(&["power", "reconcile"]);
         reconcile.env("SLURM_CONF", self.dir.join("slurm.conf"));
         Ok(self.head().spawn(reconcile, &self.dir.join("reconcile.log"))?)
     }

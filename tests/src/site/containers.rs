@@ -53,20 +53,20 @@ pub(super) fn start(host: &Host, nodes: Nodes) -> Result<Vec<Process>> {
     bus.arg("--config-file").arg(config);
     bus.args(["--nofork", "--nopidfile", &format!("--address={BUS}")]);
     let bus = host.spawn(bus, &host.dir().join("log/nodes-bus.out"))?;
-    wait_for("the bus of the nodes", Duration::from_secs(10), || {
+    wait_for("the bus of the nodes", Duration::from_secs(30), || {
         if host.dir().join("run/nodes-bus").exists() { Ok(()) } else { Err(bus.output()) }
     })?;
     let mut command = host.command(program("trimtab-scenario")?);
     command.arg("nodes").args((nodes == Nodes::Stubs).then_some("--hollow"));
     let server = host.spawn(command, &host.dir().join("log/nodes.out"))?;
-    wait_for("whoever starts nodes", Duration::from_secs(10), || {
+    wait_for("whoever starts nodes", Duration::from_secs(30), || {
         if server.output().contains("ready") { Ok(()) } else { Err(server.output()) }
     })?;
     Ok(vec![bus, server])
 }
 
 /// Injects a fault, or clears it if `text` is `None`.
-pub(super) fn set_fault(host: &Host, name: &str, text: Option<&str>) -> Result<()> {
+pub fn set_fault(host: &Host, name: &str, text: Option<&str>) -> Result<()> {
     let file = host.dir().join("run/nodes").join(name);
     let done = match text {
         Some(text) => fs::write(&file, text),

@@ -2,21 +2,22 @@
 //!
 //! Must not: rely on anything but the daemon's command line, its D-Bus name and trimtabctl's `--json`.
 
-use crate::testbed::{util::run, wait_for};
+mod records;
+
+pub use records::{Change, Decision, HeldBack, Move, Status};
+
+use crate::testbed::util::{mkdir, run, wait_for, write};
 use crate::{Error, Host, Process, Result};
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// Lets root own the daemon's bus name; the testbed's bus does not have the package's policy.
-pub const BUS_POLICY: &str = "<!DOCTYPE busconfig PUBLIC \"-//freedesktop//DTD D-BUS Bus Configuration 1.0//EN\" \
-    \"http://www.freedesktop.org/standards/dbus/1.0/busconfig.dtd\"><busconfig><policy user=\"root\">\
-    <allow own=\"org.trimtab1\"/></policy><policy context=\"default\"><allow send_destination=\"org.trimtab1\"/></policy></busconfig>";
-
-/// The link in a host's directory that [`install`] makes.
-const INSTALLED: &str = "programs";
+/// Where a host has Trimtab's programs.
+pub const PROGRAMS: &str = "/run/programs";
+/// CAP_PERFMON, which trimtabd.service grants.
+const PERFMON: &str = "cap_38";
 
 /// How to start trimtabd.
 #[derive(Clone, Debug)]
@@ -47,96 +48,20 @@ impl Start {
             env: Vec::new(),
         }
     }
-}
 
-/// One change of a decision.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-pub struct Change {
-    /// Name of the guest.
-    pub guest: String,
-    /// Knob.
-    pub knob: String,
-    /// Value before.
-    pub from: String,
-    /// Value after.
-    pub to: String,
-}
-
-/// A decision as printed by `trimtabctl --json decisions`.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Decision {
-    /// The decision's id.
-    pub id: u64,
-    /// When it was made, RFC 3339.
-    pub time: String,
-    /// The guest that should gain.
-    pub guest: String,
-    /// Knob family.
-    pub knob: String,
-    /// Values before.
-    pub from: String,
-    /// Values after.
-    pub to: String,
-    /// The individual changes; reports contain only `from` and `to`.
-    #[serde(default, skip_serializing)]
-    pub changes: Vec<Change>,
-    /// Reasoning.
-    pub why: String,
-    /// Expected relative gain.
-    pub expected: f64,
-    /// Live objective before.
-    pub before: Option<f64>,
-    /// Live objective after.
-    pub after: Option<f64>,
-    /// `pending`, `kept`, `accepted`, `reverted` or `advised`.
-    pub verdict: String,
-    /// The reason for the verdict.
-    #[serde(default)]
-    pub outcome: String,
-    /// Time of the verdict, RFC 3339.
-    #[serde(default)]
-    pub closed: Option<String>,
-}
-
-/// The fields of `trimtabctl --json status` that tests need.
-#[derive(Clone, Debug, PartialEq, Deserialize)]
-pub struct Status {
-    /// Mode in force.
-    pub mode: String,
-    /// Paused by command.
-    pub paused: bool,
-    /// `connected`, or why not.
-    pub libvirt: String,
-    /// `ok`, or what the journal lost.
-    pub store: String,
-    /// Usable CPUs, list format.
-    pub cpus: String,
-    /// Live objective, 0..=1.
-    pub objective: Option<f64>,
-    /// Number of guests.
-    pub guests: u32,
-    /// Ticks since start.
-    pub ticks: u64,
-}
-
-/// A guest's diagnosis, from `trimtabctl --json guest NAME`.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct HeldBack {
-    /// Its name.
-    pub name: String,
-    /// Estimated speed relative to running alone, 0..=1.
-    pub speed: Option<f64>,
-    /// Its bottleneck: `none`, `cpu`, ...
-    pub bottleneck: String,
-    /// Why nothing is being done about the bottleneck.
-    pub why_nothing: Option<String>,
+    /// For a member of a cluster, which tunes nothing. `config` continues the section `[cluster]`, and may have another `libvirt_uri`.
+    pub fn member(config: &str) -> Self {
+        let uri =
+            if config.contains("libvirt_uri") { "" } else { "libvirt_uri = 'qemu+tcp://{host}/system'\n" };
+        Self { config: format!("[cluster]\n{uri}{config}\n"), ..Self::mode("observe") }
+    }
 }
 
 /// A running trimtabd. Killed when dropped, like everything in a host.
 #[derive(Debug)]
 pub struct Trimtab {
     host: Host,
-    bus: String,
+    start: Start,
     process: Process,
 }
 
@@ -153,43 +78,39 @@ pub fn program(name: &str) -> Result<PathBuf> {
         .ok_or_else(|| Error::NotBuilt(name.to_owned()))
 }
 
-/// Gives a host the trimtabd, trimtabctl and trimtab-link in `programs` instead of today's. Like a package, it leaves running ones alone.
+/// Gives a host the trimtabd, trimtabctl and trimtab-link in `programs`. Like a package, it leaves running ones alone.
 pub fn install(host: &Host, programs: &Path) -> Result<()> {
-    run(Command::new("ln").arg("-sfn").arg(programs).arg(host.dir().join(INSTALLED))).map(drop)
-}
-
-/// Finds one of a host's programs.
-fn program_of(host: &Host, name: &str) -> Result<PathBuf> {
-    let installed = host.dir().join(INSTALLED);
-    if installed.exists() { Ok(installed.join(name)) } else { program(name) }
+    run(host.command("mount").arg("--bind").arg(programs).arg(PROGRAMS)).map(drop)
 }
 
 /// Socket-activates trimtab-link as trimtab-link.socket would, for as long as the returned process lives.
 pub fn link(host: &Host) -> Result<Process> {
-    let dir = host.dir().join("run/trimtab");
-    std::fs::create_dir_all(&dir).map_err(Error::io(format!("create {}", dir.display())))?;
     let mut command = host.command("systemd-socket-activate");
-    command
-        .args(["--accept", "--inetd", "--listen=/run/trimtab/link"])
-        .arg(program_of(host, "trimtab-link")?);
+    command.args(["--accept", "--inetd", "--listen=/run/trimtab/link"]);
+    // Its unit has a dynamic user, who owns as little.
+    command.args(["setpriv", "--reuid=nobody", "--regid=nogroup", "--clear-groups"]);
+    command.arg(format!("{PROGRAMS}/trimtab-link"));
     let process = host.spawn(command, &host.dir().join("log/trimtab-link.out"))?;
-    wait_for("the socket of trimtab-link", Duration::from_secs(10), || {
-        if dir.join("link").exists() { Ok(()) } else { Err(process.output()) }
+    wait_for("the socket of trimtab-link", Duration::from_secs(30), || {
+        if host.dir().join("run/trimtab/link").exists() { Ok(()) } else { Err(process.output()) }
     })?;
+    host.exec(&["sh", "-c", "chown trimtab /run/trimtab/link && chmod 600 /run/trimtab/link"])?;
     Ok(process)
 }
 
-/// Writes trimtabd's configuration below the host's directory, and returns the command that starts it.
+/// The state directory of a host's trimtabd, unless [`Start::state_dir`] names another.
+pub fn state_dir(host: &Host) -> PathBuf {
+    host.dir().join("trimtab-state")
+}
+
+/// Writes trimtabd's configuration below the host's directory, and returns the command that starts it as the user `trimtab`.
 pub fn command(host: &Host, start: &Start) -> Result<Command> {
     let config = host.dir().join("trimtab");
-    let state = start.state_dir.clone().unwrap_or_else(|| host.dir().join("trimtab-state"));
-    let make =
-        |dir: &Path| std::fs::create_dir_all(dir).map_err(Error::io(format!("create {}", dir.display())));
-    make(&config)?;
-    make(&state)?;
-    let file = config.join("trimtab.toml");
-    std::fs::write(&file, &start.config).map_err(Error::io(format!("write {}", file.display())))?;
-    let mut command = host.command(program_of(host, "trimtabd")?);
+    let state = start.state_dir.clone().unwrap_or_else(|| state_dir(host));
+    mkdir(&config)?;
+    write(&config.join("trimtab.toml"), &start.config)?;
+    host.give("trimtab", "750", &state)?;
+    let mut command = host.command_as("trimtab", Some(PERFMON), &format!("{PROGRAMS}/trimtabd"));
     command.args(["--bus", &start.bus, "--libvirt-bus", "system", "--config-dir"]).arg(&config);
     command.arg("--state-dir").arg(&state);
     if let Some(mode) = &start.mode {
@@ -241,16 +162,36 @@ impl Trimtab {
 
     /// Starts trimtabd without waiting.
     pub fn spawn(host: &Host, start: &Start) -> Result<Self> {
-        if !host.dir().join("bus-policy/org.trimtab1.conf").exists() {
-            host.add_bus_policy("org.trimtab1.conf", BUS_POLICY)?;
-        }
         let process = host.spawn(command(host, start)?, &host.dir().join("log/trimtabd.out"))?;
-        Ok(Self { host: host.clone(), bus: start.bus.clone(), process })
+        Ok(Self { host: host.clone(), start: start.clone(), process })
+    }
+
+    /// Kills it, if it runs, and starts it as before.
+    pub fn restart(&mut self) -> Result<()> {
+        self.restart_with(&self.start.clone())
+    }
+
+    /// Kills it, if it runs, and starts it differently.
+    pub fn restart_with(&mut self, start: &Start) -> Result<()> {
+        self.process.kill()?;
+        *self = Self::start(&self.host, start)?;
+        Ok(())
+    }
+
+    /// Joins the cluster of another host's daemon.
+    pub fn join(&self, member: &Self) -> Result<()> {
+        let key = state_dir(&member.host).join("cluster.key");
+        self.ctl(&["cluster", "join", member.host.name(), "--key", &key.to_string_lossy()]).map(drop)
+    }
+
+    /// The host that it runs on.
+    pub fn host(&self) -> &Host {
+        &self.host
     }
 
     /// Waits until it answers on the bus.
     pub fn wait_up(&self) -> Result<()> {
-        wait_for("trimtabd on the bus", Duration::from_secs(30), || {
+        wait_for("trimtabd on the bus", Duration::from_secs(60), || {
             if !self.process.running() {
                 return Err(format!("it ended: {}", self.process.output()));
             }
@@ -260,7 +201,7 @@ impl Trimtab {
 
     /// The bus it serves on.
     pub fn bus(&self) -> &str {
-        &self.bus
+        &self.start.bus
     }
 
     /// The process.
@@ -300,11 +241,7 @@ impl Trimtab {
 
     /// Runs trimtabctl inside the host and returns its standard output.
     pub fn ctl(&self, arguments: &[&str]) -> Result<String> {
-        let program = program_of(&self.host, "trimtabctl")?;
-        let program = program.to_string_lossy();
-        let mut all = vec![program.as_ref(), "--bus", &self.bus];
-        all.extend(arguments);
-        self.host.exec(&all)
+        run(self.host.command(format!("{PROGRAMS}/trimtabctl")).args(["--bus", self.bus()]).args(arguments))
     }
 
     /// Runs `trimtabctl --json` inside the host.
@@ -319,6 +256,11 @@ impl Trimtab {
     /// All decisions of the journal, newest first.
     pub fn decisions(&self) -> Result<Vec<Decision>> {
         self.json(&["decisions", "-n", "1000"])
+    }
+
+    /// Its current moves, then all past ones, newest first.
+    pub fn moves(&self) -> Result<Vec<Move>> {
+        self.json(&["moves", "-n", "10000"])
     }
 
     /// The daemon's diagnosis of one guest.
@@ -358,6 +300,7 @@ impl Trimtab {
             let all: Vec<Held> = self.json(&["guests"]).map_err(|error| error.to_string())?;
             if !all.is_empty() && all.iter().all(back) { Ok(()) } else { Err(format!("{all:?}")) }
         })
+        .map_err(Error::broken)
     }
 
     /// How many knobs it holds.

@@ -1,27 +1,22 @@
-//! Injects faults at random moments into trimtab-lab experiments on a real host.
+//! Injects faults at several moments into trimtab-lab experiments on a real host.
 //!
 //! Afterwards `resume` must complete the batch without counting a run twice, and all knobs and processes must be as before. Must not: clean
 //! up what the lab should clean up.
 
-use super::bench::{Bound, Sheet, finish};
-use super::hosts::Hosts;
-use super::progress::Progress;
-use super::{Result, ScenarioError};
-use crate::testbed::wait_for;
-use crate::{Error, Host};
 use std::fs;
 use std::io::Write as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
+use trimtab_tests::outcome::can_run;
+use trimtab_tests::scenario::Result;
+use trimtab_tests::scenario::hosts::Hosts;
+use trimtab_tests::testbed::{run, wait_for};
+use trimtab_tests::{Error, Host};
 
-const BAD: &str = "faults of 6 kinds on a real host and its guests, 5 rounds each: a run lost or repeated, or something left";
-const ROUNDS: u32 = 5;
-/// Estimated total; a round lasts about as long as its experiment or its link outage.
-const PLANNED: Duration = Duration::from_secs(1200);
-/// Range of delays from the experiment's start to the fault; the experiment runs longer.
-const MOMENTS_MS: (u64, u64) = (500, 6_000);
+/// Delays from the experiment's start to the fault; the experiment runs longer.
+const MOMENTS_MS: [u64; 5] = [500, 1_700, 3_100, 4_300, 5_900];
 /// Link outages shorter and longer than the lab's 30 s timeout.
 const CUTS: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(40));
 /// Time allowed for the lab's own cleanup.
@@ -59,58 +54,36 @@ const FAULTS: [(&str, Break); 6] = [
     ("the lab is killed", |_, lab| Ok(lab.kill().map_err(Error::io("kill the lab"))?)),
     ("its agent on the host is killed", |hosts, _| {
         // No agent may be running right now.
-        drop(hosts.testbed.host(0).exec(&["pkill", "-9", "-f", AGENT]));
+        drop(hosts.site.host(0).exec(&["pkill", "-9", "-f", AGENT]));
         Ok(())
     }),
     ("a guest is switched off", |hosts, _| {
-        hosts.testbed.host(0).virsh(&[&format!("destroy {}", GUEST.0)])?;
+        hosts.site.host(0).virsh(&[&format!("destroy {}", GUEST.0)])?;
         Ok(())
     }),
     ("the clock of a guest is set back by an hour", |hosts, _| clock_back(hosts)),
-    ("the link to a guest is cut for 5 s", |hosts, _| cut(hosts.testbed.host(0), CUTS.0)),
-    ("the link to a guest is cut for 40 s", |hosts, _| cut(hosts.testbed.host(0), CUTS.1)),
+    ("the link to a guest is cut for 5 s", |hosts, _| cut(hosts.site.host(0), CUTS.0)),
+    ("the link to a guest is cut for 40 s", |hosts, _| cut(hosts.site.host(0), CUTS.1)),
 ];
 const AGENT: &str = "trimtab-lab-agent";
 
-/// Runs the benchmark. Returns whether every round passed.
-pub fn run(json: Option<&Path>) -> Result<bool> {
-    let (mut sheet, progress) = (Sheet::default().with(BAD, Bound::AtMost(0.0), "1"), Progress::new(PLANNED));
-    progress.step("two private libvirt hosts with guests");
-    let hosts = Hosts::start(false)?;
-    let mut bad = 0;
-    for (name, fault) in FAULTS {
-        progress.step(name);
-        for round in 0..ROUNDS {
-            let wait = moment();
-            if let Err(why) = (Round { hosts: &hosts, dir: directory(&hosts, name, round)? }).run(fault, wait)
-            {
-                progress.say(&format!("  {name}, after {:.1} s: {why}", wait.as_secs_f64()));
-                bad += 1;
-            }
-        }
+#[test]
+fn long_no_run_is_lost_or_repeated_and_no_knob_left_after_a_fault() {
+    if !can_run() {
+        return;
     }
-    sheet.fill(BAD, Some(f64::from(bad)));
-    drop(hosts);
-    finish(&progress, &sheet, None, json)
-}
-
-/// A pseudo-random delay within `MOMENTS_MS`.
-fn moment() -> Duration {
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    Duration::from_millis(MOMENTS_MS.0 + u64::from(now.subsec_micros()) % (MOMENTS_MS.1 - MOMENTS_MS.0))
-}
-
-fn directory(hosts: &Hosts, name: &str, round: u32) -> Result<PathBuf> {
-    let dir = hosts.testbed.work().join(format!("lab/{name} {round}"));
-    fs::create_dir_all(&dir)
-        .and_then(|()| fs::write(dir.join("x.toml"), FILE))
-        .map_err(Error::io("make a directory"))?;
-    Ok(dir)
+    let hosts = Hosts::start(false).unwrap();
+    for ((name, fault), ms) in FAULTS.into_iter().flat_map(|fault| MOMENTS_MS.map(|ms| (fault, ms))) {
+        println!("{name}, after {ms} ms");
+        let dir = hosts.site.work().join(format!("lab/{name} {ms}"));
+        fs::create_dir_all(&dir).and_then(|()| fs::write(dir.join("x.toml"), FILE)).unwrap();
+        Round { hosts: &hosts, dir }.run(fault, Duration::from_millis(ms)).unwrap();
+    }
 }
 
 fn clock_back(hosts: &Hosts) -> Result<()> {
-    let mut shell = hosts.command("node").arg(GUEST.0).stdin(Stdio::piped()).stdout(Stdio::null()).spawn();
-    let shell = shell.as_mut().map_err(|error| ScenarioError::Failed(format!("node: {error}")))?;
+    let shell = hosts.command("node").arg(GUEST.0).stdin(Stdio::piped()).stdout(Stdio::null()).spawn();
+    let mut shell = shell.map_err(Error::io("node"))?;
     if let Some(mut input) = shell.stdin.take() {
         input.write_all(b"date -s @$(($(date +%s) - 3600))\nexit\n").map_err(Error::io("set a clock"))?;
     }
@@ -157,25 +130,26 @@ impl Round<'_> {
             said += &String::from_utf8_lossy(&resumed.stderr);
             is_done = resumed.status.success();
         }
-        let counted = self.lab(&[
+        let mut counted = self.lab(&[
             "query",
             "--csv",
             "SELECT count(*), count(DISTINCT arm || repetition) FROM run WHERE state = 'done'",
         ]);
-        let counted = super::vcluster::stdout_of(counted)?;
+        let counted = run(&mut counted)?;
         if !is_done || counted.lines().last() != Some(&format!("{RUNS},{RUNS}")) {
-            return Err(ScenarioError::Failed(format!("not all runs are done, once each: {counted}{said}")));
+            return Err(Error::Broken(format!("not all runs are done, once each: {counted}{said}")).into());
         }
         Ok(wait_for("all as before", LEFT, || {
-            let left = self.hosts.testbed.host(0).exec(&["pgrep", "-af", AGENT]).unwrap_or_default();
+            let left = self.hosts.site.host(0).exec(&["pgrep", "-af", AGENT]).unwrap_or_default();
             let now = self.knobs().map_err(|error| error.to_string())?;
             if left.is_empty() && now == before { Ok(()) } else { Err(format!("{left}{now}")) }
-        })?)
+        })
+        .map_err(Error::broken)?)
     }
 
     /// A snapshot of the guest's knobs and of the lab's saved originals.
     fn knobs(&self) -> Result<String> {
-        let host = self.hosts.testbed.host(0);
+        let host = self.hosts.site.host(0);
         let ask = ["vcpupin", "schedinfo", "domstate"].map(|what| format!("{what} {}", GUEST.0));
         let knobs = host.virsh(&ask.each_ref().map(String::as_str))?;
         Ok(knobs + &host.exec(&["sh", "-c", "ls /run/trimtab-lab 2>/dev/null || :"])?)

@@ -1,0 +1,132 @@
+//! The one way to make a live site.
+
+use super::containers::{self, Nodes};
+use super::{STARTUP_GRACE, Site};
+use crate::testbed::util::{mkdir, run};
+use crate::trimtab::{Start, program};
+use crate::vcluster::{Vcluster, images};
+use crate::{Error, Host, HostSpec, Init, Result, Testbed};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// Describes a [`Site`]. By default its hosts have Trimtab's users, policies and programs, but run none of them.
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct Builder {
+    hosts: Vec<HostSpec>,
+    is_calm: bool,
+    users: String,
+    cluster: Option<Start>,
+    vcd: Option<(Nodes, String)>,
+    images: Option<PathBuf>,
+}
+
+impl Site {
+    /// Begins to describe a site of this many hosts: hosta, hostb, ...
+    pub fn of(hosts: usize) -> Builder {
+        let hosts = (0..hosts).map(|index| HostSpec::new(index, Init::Plain)).collect();
+        Builder { hosts, is_calm: false, users: String::new(), cluster: None, vcd: None, images: None }
+    }
+}
+
+impl Builder {
+    /// Changes every host's specification, in order.
+    pub fn each(mut self, change: impl FnMut(&mut HostSpec)) -> Self {
+        self.hosts.iter_mut().for_each(change);
+        self
+    }
+
+    /// The hosts have a real systemd and nothing of Trimtab, so that its packages can be installed.
+    pub fn systemd(self) -> Self {
+        self.each(|host| host.init = Init::Systemd)
+    }
+
+    /// Confines every host to these CPUs of the machine.
+    pub fn cpus(self, cpus: &[u32]) -> Self {
+        self.each(|host| host.cpus = Some(cpus.iter().copied().collect()))
+    }
+
+    /// Freezes the hosts' /proc/stat, so that other load on the machine does not take their room for guests.
+    pub fn calm(self) -> Self {
+        Self { is_calm: true, ..self }
+    }
+
+    /// Adds users to every host, as lines of sysusers.d(5).
+    pub fn users(self, lines: &str) -> Self {
+        Self { users: format!("{}{lines}\n", self.users), ..self }
+    }
+
+    /// Every host runs trimtabd, in one cluster. `config` continues the section `[cluster]`.
+    pub fn cluster(self, config: &str) -> Self {
+        Self { cluster: Some(Start::member(config)), ..self }
+    }
+
+    /// The hosts form a calm cluster and run trimtab-vcd; only the first has the images. `config` is appended to vcluster.toml, with
+    /// [`Site::work`] in the place of `$WORK`. `$WORK/parked` is there for parked nodes.
+    pub fn vcd(self, nodes: Nodes, config: &str) -> Self {
+        let mut builder = Self { vcd: Some((nodes, config.to_owned())), ..self.calm().cluster("") };
+        if nodes != Nodes::Guests {
+            builder.cluster = Some(Start { bus: containers::BUS.to_owned(), ..Start::member("") });
+        }
+        builder
+    }
+
+    /// The first host gets a copy of this image store, instead of one with only `mpi`.
+    pub fn images(self, store: &Path) -> Self {
+        Self { images: Some(store.to_owned()), ..self }
+    }
+
+    /// Starts the hosts and their services, and waits until they are ready for guests.
+    pub fn start(mut self) -> Result<Site> {
+        let has_containers = self.vcd.as_ref().is_some_and(|(nodes, _)| *nodes != Nodes::Guests);
+        if has_containers || self.hosts.iter().any(|host| !host.polkit) {
+            // Where polkit cannot be asked, trimtabd takes orders only from its own group.
+            self = self.users("m trimtab-vc trimtab");
+        }
+        let testbed = Testbed::new(self.hosts.clone())?;
+        let mut site = Site { daemons: Vec::new(), services: Vec::new(), helpers: Vec::new(), testbed };
+        for host in site.testbed.hosts() {
+            if host.spec().init == Init::Plain {
+                self.install(host)?;
+            }
+            if self.is_calm {
+                host.exec(&["sh", "-c", "cp /proc/stat /run/stat && mount --bind /run/stat /proc/stat"])?;
+            }
+            if let Some((nodes, _)) = self.vcd.as_ref().filter(|_| has_containers) {
+                site.helpers.extend(containers::start(host, *nodes)?);
+            }
+        }
+        if let Some(start) = &self.cluster {
+            self.hosts.iter().try_for_each(|_| site.join(start))?;
+            site.meet()?;
+        }
+        if let Some((_, config)) = &self.vcd {
+            self.start_services(&mut site, config)?;
+        }
+        Ok(site)
+    }
+
+    fn install(&self, host: &Host) -> Result<()> {
+        let daemon = program("trimtabd")?;
+        let programs = daemon.parent().ok_or_else(|| Error::NotBuilt("trimtabd".to_owned()))?;
+        let files = concat!(env!("CARGO_MANIFEST_DIR"), "/../systemd");
+        let mut install = host.command("sh");
+        run(install.args(["-c", include_str!("install.sh"), "sh", files]).arg(programs).arg(&self.users))?;
+        Ok(())
+    }
+
+    fn start_services(&self, site: &mut Site, config: &str) -> Result<()> {
+        let names: Vec<&str> = self.hosts.iter().map(|host| host.name.as_str()).collect();
+        let config = config.replace("$WORK", &site.work().to_string_lossy());
+        let config = format!("hosts = {names:?}\n{config}");
+        let (store, copy) = (self.images.clone().map_or_else(images, Ok)?, site.host(0).dir().join("images"));
+        mkdir(&copy)?;
+        run(Command::new("cp").arg("-a").arg(store.join(".")).arg(copy))?;
+        site.host(0).give("trimtab-vc", "711", &site.work().join("parked"))?;
+        for daemon in &site.daemons {
+            site.services.push(Vcluster::start(daemon.host(), daemon.bus(), &config)?);
+        }
+        std::thread::sleep(STARTUP_GRACE);
+        Ok(())
+    }
+}

@@ -1,0 +1,57 @@
+//! Builds an image in each supported way. Each must boot (as a container), contain what was asked for, and be protected while in use.
+
+use std::path::Path;
+use std::process::Command;
+use trimtab_tests::outcome::can_run_with;
+use trimtab_tests::testbed::run;
+use trimtab_tests::trimtab::program;
+use trimtab_tests::vcluster::images;
+use trimtab_tests::{Nodes, Site};
+
+/// Fills a store with the images `mpi`, `own`, `debian`, `tree` and `tar`.
+fn build(work: &Path) {
+    // The smallest root: no C library, no shell but busybox, /bin a directory of its own.
+    let script = r#"cp -a "$1" store; mkdir -p root/bin root/etc; cp $(command -v busybox) root/bin/busybox
+        for name in sh ls cat; do ln -s busybox root/bin/$name; done; tar -C root -cf root.tar ."#;
+    run(Command::new("sh").args(["-ec", script, "sh"]).arg(images().unwrap()).current_dir(work)).unwrap();
+    // No other image has qemu-img, which needs many libraries.
+    for how in [
+        "build own --add /usr/bin/qemu-img",
+        "build debian --packages hdf5-tools",
+        "import tree root",
+        "import tar root.tar",
+    ] {
+        let mut command = Command::new(program("trimtab-vc").unwrap());
+        command.args(["image", "--store"]).arg(work.join("store")).args(how.split(' '));
+        run(command.env("LEVEL", "1").current_dir(work)).unwrap();
+    }
+}
+
+#[test]
+fn long_images_of_four_kinds_boot_are_found_and_stay_while_in_use() {
+    if !can_run_with("mmdebstrap") {
+        return;
+    }
+    let work = tempfile::tempdir().unwrap();
+    build(work.path());
+    let site = Site::of(2).vcd(Nodes::Containers, "").images(&work.path().join("store")).start().unwrap();
+    let image = |arguments: &[&str]| site.vc(0, &[&["image", "--store", "/run/images"], arguments].concat());
+    let job = |what: &[&str], program: &[&str]| {
+        site.vc(0, &[&["run", "-n", "2", "--mem", "256M"][..], what, &["--"], program].concat())
+    };
+    for name in ["own", "debian", "tree", "tar@1"] {
+        image(&["check", name]).unwrap();
+    }
+    let version = job(&["--image", "own"], &["qemu-img", "--version"]).unwrap();
+    assert!(version.contains("qemu-img version"), "{version}");
+    job(&["--needs", "openmpi>=4, libhdf5"], &["cat", "/etc/debian_version"]).unwrap();
+    let why = job(&["--needs", "libhdf5>=99"], &["true"]).unwrap_err().to_string();
+    assert!(why.contains("debian@1 lacks libhdf5>=99"), "{why}");
+
+    site.vc(0, &["up", "user", "-n", "1", "--mem", "256M", "--image", "tree"]).unwrap();
+    let why = image(&["rm", "tree@1"]).unwrap_err().to_string();
+    assert!(why.contains("tree@1 is in use"), "{why}");
+    site.vc(0, &["down", "user"]).unwrap();
+    image(&["rm", "tree@1"]).unwrap();
+    site.down().unwrap();
+}

@@ -110,15 +110,15 @@ fn polkit_knows_who_asks_about_virtual_clusters() {
     assert!(policy.contains(">unix-user:trimtab-vc</annotate>") && !policy.contains(">yes<"));
 }
 
-/// Whether systemd-analyze is there. If not, reports `test` as skipped.
-fn can_analyze(test: &str) -> bool {
+/// Whether systemd-analyze is there. If not, reports the test as skipped.
+fn can_analyze() -> bool {
     let missing = Command::new("systemd-analyze").arg("--version").output().err();
-    missing.inspect(|error| trimtab_tests::skip(test, &format!("systemd-analyze: {error}"))).is_none()
+    missing.inspect(|error| trimtab_tests::outcome::skip(&format!("systemd-analyze: {error}"))).is_none()
 }
 
 #[test]
 fn the_services_are_sandboxed() {
-    if !can_analyze("the_services_are_sandboxed") {
+    if !can_analyze() {
         return;
     }
     for unit in &UNITS[..7] {
@@ -136,7 +136,7 @@ fn the_services_are_sandboxed() {
 /// `systemd-analyze verify` exits 0 on unknown keys, so check its stderr.
 #[test]
 fn systemd_knows_every_key() {
-    if !can_analyze("systemd_knows_every_key") {
+    if !can_analyze() {
         return;
     }
     let mut verify = Command::new("systemd-analyze");

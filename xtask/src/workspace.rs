@@ -35,11 +35,14 @@ pub(crate) fn cargo() -> Command {
     command
 }
 
-/// `cargo VERB` for all crates but trimtab-bench, which needs an MPI library. Callers select targets, not packages: each
+/// Selects all crates but trimtab-bench, which needs an MPI library.
+pub(crate) const ALL_CRATES: [&str; 3] = ["--workspace", "--exclude", "trimtab-bench"];
+
+/// `cargo VERB` for [`ALL_CRATES`]. Callers select targets, not packages: each
 /// selection of packages can enable different features of a dependency, and cargo would compile it again.
 pub(crate) fn all_crates(verb: &str) -> Command {
     let mut command = cargo();
-    command.args([verb, "--locked", "--workspace", "--exclude", "trimtab-bench"]);
+    command.args([verb, "--locked"]).args(ALL_CRATES);
     command
 }
 
@@ -58,7 +61,12 @@ pub(crate) fn build_as_for_tests(programs: &[&str]) -> Command {
     command
 }
 
+/// The first program of that name in PATH.
+pub(crate) fn find(program: &str) -> Option<PathBuf> {
+    env::split_paths(&env::var_os("PATH")?).map(|dir| dir.join(program)).find(|file| file.is_file())
+}
+
 /// Whether a program of that name is in PATH.
 pub(crate) fn in_path(program: &str) -> bool {
-    env::var_os("PATH").is_some_and(|path| env::split_paths(&path).any(|dir| dir.join(program).is_file()))
+    find(program).is_some()
 }

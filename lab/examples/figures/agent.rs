@@ -1,7 +1,9 @@
 //! What the agent costs a node, and how soon a newcomer has a picture.
 
-use crate::rig::{Rig, Row, cpu, memory};
+use crate::rig::{Rig, cpu, memory};
 use std::time::{Duration, Instant};
+use trimtab_stats::row::Bound::AtMost;
+use trimtab_stats::row::Row;
 
 const PROFILED: &str = r#"
 [nodes]
@@ -30,9 +32,9 @@ pub(crate) fn agent() -> Vec<Row> {
     let program = std::fs::read_dir(cache.join("trimtab-lab")).expect("its place").flatten().next();
     let size = program.and_then(|program| program.metadata().ok()).map_or(f64::NAN, |file| file.len() as f64);
     vec![
-        Row::at_most("agent: file", size / f64::from(1 << 20), 2.0, "MiB"),
-        Row::at_most("agent: memory, with its keeper", kib as f64 / 1024.0, 4.0, "MiB"),
-        Row::at_most("agent: CPU with vmstat and mpstat at 1 Hz, of a core", share, 0.2, "%"),
+        Row::new("agent: file", size / f64::from(1 << 20), AtMost(2.0), "MiB"),
+        Row::new("agent: memory, with its keeper", kib as f64 / 1024.0, AtMost(4.0), "MiB"),
+        Row::new("agent: CPU with vmstat and mpstat at 1 Hz, of a core", share, AtMost(0.2), "%"),
     ]
 }
 
@@ -48,5 +50,5 @@ pub(crate) fn first_picture() -> Vec<Row> {
     let rig = Rig::new(include_str!("../local.toml"));
     let seconds = rig.time(rig.lab(&["run", "x.toml"])).seconds + rig.time(rig.lab(&["plot"])).seconds;
     assert!(rig.path("local-figures-over-block.svg").exists());
-    vec![Row::at_most("from `run` of the local example to its first picture", seconds, 60.0, "s")]
+    vec![Row::new("from `run` of the local example to its first picture", seconds, AtMost(60.0), "s")]
 }

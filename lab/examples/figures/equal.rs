@@ -1,6 +1,8 @@
 //! Batches of two arms that do the same, on this machine as it is: how often they are called different.
 
-use crate::rig::{Rig, Row};
+use crate::rig::Rig;
+use trimtab_stats::row::Bound::Reported;
+use trimtab_stats::row::Row;
 
 const BATCHES: u32 = 40;
 
@@ -28,5 +30,5 @@ pub(crate) fn equal() -> Vec<Row> {
         compared["rows"][0]["verdict"] != "no difference shown"
     });
     let share = different.count() as f64 / f64::from(BATCHES) * 100.0;
-    vec![Row::reported("two equal arms called different, 40 batches on this machine", share, "%")]
+    vec![Row::new("two equal arms called different, 40 batches on this machine", share, Reported, "%")]
 }

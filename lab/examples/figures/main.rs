@@ -11,10 +11,11 @@ mod sizes;
 mod sshd;
 
 use clap::{Parser, ValueEnum};
-use rig::Row;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use trimtab_lab::simulation;
+use trimtab_stats::row::Bound::{AtLeast, AtMost};
+use trimtab_stats::row::Row;
 
 /// Measure trimtab-lab
 #[derive(Parser)]
@@ -75,17 +76,22 @@ fn verdicts() -> Vec<Row> {
     let equal = simulation::called_different(1000, 1.0, 0.03) * 100.0;
     let found = simulation::called_different(1000, 1.05, 0.03) * 100.0;
     vec![
-        Row::at_most("two equal arms called different, 1,000 simulated batches", equal, 8.0, "%")
+        Row::new("two equal arms called different, 1,000 simulated batches", equal, AtMost(8.0), "%")
             .figure("lab.false-verdicts"),
-        Row::at_least("a true difference of 5 % found at 3 % noise", found, 95.0, "%"),
+        Row::new("a true difference of 5 % found at 3 % noise", found, AtLeast(95.0), "%"),
     ]
 }
 
 fn tune() -> Vec<Row> {
     let (few, more) = (simulation::tuned(200, 0.05), simulation::tuned(200, 0.10));
     vec![
-        Row::at_least("tune: share of the true best at 5 % of the runs, median of 200", few[100], 0.97, "1"),
-        Row::at_least("tune: the same at 10 %, 10th percentile", more[20], 0.90, "1"),
+        Row::new(
+            "tune: share of the true best at 5 % of the runs, median of 200",
+            few[100],
+            AtLeast(0.97),
+            "1",
+        ),
+        Row::new("tune: the same at 10 %, 10th percentile", more[20], AtLeast(0.90), "1"),
     ]
 }
 
@@ -99,8 +105,7 @@ fn main() -> ExitCode {
             rows.push(row);
         }
         if let Some(file) = &cli.json {
-            let all: Vec<serde_json::Value> = rows.iter().map(Row::json).collect();
-            std::fs::write(file, format!("{:#}\n", serde_json::Value::from(all)))
+            std::fs::write(file, format!("{:#}\n", serde_json::json!(rows)))
                 .expect("the file can be written");
         }
     }

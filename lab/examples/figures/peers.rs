@@ -1,9 +1,11 @@
 //! 100 small jobs, one after the other: trimtab-lab over ssh, ReFrame and JUBE on this machine, in turns.
 
-use crate::rig::{Rig, Row};
+use crate::rig::Rig;
 use crate::sshd::sshd;
 use std::path::Path;
 use std::process::Command;
+use trimtab_stats::row::Bound::{AtMost, Reported};
+use trimtab_stats::row::Row;
 
 const PAIRS: usize = 3;
 
@@ -72,18 +74,18 @@ pub(crate) fn small_jobs(reframe: Option<&Path>, jube: Option<&Path>) -> Vec<Row
     }
     let median = |values: &[f64]| trimtab_stats::sample::median(values);
     let mine = median(&labs).unwrap_or(f64::NAN);
-    let mut rows = vec![Row::reported("100 small jobs over ssh, stored", mine, "s")];
+    let mut rows = vec![Row::new("100 small jobs over ssh, stored", mine, Reported, "s")];
     let peers = [("ReFrame", &frames, 1.0 / 25.0), ("JUBE", &jubes, 1.0 / 5.0)];
     for (name, seconds, bound) in peers {
         let Some(theirs) = median(seconds) else {
             println!("{name} was not given: not compared");
             continue;
         };
-        rows.push(Row::reported(&format!("the same by {name}, on this machine"), theirs, "s"));
-        rows.push(Row::at_most(
-            &format!("100 small jobs, time to that of {name}"),
+        rows.push(Row::new(format!("the same by {name}, on this machine"), theirs, Reported, "s"));
+        rows.push(Row::new(
+            format!("100 small jobs, time to that of {name}"),
             mine / theirs,
-            bound,
+            AtMost(bound),
             "1",
         ));
     }

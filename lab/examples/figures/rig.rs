@@ -1,65 +1,9 @@
 //! A directory to measure in, the program, and rows for the table.
 
-use serde_json::{Value, json};
-use std::fmt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Instant;
 use tempfile::TempDir;
-
-/// A figure and its bound.
-pub(crate) struct Row {
-    /// Its id in docs/figures.toml, if it is recorded there.
-    id: Option<&'static str>,
-    name: String,
-    value: f64,
-    /// `None`: reported only.
-    bound: Option<f64>,
-    most: bool,
-    unit: &'static str,
-}
-
-impl Row {
-    pub(crate) fn at_most(name: &str, value: f64, bound: f64, unit: &'static str) -> Self {
-        Self { id: None, name: name.to_owned(), value, bound: Some(bound), most: true, unit }
-    }
-
-    pub(crate) fn at_least(name: &str, value: f64, bound: f64, unit: &'static str) -> Self {
-        Self { most: false, ..Self::at_most(name, value, bound, unit) }
-    }
-
-    pub(crate) fn reported(name: &str, value: f64, unit: &'static str) -> Self {
-        Self { bound: None, ..Self::at_most(name, value, 0.0, unit) }
-    }
-
-    pub(crate) fn figure(self, id: &'static str) -> Self {
-        Self { id: Some(id), ..self }
-    }
-
-    pub(crate) fn passes(&self) -> bool {
-        let keeps = |bound| if self.most { self.value <= bound } else { self.value >= bound };
-        self.bound.is_none_or(keeps)
-    }
-
-    pub(crate) fn json(&self) -> Value {
-        json!({"id": self.id, "name": self.name, "value": self.value, "bound": self.bound(), "unit": self.unit, "pass": self.passes()})
-    }
-
-    /// `<= 2`.
-    fn bound(&self) -> Option<String> {
-        let sign = if self.most { "<=" } else { ">=" };
-        Some(format!("{sign} {}", trimtab_stats::text::short(self.bound?)))
-    }
-}
-
-impl fmt::Display for Row {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let value = trimtab_stats::text::significant(self.value);
-        let bound = self.bound().unwrap_or_default();
-        let missed = if self.passes() { "" } else { "  MISSED" };
-        write!(f, "{:<75} {value:>10} {:<5} {bound}{missed}", self.name, self.unit)
-    }
-}
 
 /// Where one figure is measured.
 pub(crate) struct Rig {

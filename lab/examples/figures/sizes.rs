@@ -1,7 +1,9 @@
 //! Many agents, many lines, a large store.
 
-use crate::rig::{Rig, Row};
+use crate::rig::Rig;
 use std::time::Instant;
+use trimtab_stats::row::Bound::{AtLeast, AtMost};
+use trimtab_stats::row::Row;
 
 const AGENTS: &str = r#"
 [nodes]
@@ -22,8 +24,8 @@ pub(crate) fn agents() -> Vec<Row> {
     let rig = Rig::new(AGENTS);
     let used = rig.time(rig.lab(&["run", "x.toml"]));
     vec![
-        Row::at_most("1,000 runs on 64 agents on one machine, head and agents", used.seconds, 180.0, "s"),
-        Row::at_most("the same: head's memory", used.memory_kib as f64 / 1024.0, 100.0, "MiB"),
+        Row::new("1,000 runs on 64 agents on one machine, head and agents", used.seconds, AtMost(180.0), "s"),
+        Row::new("the same: head's memory", used.memory_kib as f64 / 1024.0, AtMost(100.0), "MiB"),
     ]
 }
 
@@ -45,13 +47,13 @@ pub(crate) fn lines() -> Vec<Row> {
     let bytes = std::fs::metadata(&store).expect("a store").len();
     let stored = 6_400_000.0;
     vec![
-        Row::at_least(
+        Row::new(
             "lines taken from 64 streams and stored, a CPU second of the head",
             stored / used.cpu_s,
-            200_000.0,
+            AtLeast(200_000.0),
             "1/s",
         ),
-        Row::at_most("bytes on disk for a line of 85 characters", bytes as f64 / stored, 130.0, "B"),
+        Row::new("bytes on disk for a line of 85 characters", bytes as f64 / stored, AtMost(130.0), "B"),
     ]
 }
 
@@ -85,9 +87,9 @@ pub(crate) fn store() -> Vec<Row> {
     let some = time(&["plot", "--x", "time", "--y", "vmstat.cs", "--run", "1007"]);
     let all = time(&["plot", "--x", "time", "--y", "vmstat.cs"]);
     vec![
-        Row::at_most("store of 10 million lines: ls, show", list, 0.1, "s"),
-        Row::at_most("the same: plot that needs 100,000 of them", some, 1.0, "s"),
-        Row::at_most("the same: plot over all", all, 20.0, "s"),
+        Row::new("store of 10 million lines: ls, show", list, AtMost(0.1), "s"),
+        Row::new("the same: plot that needs 100,000 of them", some, AtMost(1.0), "s"),
+        Row::new("the same: plot over all", all, AtMost(20.0), "s"),
     ]
 }
 

@@ -5,7 +5,8 @@
 mod times;
 
 use std::process::ExitCode;
-use trimtab_sim::bench::{self, Row, places};
+use trimtab_sim::bench::{self, places};
+use trimtab_stats::row::Row;
 
 type Part = fn() -> Vec<Row>;
 
@@ -46,9 +47,7 @@ fn run(args: &[String]) -> Result<bool, String> {
     let mut rows: Vec<Row> = Vec::new();
     for (_, part) in chosen {
         for row in part() {
-            let value = row.value.map_or_else(|| "-".to_owned(), |value| format!("{value:.3}"));
-            let missed = if row.pass { "" } else { "  MISSED" };
-            println!("{:<75} {value:>9} {} ({}){missed}", row.name, row.unit, row.bound);
+            println!("{row}");
             rows.push(row);
         }
         if let Some(file) = value("--json") {
@@ -56,5 +55,5 @@ fn run(args: &[String]) -> Result<bool, String> {
             std::fs::write(file, text).map_err(|error| format!("{file}: {error}"))?;
         }
     }
-    Ok(rows.iter().all(|row| row.pass))
+    Ok(rows.iter().all(Row::passes))
 }

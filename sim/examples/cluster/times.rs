@@ -8,7 +8,8 @@ use std::process::{Command, Stdio};
 use std::time::Instant;
 use trimtab_policy::cluster::plan::{self, Constraints, Guest, Host};
 use trimtab_policy::cluster::summary::Summary;
-use trimtab_sim::bench::Row;
+use trimtab_stats::row::Bound::AtMost;
+use trimtab_stats::row::Row;
 
 const PEERS: usize = 1000;
 const ROUNDS: usize = 21;
@@ -67,7 +68,7 @@ fn own(what: &str, wanted: f64) -> Row {
     let time = median(|| {
         std::hint::black_box(plan::own(&mut summaries.clone(), 0, &guests, &mut random));
     });
-    Row::new(format!("a host's own plan among {PEERS}, {what}"), Some(time), 5.0, "ms")
+    Row::new(format!("a host's own plan among {PEERS}, {what}"), Some(time), AtMost(5.0), "ms")
 }
 
 /// One guest of a cluster file: its host, cores and GiB.
@@ -100,7 +101,7 @@ fn command(what: &str, guests: &[GuestRow], emptied: usize) -> Row {
     });
     let _ = std::fs::remove_file(&file);
     let name = format!("`trimtabctl plan` for 100 hosts, 2000 guests{what}");
-    Row::new(name, worked.then_some(time), 250.0, "ms")
+    Row::new(name, worked.then_some(time), AtMost(250.0), "ms")
 }
 
 /// A quarter of the hosts is short of CPU.
@@ -168,7 +169,7 @@ fn left_behind(guests: &[GuestRow]) -> Row {
     Row::new(
         "guests left behind, 5 of 100 hosts emptied at once; bound: best of 1000 orders".to_owned(),
         Some(left as f64),
-        best as f64,
+        AtMost(best as f64),
         "1",
     )
 }

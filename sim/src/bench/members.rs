@@ -1,11 +1,12 @@
 //! What membership costs, and how well it tells the dead from the living.
 
-use super::row::Row;
 use super::sites::large;
 use crate::{Guest, Host, Site};
 use rand::RngExt;
 use trimtab_policy::cluster::controller::Controller;
 use trimtab_policy::cluster::node::Node;
+use trimtab_stats::row::Bound::AtMost;
+use trimtab_stats::row::Row;
 
 fn node(host: &Host) -> Option<&Node> {
     host.controller().and_then(Controller::node)
@@ -28,9 +29,10 @@ pub fn many(hosts: usize) -> Vec<Row> {
     let known = gone.get((gone.len() * 99).div_ceil(100).saturating_sub(1)).copied();
     let name = format!("{hosts} hosts, 5 % loss");
     vec![
-        Row::new(format!("{name}: others that a host does not know after 5 min"), missing, 0.0, "1"),
-        Row::new(format!("{name}: traffic a host"), Some(traffic), 25.0, "KB/s").figure("cluster.traffic"),
-        Row::new(format!("{name}: death known to 99 %"), known, 20.0, "s"),
+        Row::new(format!("{name}: others that a host does not know after 5 min"), missing, AtMost(0.0), "1"),
+        Row::new(format!("{name}: traffic a host"), Some(traffic), AtMost(25.0), "KB/s")
+            .figure("cluster.traffic"),
+        Row::new(format!("{name}: death known to 99 %"), known, AtMost(20.0), "s"),
     ]
 }
 
@@ -59,7 +61,7 @@ pub fn three(hours: u64, seed: u64) -> Vec<Row> {
     let back: u32 = site.hosts.iter().filter_map(node).map(|node| u32::from(node.own().rejoins)).sum();
     let name = format!("3 hosts, {hours} h, 5 % loss, seed {seed}");
     vec![
-        Row::new(format!("{name}: false removals"), Some(f64::from(gone)), 0.0, "1"),
-        Row::new(format!("{name}: needless rejoins"), Some(f64::from(back)), 0.0, "1"),
+        Row::new(format!("{name}: false removals"), Some(f64::from(gone)), AtMost(0.0), "1"),
+        Row::new(format!("{name}: needless rejoins"), Some(f64::from(back)), AtMost(0.0), "1"),
     ]
 }

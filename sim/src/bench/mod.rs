@@ -2,13 +2,11 @@
 
 mod members;
 pub mod places;
-mod row;
 mod sites;
 mod waves;
 mod week;
 
 pub use members::{many, three};
-pub use row::Row;
 pub use sites::enforcing;
 pub use waves::waves;
 pub use week::{Office, office, week};

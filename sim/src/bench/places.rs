@@ -2,7 +2,6 @@
 //!
 //! The constraints are reimplemented here, so that the reference is independent of the planner.
 
-use super::row::Row;
 use super::sites::enforcing;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -10,6 +9,8 @@ use rand::{RngExt, SeedableRng};
 use std::collections::VecDeque;
 use trimtab_policy::cluster::plan::{Constraints, Guest, Host};
 use trimtab_policy::cluster::summary::Admission;
+use trimtab_stats::row::Bound::AtMost;
+use trimtab_stats::row::Row;
 
 const MAX_GUESTS: usize = 8;
 
@@ -194,5 +195,8 @@ pub fn each_for_itself(clusters: usize) -> Vec<Row> {
         }
     }
     let name = format!("{clusters} small clusters, each host decides for itself: guests left behind");
-    vec![Row::new(name, Some(left as f64 / leaving as f64 * 100.0), 1.0, "%").figure("evacuation.left")]
+    vec![
+        Row::new(name, Some(left as f64 / leaving as f64 * 100.0), AtMost(1.0), "%")
+            .figure("evacuation.left"),
+    ]
 }

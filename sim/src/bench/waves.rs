@@ -1,10 +1,11 @@
 //! How many moves it takes to follow a load that shifts between hosts.
 
-use super::row::Row;
 use super::sites::large;
 use crate::Guest;
 use rand::RngExt;
 use std::collections::BTreeMap;
+use trimtab_stats::row::Bound::AtMost;
+use trimtab_stats::row::Row;
 
 const GUESTS: usize = 20;
 const CORES: u32 = 32;
@@ -36,11 +37,11 @@ pub fn waves(hosts: usize, waves: u64) -> Vec<Row> {
     let (name, short) =
         (format!("{hosts} hosts, {} guests, {waves} waves", usual.len()), worst as f64 / hosts as f64);
     vec![
-        Row::new(format!("{name}: moves a guest and hour"), Some(moves), 0.2, "1"),
+        Row::new(format!("{name}: moves a guest and hour"), Some(moves), AtMost(0.2), "1"),
         Row::new(
             format!("{name}: hosts short of CPU 10 min after a wave, worst wave"),
             Some(short * 100.0),
-            1.0,
+            AtMost(1.0),
             "%",
         ),
     ]

@@ -1,6 +1,5 @@
 //! Hosts go off and wake over days of office load.
 
-use super::row::Row;
 use super::sites::large;
 use crate::{Guest, Host, Site};
 use rand::RngExt;
@@ -9,6 +8,8 @@ use trimtab_policy::cluster::controller::Controller;
 use trimtab_policy::cluster::power::Stage;
 use trimtab_policy::mode::Mode;
 use trimtab_policy::units::GuestId;
+use trimtab_stats::row::Bound::{AtLeast, AtMost};
+use trimtab_stats::row::Row;
 
 const CORES: f64 = 64.0;
 const MEMORY_GIB: u64 = 512;
@@ -115,31 +116,29 @@ pub fn office(Office { hosts, minutes, broken }: Office, length: &str) -> Vec<Ro
     let moves = f64::from(moved) / (minutes.div_ceil(DAY) as usize * tenants.len()) as f64;
     let name = |what: &str| format!("{hosts} hosts, {length}, {broken} do not wake: {what}");
     let mut rows = vec![
-        Row::new(name("CPU wanted and not had"), Some(100.0 * totals.missed / totals.wanted), 0.1, "%"),
-        Row::new(name("moves a guest and day"), Some(moves), 2.0, ""),
+        Row::new(
+            name("CPU wanted and not had"),
+            Some(100.0 * totals.missed / totals.wanted),
+            AtMost(0.1),
+            "%",
+        ),
+        Row::new(name("moves a guest and day"), Some(moves), AtMost(2.0), ""),
         Row::new(
             name("most hosts leaving at once"),
             Some(totals.most_leaving as f64),
-            (hosts / 20).max(1) as f64,
+            AtMost((hosts / 20).max(1) as f64),
             "",
         ),
     ];
     rows.push(if broken == 0 {
         let (name, share) =
             (name("hours off, of those with foresight"), 100.0 * totals.off / totals.could_be_off);
-        Row {
-            id: Some("power.off"),
-            name,
-            value: Some(share),
-            bound: ">= 70".to_owned(),
-            unit: "%",
-            pass: share >= 70.0,
-        }
+        Row::new(name, share, AtLeast(70.0), "%").figure("power.off")
     } else {
         let is_reported =
             |host: &&Host| site.hosts.iter().any(|it| it.has_noted(&format!("{} does not wake", host.name)));
         let reported = site.hosts.iter().filter(|host| host.wake_ms.is_none()).filter(is_reported).count();
-        Row::new(name("not reported"), Some((broken - reported) as f64), 0.0, "")
+        Row::new(name("not reported"), Some((broken - reported) as f64), AtMost(0.0), "")
     });
     rows
 }

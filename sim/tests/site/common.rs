@@ -7,8 +7,9 @@ use trimtab_policy::cluster::domain::Activity;
 use trimtab_policy::cluster::state::MoveState;
 use trimtab_policy::cluster::summary::Admission;
 use trimtab_policy::units::GuestId;
-use trimtab_sim::bench::{Row, enforcing};
+use trimtab_sim::bench::enforcing;
 use trimtab_sim::{Guest, Site};
+use trimtab_stats::row::Row;
 
 /// The number of seeds that each fault is played with.
 pub(crate) const SEEDS: u64 = 200;
@@ -20,7 +21,7 @@ pub(crate) const SETTLED_MS: u64 = 240_000;
 
 /// Fails with the rows that miss their bound.
 pub(crate) fn met(rows: &[Row]) {
-    let missed: Vec<_> = rows.iter().filter(|row| !row.pass).collect();
+    let missed: Vec<_> = rows.iter().filter(|row| !row.passes()).collect();
     assert!(!rows.is_empty() && missed.is_empty(), "{missed:#?}");
 }
 

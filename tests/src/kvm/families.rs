@@ -2,8 +2,8 @@
 
 use super::guest::{BURN, BURNER, JOB, WRITER};
 use super::host::{Host, sleep_s};
-use crate::scenario::bench::Bound;
 use anyhow::{Context, Result};
+use trimtab_stats::row::Bound;
 
 /// The host counts as short of memory whatever it has.
 const RECLAIM: &str = "[policy.memory]\nreclaim = true\ntake_below_pct = 100.0";

@@ -2,12 +2,12 @@
 
 use super::guest::{self, Guest};
 use super::machine::Machine;
-use crate::scenario::bench::{Bound, Row};
 use crate::trimtab::Decision;
 use anyhow::{Context, Result, bail};
 use serde::de::DeserializeOwned;
 use std::cell::RefCell;
 use std::time::{Duration, Instant};
+use trimtab_stats::row::{Bound, Row};
 
 /// Time limit of a command that takes a second on a real host.
 pub(super) const COMMAND_S: u64 = 90;
@@ -114,7 +114,7 @@ impl Host {
     /// Prints a figure, and keeps it. The test fails if its bound is missed.
     pub(super) fn figure(&self, name: &str, value: Option<f64>, bound: Bound, unit: &'static str) {
         let row = Row::new(name, value, bound, unit);
-        println!("  {}", row.line());
+        println!("  {row}");
         self.figures.borrow_mut().push(row);
     }
 
@@ -124,7 +124,7 @@ impl Host {
 
     /// The number of figures that have missed their bound.
     pub(super) fn missed(&self) -> usize {
-        self.figures.borrow().iter().filter(|row| !row.pass).count()
+        self.figures.borrow().iter().filter(|row| !row.passes()).count()
     }
 }
 

@@ -12,7 +12,6 @@ mod recording;
 mod tuning;
 mod watching;
 
-use crate::scenario::bench::Row;
 use anyhow::{Context, Result};
 use clap::ValueEnum;
 use guest::{BURNER, Guest, JOB};
@@ -21,6 +20,7 @@ use machine::Machine;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Instant;
+use trimtab_stats::row::Row;
 
 /// A test that fails while the emulator waits for this share of a CPU says nothing about Trimtab.
 const STARVED: f64 = 0.3;

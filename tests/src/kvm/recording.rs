@@ -1,9 +1,9 @@
 //! Recordings of the daemon on the booted host. They give the tests its findings tick by tick, and are kept for a closer look.
 
 use super::host::{COMMAND_S, Host};
-use crate::scenario::bench::Bound;
 use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
+use trimtab_stats::row::Bound;
 
 /// A recording that is being made.
 pub(super) struct Recording<'a> {

@@ -5,8 +5,8 @@
 use super::guest::{BURN, BURNER, Counter, Guest, JOB, RANKS, WRITE, WRITER};
 use super::host::{Host, sleep_s};
 use super::recording::Recording;
-use crate::scenario::bench::Bound;
 use anyhow::{Result, bail};
+use trimtab_stats::row::Bound;
 use trimtab_stats::sample::{mean, paired_ratio};
 
 const ROUNDS: usize = 3;

@@ -3,9 +3,9 @@
 use super::guest::{self, BURN, BURNER, HALF, JOB, WRITER};
 use super::host::{Host, sleep_s};
 use super::recording::{Recording, Tick, share_pct};
-use crate::scenario::bench::Bound;
 use anyhow::{Context, Result, ensure};
 use serde_json::{Map, Value};
+use trimtab_stats::row::Bound;
 use trimtab_stats::sample::mean;
 
 /// The daemon's window, and a little more: after this, an earlier load no longer counts.

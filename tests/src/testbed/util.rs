@@ -59,7 +59,9 @@ pub fn wait_for<T>(
             }
             Err(_) => std::thread::sleep(pause),
         }
-        pause = (pause * 3 / 2).min(Duration::from_millis(100));
+        // A probe often starts a program. A long wait is thus at most 5 % late, and leaves the CPUs to others.
+        let longest = (start.elapsed() / 20).clamp(Duration::from_millis(100), Duration::from_millis(500));
+        pause = (pause * 3 / 2).min(longest);
     }
 }
 

@@ -1,7 +1,7 @@
 //! Trimtab on real libvirt hosts. A test's name begins with its lane (.config/nextest.toml):
 //!
 //! - `live_`: has a site of its own that is mostly idle, and runs beside others.
-//! - `loaded_`: needs real contention for CPUs, and runs alone.
+//! - `loaded_`: needs real contention for CPUs, or the machine to itself, and runs alone.
 //! - `long_`: more rounds or kinds of the same, for `cargo xtask test --long`.
 #![expect(clippy::unwrap_used, reason = "a step that fails fails the test")]
 

@@ -110,9 +110,11 @@ fn stop(site: &Site) {
 
 /// What an upgrade must keep: the held knobs of `bare`, its rule's first decision, the moves, and the host's place in the cluster.
 fn state(site: &Site) -> Value {
-    let guest = until(site, OLD, &["guest", "bare"], |guest| guest["originals"][3].is_object());
-    let originals = guest["originals"].as_array().unwrap().iter();
+    let guest = until(site, OLD, &["guest", "bare"], |guest| guest["originals"][0]["knob"] == "cpu.quota");
+    // The rule takes the shares back.
+    let originals = guest["originals"].as_array().unwrap().iter().filter(|it| it["knob"] != "cpu.shares");
     let knobs = Vec::from_iter(originals.map(|it| json!([it["knob"], it["original"], it["set"]])));
+    assert_eq!(knobs.len(), 3, "{guest}");
     let decisions = until(site, OLD, &["decisions"], |decisions| decisions[0].is_object());
     let first = decisions.as_array().unwrap().last().unwrap();
     let moves = Vec::from_iter(
@@ -133,10 +135,11 @@ fn upgrade_in_place(site: &mut Site) {
     let knobs = |site: &Site| site.host(OLD).virsh(&["vcpupin bare", "emulatorpin bare", "schedinfo bare"]);
     let tuning = Start { mode: Some("enforce".to_owned()), ..Start::member(&[SHARED, TUNING].concat()) };
     let untouched = knobs(site).unwrap();
-    // The old daemon adopts three knobs, and writes their record anew when its rule adds a fourth.
+    // The old daemon adopts three knobs, and writes their record anew when its rule adds a fourth. Paused, it tries nothing.
     stop(site);
     turn_and_leave(site.host(OLD), &["bare"]).unwrap();
     site.daemons[OLD].restart_with(&tuning).unwrap();
+    site.ctl(OLD, &["pause"]).unwrap();
     site.daemons[OLD].ctl(&["cordon", "--because", "upgrade"]).unwrap();
     let before = state(site);
 
@@ -144,6 +147,7 @@ fn upgrade_in_place(site: &mut Site) {
     let today = program("trimtabd").unwrap();
     install(site.host(OLD), today.parent().unwrap()).unwrap();
     site.daemons[OLD].restart_with(&tuning).unwrap();
+    site.ctl(OLD, &["pause"]).unwrap();
     until(site, NEW, &["cluster", "peers"], |peers| peers[0]["version"] == TODAY);
     promise_eq!(state(site), before);
     assert_eq!(site.daemons[OLD].status().unwrap().store, "ok");

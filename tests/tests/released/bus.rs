@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::{Child, Command, Output};
 use std::time::Duration;
 use tempfile::TempDir;
-use trimtab_tests::skip;
+use trimtab_tests::outcome::skip;
 use trimtab_tests::testbed::wait_for;
 use trimtab_tests::trimtab::program;
 
@@ -46,11 +46,11 @@ pub(crate) struct Bus {
 }
 
 impl Bus {
-    /// Starts one, or reports `test` as skipped.
-    pub(crate) fn start(test: &str) -> Option<Self> {
+    /// Starts one, or reports the test as skipped.
+    pub(crate) fn start() -> Option<Self> {
         let probe = Command::new("unshare").args(ISOLATE).args(["dbus-daemon", "--version"]).output();
         if !probe.is_ok_and(|output| output.status.success()) {
-            skip(test, &"needs dbus-daemon and user namespaces");
+            skip(&"needs dbus-daemon and user namespaces");
             return None;
         }
         let dir = tempfile::tempdir().unwrap();

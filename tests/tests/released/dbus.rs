@@ -36,7 +36,7 @@ fn members_on_d_bus_are_still_there() {
 
 #[test]
 fn members_of_trimtab_vcd_are_still_there() {
-    let Some(bus) = Bus::start("members_of_trimtab_vcd_are_still_there") else { return };
+    let Some(bus) = Bus::start() else { return };
     let _service = bus.trimtab_vcd();
     compare("dbus-vcd.txt", &members(bus.introspect(&TRIMTAB_VCD).trim()).into_iter().collect());
 }

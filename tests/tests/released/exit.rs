@@ -5,7 +5,7 @@ use crate::lists::{parsed, released, restore_dump};
 
 #[test]
 fn programs_exit_as_they_did() {
-    let Some(bus) = Bus::start("programs_exit_as_they_did") else { return };
+    let Some(bus) = Bus::start() else { return };
     let services = [bus.trimtabd(), bus.trimtab_vcd()];
     bus.write("bad/trimtab.toml", "no_such_key = 1\n");
     bus.write("good/trimtab.toml", &released("trimtab.toml").1);
@@ -56,7 +56,7 @@ impl Refusing {
 
 #[tokio::test]
 async fn trimtabctl_tells_the_errors_of_the_daemon_apart() {
-    let Some(bus) = Bus::start("trimtabctl_tells_the_errors_of_the_daemon_apart") else { return };
+    let Some(bus) = Bus::start() else { return };
     let builder = bus.address.parse::<trimtabd::dbus::Bus>().unwrap().builder();
     let daemon = builder.serve_at("/org/trimtab1", Refusing).build().await.unwrap();
     daemon.request_name("org.trimtab1").await.unwrap();

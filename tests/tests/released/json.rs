@@ -4,7 +4,7 @@ use crate::bus::Bus;
 use crate::lists::{compare, field_lines, golden, released, run};
 use serde_json::json;
 use std::os::unix::fs::PermissionsExt;
-use trimtab_tests::skip;
+use trimtab_tests::outcome::skip;
 use trimtab_tests::trimtab::program;
 
 #[test]
@@ -16,7 +16,7 @@ fn json_fields_of_trimtabctl_are_still_there() {
 /// The answers that have no golden file.
 #[test]
 fn json_fields_of_the_actions_of_trimtabctl_are_still_there() {
-    let Some(bus) = Bus::start("json_fields_of_the_actions_of_trimtabctl_are_still_there") else { return };
+    let Some(bus) = Bus::start() else { return };
     let _daemon = bus.trimtabd();
     let documents = ["mode", "pause", "resume", "reload", "power", "restore --all"].map(|line| {
         let output = bus.run(&format!("trimtabctl --json {line}"));
@@ -44,7 +44,7 @@ fn json_fields_of_trimtab_lab_are_still_there() {
 #[test]
 fn json_fields_of_trimtab_bench_are_still_there() {
     if program("trimtab-bench").is_err() {
-        return skip("json_fields_of_trimtab_bench_are_still_there", &"not built");
+        return skip(&"trimtab-bench is not built");
     }
     let dir = tempfile::tempdir().unwrap();
     let written_by = |line: &str, file: &str| {

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 #[test]
 fn metrics_of_the_catalogue_keep_their_names_and_units() {
-    let Some(bus) = Bus::start("metrics_of_the_catalogue_keep_their_names_and_units") else { return };
+    let Some(bus) = Bus::start() else { return };
     let _daemon = bus.trimtabd();
     let catalogue = bus.call(&TRIMTABD, "org.trimtab1.Manager.Metrics", &[]).unwrap();
     compare("metrics.txt", &catalogue.chunks(3).map(|metric| metric[..2].join(" ")).collect());

@@ -3,7 +3,7 @@
 use crate::lists::{compare, released};
 use std::collections::BTreeSet;
 use std::process::Command;
-use trimtab_tests::skip;
+use trimtab_tests::outcome::skip;
 use trimtab_tests::trimtab::program;
 
 /// Collects a program's commands and options from its help, e.g. `trimtabctl cluster join --key VALUE`.
@@ -55,7 +55,7 @@ fn options_are_still_there() {
     for name in ["trimtabd", "trimtabctl", "trimtab-lab", "trimtab-vc", "trimtab-vcd", "trimtab-bench"] {
         if name == "trimtab-bench" && program(name).is_err() {
             // It is built only where an MPI library is.
-            skip("the options of trimtab-bench", &"not built");
+            skip(&"trimtab-bench is not built");
             let all = released("options.txt").1;
             today.extend(all.lines().filter(|line| line.starts_with(name)).map(str::to_owned));
         } else {

@@ -38,7 +38,7 @@ fn orders_and_answers_between_hosts_survive_a_round_trip() {
 /// The service removes a file that it cannot read, and with it the only way back to a parked job.
 #[test]
 fn a_parked_cluster_is_taken_over_whole() {
-    let Some(bus) = Bus::start("a_parked_cluster_is_taken_over_whole") else { return };
+    let Some(bus) = Bus::start() else { return };
     let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap();
     let owner = format!("\"owner\":{}", rustix::process::getuid().as_raw());
     let files = ["job.json", "job-0a1b2c3d.part"].map(|name| {

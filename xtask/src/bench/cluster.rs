@@ -8,16 +8,13 @@ use serde_json::Value;
 use std::process::Command;
 
 /// The parts with real hosts, each with the command of the scenario program.
-const LIVE: [(&str, &str); 9] = [
+const LIVE: [(&str, &str); 6] = [
     ("live", "cluster"),
-    ("faults", "faults"),
     ("moves", "moves"),
     ("disks", "disks"),
     ("balance", "balance"),
-    ("still", "still"),
     ("health", "health"),
     ("health-cost", "health-cost"),
-    ("power", "power"),
 ];
 
 /// Runs one part or all. Returns the JSON rows and whether every bound is met.

@@ -4,29 +4,30 @@ use crate::workspace;
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Value, json};
 use std::process::Stdio;
+use trimtab_stats::row::Bound::{self, AtLeast, AtMost};
+use trimtab_stats::row::Row;
 
-/// Id of the figure, name, unit, bound, and whether less is better, in the order in which the simulation prints its figures.
-pub(super) type Row = (&'static str, &'static str, &'static str, f64, bool);
+/// Id, name, bound and unit of a row, in the order in which the simulation prints its figures.
+pub(super) type Wanted = (&'static str, &'static str, Bound, &'static str);
 
-const ROWS: [Row; 4] = [
-    ("hosts.low", "guests' work against untouched, 1st percentile of hosts", "ratio", 0.99, false),
-    ("hosts.mean", "guests' work against untouched, mean of hosts", "ratio", 1.05, false),
-    ("hosts.restored", "the same after everything was put back, mean of hosts", "ratio", 0.98, false),
-    ("hosts.writes", "knob writes an hour and host", "1/h", 20.0, true),
+const ROWS: [Wanted; 4] = [
+    ("hosts.low", "guests' work against untouched, 1st percentile of hosts", AtLeast(0.99), "ratio"),
+    ("hosts.mean", "guests' work against untouched, mean of hosts", AtLeast(1.05), "ratio"),
+    ("hosts.restored", "the same after everything was put back, mean of hosts", AtLeast(0.98), "ratio"),
+    ("hosts.writes", "knob writes an hour and host", AtMost(20.0), "1/h"),
 ];
 
-const LARGE_ROWS: [Row; 5] = [
-    ("large.mean", "16 to 128 CPUs: work against untouched, mean of hosts", "ratio", 1.05, false),
-    ("large.low", "16 to 128 CPUs: work against untouched, 1st percentile", "ratio", 0.99, false),
+const LARGE_ROWS: [Wanted; 5] = [
+    ("large.mean", "16 to 128 CPUs: work against untouched, mean of hosts", AtLeast(1.05), "ratio"),
+    ("large.low", "16 to 128 CPUs: work against untouched, 1st percentile", AtLeast(0.99), "ratio"),
     (
         "large.service-cores",
         "16 to 128 CPUs: against the best static service cores, mean",
+        AtLeast(0.95),
         "ratio",
-        0.95,
-        false,
     ),
-    ("large.pins", "16 to 128 CPUs: against the best static pins without any, mean", "ratio", 1.0, false),
-    ("large.release", "16 to 128 CPUs: last I/O to last service core, worst", "s", 10.0, true),
+    ("large.pins", "16 to 128 CPUs: against the best static pins without any, mean", AtLeast(1.0), "ratio"),
+    ("large.release", "16 to 128 CPUs: last I/O to last service core, worst", AtMost(10.0), "s"),
 ];
 
 /// Returns the rows and whether every bound is met.
@@ -38,7 +39,7 @@ pub(super) fn run(hosts: u32) -> Result<(Vec<Value>, bool)> {
 }
 
 /// Runs the simulation test `name` and checks its figures against `wanted`.
-pub(super) fn simulate(name: &str, hosts: u32, wanted: &[Row]) -> Result<(Vec<Value>, bool)> {
+pub(super) fn simulate(name: &str, hosts: u32, wanted: &[Wanted]) -> Result<(Vec<Value>, bool)> {
     let mut test = workspace::cargo();
     test.args(["test", "--release", "--locked", "--quiet", "-p", "trimtab-policy", "--test", "closed_loop"]);
     test.args(["--", "--ignored", "--nocapture", name]);
@@ -51,14 +52,9 @@ pub(super) fn simulate(name: &str, hosts: u32, wanted: &[Row]) -> Result<(Vec<Va
         text.lines().find(|line| line.starts_with('[')).context("the simulation printed no figures")?;
     let figures: Vec<f64> = serde_json::from_str(figures)?;
     ensure!(figures.len() == wanted.len(), "the simulation printed {} figures", figures.len());
-    let mut all_met = true;
-    let rows = wanted.iter().zip(figures).map(|(&(id, name, unit, bound, less), value)| {
-        let pass = if less { value <= bound } else { value >= bound };
-        all_met &= pass;
-        let bound = format!("{} {bound}", if less { "<=" } else { ">=" });
-        println!("{name:<58} {value:8.3} {unit:<5} {bound}  {}", if pass { "met" } else { "MISSED" });
-        json!({"id": id, "name": name, "value": value, "bound": bound, "unit": unit, "pass": pass})
-    });
-    let rows = rows.collect();
-    Ok((rows, all_met))
+    let row =
+        |(&(id, name, bound, unit), value): (&Wanted, f64)| Row::new(name, value, bound, unit).figure(id);
+    let rows: Vec<Row> = wanted.iter().zip(figures).map(row).collect();
+    rows.iter().for_each(|row| println!("{row}"));
+    Ok((rows.iter().map(|row| json!(row)).collect(), rows.iter().all(Row::passes)))
 }

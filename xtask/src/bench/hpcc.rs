@@ -4,7 +4,7 @@
 //! and the result is the median of the per-pair ratios. A result that trimtab-bench could not verify fails its row.
 
 use super::openblas::{Cpu, InstructionSet};
-use super::rows::{Better, Row, Sample, alternate, figure, lower_quartiles, tag_with_cpu};
+use super::rows::{Better, Comparison, Sample, alternate, figure, lower_quartiles, tag_with_cpu};
 use crate::{cmd, mpi, workspace};
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
@@ -122,7 +122,7 @@ pub(super) fn run(scale: Scale, only: Option<&str>) -> Result<(Vec<Value>, bool)
         let setting = Setting { library, trimtab: &trimtab, set, core };
         let mut measured = setting.pairs(scale.pairs, scale.n, &METRICS)?;
         measured.extend(setting.pairs(SHORT * scale.pairs, SHORT_N, &LATENCIES)?);
-        let (new, met) = Row::table(&measured);
+        let (new, met) = Comparison::table(&measured);
         rows.extend(tag_with_cpu(&cpu.title(set), new));
         all_met &= met;
     }
@@ -164,7 +164,7 @@ pub(super) fn launcher_bound(library: &mpi::Library, dir: &Path, ranks: u32, to:
 
 impl Setting<'_> {
     /// Runs `pairs` pairs at matrix order `n` and returns one row per metric.
-    fn pairs(&self, pairs: u32, n: u32, metrics: &[Metric]) -> Result<Vec<Row>> {
+    fn pairs(&self, pairs: u32, n: u32, metrics: &[Metric]) -> Result<Vec<Comparison>> {
         let dir = workspace::target_dir().join(format!("bench-hpcc/{}-{n}", self.set.name));
         let mut samples = vec![Vec::new(); metrics.len()];
         for pair in 0..pairs {
@@ -184,8 +184,8 @@ impl Setting<'_> {
         let row = |(metric, samples): (&Metric, &Vec<Sample>)| {
             let bound = metric.bound(self.set);
             let row = match metric.better {
-                Better::More => Row::new(metric.name, metric.better, bound, samples),
-                Better::Less => Row::new(metric.name, metric.better, bound, &lower_quartiles(samples)),
+                Better::More => Comparison::new(metric.name, metric.better, bound, samples),
+                Better::Less => Comparison::new(metric.name, metric.better, bound, &lower_quartiles(samples)),
             };
             row.figure(format!("hpcc.{}", metric.name))
         };

@@ -1,7 +1,6 @@
 //! `cargo xtask bench lab [--part NAME]`: builds and runs trimtab-lab's `figures` example, installing ReFrame for
-//! comparison. The scenario program covers faults on real guests.
+//! comparison.
 
-use super::cluster;
 use crate::setup::Consent;
 use crate::{cmd, workspace};
 use anyhow::Result;
@@ -17,10 +16,6 @@ pub(super) fn run(part: Option<&str>, jube: Option<&Path>, consent: Consent) -> 
     let mut build = workspace::cargo();
     build.args(["build", "--release", "--locked", "-p", "trimtab-lab", "--bins", "--example", "figures"]);
     cmd::shown_ok(&mut build)?;
-    let faults = || cluster::live("lab", None, consent);
-    if part == Some("faults") {
-        return faults();
-    }
     let file = workspace::target_dir().join("bench-lab.json");
     let mut measure = Command::new(workspace::target_dir().join("release/examples/figures"));
     measure.arg("--json").arg(&file);
@@ -36,14 +31,8 @@ pub(super) fn run(part: Option<&str>, jube: Option<&Path>, consent: Consent) -> 
     if let Some(dir) = jube {
         measure.arg("--jube").arg(std::path::absolute(dir)?.join("bin/jube"));
     }
-    let mut all_met = cmd::shown(&mut measure)?.success();
-    let mut rows = super::read(&file)?;
-    if part.is_none() {
-        let (more, met) = faults()?;
-        rows.extend(more);
-        all_met &= met;
-    }
-    Ok((rows, all_met))
+    let all_met = cmd::shown(&mut measure)?.success();
+    Ok((super::read(&file)?, all_met))
 }
 
 /// The path of `reframe`, installed below target/ on first use.

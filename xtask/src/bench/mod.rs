@@ -11,13 +11,14 @@ mod openblas;
 mod rows;
 
 use crate::setup::{self, Consent, Purpose};
-use crate::{cmd, demo, figures, workspace};
+use crate::{cmd, demo, figures, test, workspace};
 use anyhow::{Context, Result, bail};
 use clap::ValueEnum;
 use serde_json::{Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use trimtab_stats::row::{Bound, Row};
 
 /// Arguments of `cargo xtask bench`.
 #[derive(clap::Args)]
@@ -34,10 +35,10 @@ pub(crate) struct Args {
     /// Fail instead of installing missing system packages
     #[arg(long)]
     no_install: bool,
-    /// Only this part of a group. cluster: plan, places, three, many, week, waves, live, faults, moves, balance, still, health,
-    /// health-cost or power; lab: small, agents, lines, store,
-    /// verdicts, equal, tune, agent, first or faults; node: gang, disk, memory, named, job, rules or simulated; vcluster: spread, guests, images,
-    /// faults, crowd, thousand, networks, slurm, array, site, plain-site, survive, park-faults or move-faults;
+    /// Only this part of a group. cluster: plan, places, three, many, week, waves, live, moves, disks, balance, health
+    /// or health-cost; lab: small, agents, lines, store, verdicts, equal, tune, agent or first;
+    /// node: gang, disk, memory, named, job, rules or simulated; vcluster: spread, guests,
+    /// crowd, thousand, slurm or survive;
     /// hpcc: avx512, avx2 or baseline, the newest instructions that both programs may use
     #[arg(long, value_name = "NAME")]
     part: Option<String>,
@@ -80,7 +81,7 @@ enum Group {
     Hosts,
     /// Many hosts in virtual time, what planning costs, and three real hosts
     Cluster,
-    /// Virtual clusters: how soon a job's output is there, how an image gets to many hosts, what is left when something breaks
+    /// Virtual clusters: how soon a job's output is there, how an image gets to many hosts, how long parking takes
     Vcluster,
     /// trimtab-bench against the distribution's HPC Challenge
     Hpcc,
@@ -92,6 +93,22 @@ enum Group {
     Lab,
 }
 
+/// Parts without a figure, each with the live tests that it runs.
+const TESTS: [(Group, &str, &str); 12] = [
+    (Group::Cluster, "faults", "moves::"),
+    (Group::Cluster, "still", "no_guest_moves"),
+    (Group::Cluster, "power", "machines::power::"),
+    (Group::Lab, "faults", "lab::"),
+    (Group::Vcluster, "faults", "vcluster::faults::"),
+    (Group::Vcluster, "images", "vcluster::images::"),
+    (Group::Vcluster, "networks", "vcluster::networks::"),
+    (Group::Vcluster, "array", "an_array_runs"),
+    (Group::Vcluster, "site", "a_site_with_another_provider"),
+    (Group::Vcluster, "plain-site", "a_site_with_cgroups"),
+    (Group::Vcluster, "park-faults", "each_fault_of_parking"),
+    (Group::Vcluster, "move-faults", "_of_a_move"),
+];
+
 impl Group {
     fn name(self) -> String {
         format!("{self:?}").to_lowercase()
@@ -99,7 +116,7 @@ impl Group {
 
     /// A failing placeholder row for a group that could not be measured.
     fn failed(self) -> Value {
-        json!({"name": format!("group {}", self.name()), "value": null, "bound": null, "unit": "1", "pass": false})
+        json!(Row::new(format!("group {}", self.name()), None, Bound::Reported, "1"))
     }
 }
 
@@ -107,6 +124,14 @@ impl Args {
     /// The rows of a group, and whether every bound is met.
     fn measure(&self, group: Group) -> Result<(Vec<Value>, bool)> {
         let consent = Consent { no_install: self.no_install, ..Consent::default() };
+        let is_wanted =
+            |(of, part, _): &&(Group, &str, &str)| *of == group && self.part.as_deref() == Some(part);
+        if let Some((.., filter)) = TESTS.iter().find(is_wanted) {
+            println!(
+                "This part has no figures: `cargo xtask test --live {filter}`, and the same with --long"
+            );
+            return Ok((Vec::new(), test::live(filter, self.no_install)?));
+        }
         match group {
             Group::Loop => scenario(group, &[], consent),
             Group::Node => node::run(self.part.as_deref(), consent),

@@ -5,20 +5,20 @@ use super::{Group, hosts, scenario};
 use crate::setup::Consent;
 use anyhow::{Result, bail};
 use serde_json::Value;
+use trimtab_stats::row::Bound::AtLeast;
 
 /// Parts of the scenario program.
 const LIVE: [&str; 6] = ["gang", "disk", "memory", "named", "job", "rules"];
 const SIMULATED: &str = "simulated";
 
 /// The simulation's figures and their bounds.
-const ROWS: [hosts::Row; 2] = [
-    ("bottleneck.simulated", "bottleneck named right, 10,000 simulated hosts", "%", 97.0, false),
+const ROWS: [hosts::Wanted; 2] = [
+    ("bottleneck.simulated", "bottleneck named right, 10,000 simulated hosts", AtLeast(97.0), "%"),
     (
         "habits.known",
         "windows beside neighbours that are known as the load that they are alone, simulated",
+        AtLeast(90.0),
         "%",
-        90.0,
-        false,
     ),
 ];
 

@@ -7,7 +7,7 @@
 
 use super::hpcc::{build, launcher, run_timed};
 use super::openblas::Cpu;
-use super::rows::{Better, Figure, Row, Sample, alternate, outcome, tag_with_cpu};
+use super::rows::{Better, Comparison, Figure, Sample, alternate, outcome, tag_with_cpu};
 use crate::{mpi, workspace};
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
@@ -47,8 +47,8 @@ pub(super) fn run(dir: &Path, pairs: u32) -> Result<(Vec<Value>, bool)> {
             case.samples.push(Sample { original, trimtab });
         }
     }
-    let rows: Vec<Row> = cases.iter().map(Case::row).collect();
-    let (rows, all_met) = Row::table(&rows);
+    let rows: Vec<Comparison> = cases.iter().map(Case::row).collect();
+    let (rows, all_met) = Comparison::table(&rows);
     let cpu = Cpu::detect(None)?;
     Ok((tag_with_cpu(&cpu.title(cpu.newest()), rows), all_met))
 }
@@ -71,10 +71,10 @@ impl Case {
         our_mops(&document).ok_or_else(|| "not verified".to_owned())
     }
 
-    fn row(&self) -> Row {
+    fn row(&self) -> Comparison {
         let ranks = if self.ranks == 1 { "1 rank".to_owned() } else { format!("{} ranks", self.ranks) };
         let name = format!("npb-{} class A Mop/s, {ranks}", self.kernel);
-        Row::new(&name, Better::More, Some(BOUND), &self.samples)
+        Comparison::new(&name, Better::More, Some(BOUND), &self.samples)
             .figure(format!("npb.{}.{}", self.kernel, self.ranks))
     }
 }

@@ -4,6 +4,7 @@
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt;
+use trimtab_stats::row::{Bound, Row};
 
 /// Tags JSON rows with the CPU and its instruction set.
 pub(super) fn tag_with_cpu(cpu: &str, mut rows: Vec<Value>) -> Vec<Value> {
@@ -91,23 +92,20 @@ pub(super) fn lower_quartiles(samples: &[Sample]) -> Vec<Sample> {
 
 /// One metric over all pairs.
 #[derive(Clone, Debug)]
-pub(super) struct Row {
-    id: Option<String>,
-    name: String,
+pub(super) struct Comparison {
+    /// Has the median ratio.
+    row: Row,
     /// Minimum, median and maximum ratio; absent when any pair lacks a figure.
     ratios: Option<[f64; 3]>,
     /// Medians of the figures themselves, of the original and of Trimtab.
     figures: Option<[f64; 2]>,
-    bound: Option<f64>,
-    /// Whether the median exists and meets the bound, if any.
-    pass: bool,
     /// Why there are no ratios.
     why: Option<String>,
 }
 
-impl Row {
+impl Comparison {
     /// From the samples of all pairs.
-    pub(super) fn new(name: &str, better: Better, bound: Option<f64>, samples: &[Sample]) -> Row {
+    pub(super) fn new(name: &str, better: Better, bound: Option<f64>, samples: &[Sample]) -> Comparison {
         let pairs: Result<Vec<(f64, f64)>, String> = samples.iter().map(Sample::both).collect();
         let why = pairs.as_ref().err().cloned();
         let pairs = pairs.ok().filter(|pairs| !pairs.is_empty());
@@ -125,71 +123,48 @@ impl Row {
                 median(&sorted(pairs.iter().map(|pair| pair.1))),
             ]
         });
-        let pass = ratios.is_some_and(|[_, median, _]| bound.is_none_or(|bound| median >= bound));
-        Row { id: None, name: name.to_owned(), ratios, figures, bound, pass, why }
+        let row = Row::new(
+            name,
+            ratios.map(|[_, median, _]| median),
+            bound.map_or(Bound::Reported, Bound::AtLeast),
+            "1",
+        );
+        Comparison { row, ratios, figures, why }
     }
 
     /// Gives it the id by which docs/figures.toml may record it.
-    pub(super) fn figure(self, id: String) -> Row {
-        Row { id: Some(id), ..self }
+    pub(super) fn figure(self, id: String) -> Comparison {
+        Comparison { row: self.row.figure(id), ..self }
     }
 
     /// Prints the rows; gives them as JSON, and whether every bound is met.
-    pub(super) fn table(rows: &[Row]) -> (Vec<Value>, bool) {
-        println!("{}", Row::heading());
+    pub(super) fn table(rows: &[Comparison]) -> (Vec<Value>, bool) {
+        println!("Medians of the ratios; above 1, trimtab-bench is faster");
         rows.iter().for_each(|row| println!("{row}"));
-        (rows.iter().map(Row::json).collect(), rows.iter().all(|row| row.pass))
+        (rows.iter().map(Comparison::json).collect(), rows.iter().all(|it| it.row.passes()))
     }
 
-    /// The table's header.
-    fn heading() -> String {
-        format!(
-            "{:<46}{:>12}{:>12}{:>9}{:>8}{:>8}{:>9}",
-            "metric (ratio > 1: trimtab-bench is faster)",
-            "original",
-            "trimtab",
-            "median",
-            "min",
-            "max",
-            "bound"
-        )
-    }
-
-    /// The row for `--json`.
+    /// The row for `--json`, and what it was made of.
     fn json(&self) -> Value {
-        json!({
-            "id": self.id,
-            "name": format!("{} ratio", self.name),
-            "value": self.ratios.map(|[_, median, _]| median),
-            "bound": self.bound.map(|bound| format!(">= {bound:.3}")),
-            "unit": "1",
-            "pass": self.pass,
-            "min": self.ratios.map(|[least, _, _]| least),
-            "max": self.ratios.map(|[_, _, greatest]| greatest),
-            "original": self.figures.map(|[original, _]| original),
-            "trimtab": self.figures.map(|[_, trimtab]| trimtab),
-            "why": self.why,
-        })
+        let mut row = json!(self.row);
+        row["name"] = json!(format!("{} ratio", self.row.name));
+        row["min"] = json!(self.ratios.map(|[least, _, _]| least));
+        row["max"] = json!(self.ratios.map(|[_, _, greatest]| greatest));
+        row["original"] = json!(self.figures.map(|[original, _]| original));
+        row["trimtab"] = json!(self.figures.map(|[_, trimtab]| trimtab));
+        row["why"] = json!(self.why);
+        row
     }
 }
 
-impl fmt::Display for Row {
+impl fmt::Display for Comparison {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let cell = |value: Option<f64>, digits: usize| {
             value.map_or_else(|| "none".to_owned(), |value| format!("{value:.digits$}"))
         };
-        write!(
-            f,
-            "{:<46}{:>12}{:>12}{:>9}{:>8}{:>8}{:>9}  {}",
-            self.name,
-            cell(self.figures.map(|figures| figures[0]), 4),
-            cell(self.figures.map(|figures| figures[1]), 4),
-            cell(self.ratios.map(|ratios| ratios[1]), 3),
-            cell(self.ratios.map(|ratios| ratios[0]), 3),
-            cell(self.ratios.map(|ratios| ratios[2]), 3),
-            self.bound.map_or_else(|| "-".to_owned(), |bound| format!(">= {bound:.2}")),
-            if self.pass { "ok" } else { "MISSED" }
-        )?;
+        let [original, trimtab] = [0, 1].map(|at| cell(self.figures.map(|figures| figures[at]), 4));
+        let [least, greatest] = [0, 2].map(|at| cell(self.ratios.map(|ratios| ratios[at]), 3));
+        write!(f, "{} ({least} to {greatest}; original {original}, trimtab {trimtab})", self.row)?;
         match &self.why {
             Some(why) => write!(f, " ({why})"),
             None => Ok(()),
@@ -222,12 +197,13 @@ mod tests {
 
     #[test]
     fn a_ratio_is_taken_within_its_pair() {
-        let row = Row::new("a", Better::More, Some(1.5), &samples(&[(1.0, 2.0), (10.0, 10.0), (4.0, 6.0)]));
+        let row =
+            Comparison::new("a", Better::More, Some(1.5), &samples(&[(1.0, 2.0), (10.0, 10.0), (4.0, 6.0)]));
         assert_eq!(row.ratios, Some([1.0, 1.5, 2.0]));
-        assert!(row.pass);
-        let row = Row::new("a", Better::Less, Some(1.0), &samples(&[(1.0, 2.0), (1.0, 2.0)]));
+        assert!(row.row.passes());
+        let row = Comparison::new("a", Better::Less, Some(1.0), &samples(&[(1.0, 2.0), (1.0, 2.0)]));
         assert_eq!(row.ratios, Some([0.5, 0.5, 0.5]));
-        assert!(!row.pass);
+        assert!(!row.row.passes());
     }
 
     #[test]
@@ -242,12 +218,17 @@ mod tests {
         let mut all = samples(&[(1.0, 2.0)]);
         let failed = outcome::<f64>(Err(anyhow::anyhow!("mpirun ep.A.x failed:\nlong\ntext")));
         all.push(Sample { original: Ok(1.0), trimtab: failed });
-        let row = Row::new("a", Better::More, None, &all);
-        assert!(!row.pass);
+        let row = Comparison::new("a", Better::More, None, &all);
+        assert!(!row.row.passes());
         assert_eq!(row.json()["value"], Value::Null);
         assert_eq!(row.json()["why"], "trimtab: mpirun ep.A.x failed");
         let line = row.to_string();
-        assert!(line.contains("none") && line.ends_with("MISSED (trimtab: mpirun ep.A.x failed)"), "{line}");
+        assert!(
+            line.contains("none")
+                && line.contains("MISSED")
+                && line.ends_with("(trimtab: mpirun ep.A.x failed)"),
+            "{line}"
+        );
     }
 
     #[test]

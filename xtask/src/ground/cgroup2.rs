@@ -18,6 +18,9 @@ const CONTROLLERS: [(&str, &str); 5] =
     [("cpu", "cpu"), ("cpuacct", "cpu"), ("cpuset", "cpuset"), ("blkio", "io"), ("pids", "pids")];
 /// Retry limit. Controllers move between v1 and v2 asynchronously, and deleted groups release them late.
 const TRIES: u32 = 100;
+/// The same for mounting again. A loop device keeps the groups that have used it for a minute (`LOOP_IDLE_WORKER_TIMEOUT` in
+/// drivers/block/loop.c).
+const MOUNT_TRIES: u32 = 1500;
 const EVERY: Duration = Duration::from_millis(100);
 /// How often the hierarchies are unmounted before giving up.
 const UNMOUNTS: u32 = 4;
@@ -131,7 +134,7 @@ impl Taken {
 }
 
 fn mount(at: &Path, controllers: &str, v2: &Path) -> bool {
-    (0..TRIES).any(|_| {
+    (0..MOUNT_TRIES).any(|_| {
         for (name, in_v2) in CONTROLLERS {
             if controllers.split(',').any(|one| one == name) {
                 // Fails if a child group still uses the controller, or if it is already disabled.

@@ -12,8 +12,17 @@ use std::process::Command;
 /// Packages that compiling and `cargo xtask setup` need on top of a minimal Debian.
 const PACKAGES: &str = "ca-certificates,gcc,git,libc6-dev,make";
 
-/// Returns the root file system, creating it on first use.
+/// Returns the root file system, creating it on first use. It gets this system's cargo-nextest, which takes long to compile.
 pub(super) fn root() -> Result<PathBuf> {
+    let root = bootstrap()?;
+    if let Some(nextest) = workspace::find("cargo-nextest") {
+        let copy = root.join("usr/local/bin/cargo-nextest");
+        fs::copy(nextest, &copy).with_context(|| format!("cannot write {}", copy.display()))?;
+    }
+    Ok(root)
+}
+
+fn bootstrap() -> Result<PathBuf> {
     let root = workspace::target_dir().join("ground/debian13");
     if root.join("etc/debian_version").exists() {
         return Ok(root);

@@ -5,9 +5,12 @@
 
 mod apt;
 mod kernel;
+mod nextest;
 mod os;
 mod packages;
 mod services;
+
+pub(crate) use nextest::ensure_nextest;
 
 use crate::{cmd, workspace};
 use anyhow::{Result, bail};
@@ -51,7 +54,7 @@ pub(crate) enum Purpose {
     Dist,
     /// Linters for shell scripts and JavaScript
     Lint,
-    /// Slurm, and tools to build node images: bench vcluster
+    /// Slurm, and tools to build node images: test --all, bench vcluster
     Vcluster,
 }
 

@@ -1,9 +1,10 @@
 //! `cargo xtask test`: runs the project's checks, quietly unless one fails.
 //!
-//! Cheap checks that often fail come first. Live tests start real hosts and run last, one at a time. A test that cannot
-//! run is reported as skipped, with the reason; `--require-live` makes that a failure.
+//! Cheap checks come first, and a failure among them ends the run. Live tests start real hosts and come last. A test that cannot run is
+//! reported as skipped, with the reason; `--require-live` makes that a failure.
 
 mod leftovers;
+mod nextest;
 mod report;
 mod resume;
 mod steps;
@@ -19,17 +20,20 @@ use std::time::Instant;
 use steps::{Kind, Step};
 
 /// Arguments of `cargo xtask test`.
-#[derive(clap::Args)]
+#[derive(Default, clap::Args)]
 pub(crate) struct Args {
     /// Run the tests in the full suite whose name contains this (skips format, lint and licence checks)
     filter: Option<String>,
-    /// Every live test, and trimtab-bench with both MPI libraries (40 minutes on two cores)
+    /// Every live test but the long ones, and trimtab-bench with both MPI libraries (an hour on two cores)
     #[arg(long)]
     all: bool,
     /// Run only live tests: one per component, or all with --all
     #[arg(long, conflicts_with = "no_live")]
     live: bool,
-    /// A live or MPI test that cannot run here is a failure, not a skip
+    /// Run only the long live tests: more rounds and kinds of faults (an hour on two cores)
+    #[arg(long, conflicts_with = "no_live")]
+    long: bool,
+    /// A live or MPI test that lacks something here is a failure, not a skip
     #[arg(long)]
     require_live: bool,
     /// Skip the steps that have already passed with these sources on this system
@@ -39,53 +43,85 @@ pub(crate) struct Args {
     #[arg(long)]
     no_install: bool,
     /// Skip the live tests
-    #[arg(long, conflicts_with = "require_live")]
+    #[arg(long)]
     no_live: bool,
     /// Skip trimtab-bench and its two MPI libraries
     #[arg(long, conflicts_with = "require_live")]
     no_mpi: bool,
 }
 
+impl Args {
+    fn has_checks(&self) -> bool {
+        !self.live && !self.long && self.filter.is_none()
+    }
+
+    /// Whether only the short set of live tests is wanted.
+    fn is_short(&self) -> bool {
+        !self.all && !self.long && self.filter.is_none()
+    }
+}
+
 /// Runs the steps that `args` selects and prints the totals.
 pub(crate) fn run(args: &Args) -> Result<ExitCode> {
+    Ok(if passes(args)? { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Runs the live tests of every lane whose name contains `filter`. Returns whether all have passed.
+pub(crate) fn live(filter: &str, no_install: bool) -> Result<bool> {
+    let filter = Some(filter.to_owned());
+    let args = Args { filter, live: true, require_live: true, no_install, ..Args::default() };
+    Ok(passes(&args)? & passes(&Args { long: true, ..args })?)
+}
+
+fn passes(args: &Args) -> Result<bool> {
     // Compile while packages are installed. These programs need none of them.
     let build =
         cmd::Beside::start(workspace::build_as_for_tests(&["trimtabd", "trimtab-lab"]).arg("--quiet"))?;
     install_packages(args)?;
-    println!("Building");
-    build.show()?;
-    let passed = PassedSteps::open();
-    let mut totals = Totals::default();
+    let (passed, mut totals) = (PassedSteps::open(), Totals::default());
     let before = leftovers::Before::now();
     let signals = cmd::SignalGuard::take();
-    for step in steps::all(args)? {
-        signals.check()?;
-        run_step(step, args.resume, &passed, &mut totals)?;
+    // Returns whether nothing has failed so far.
+    let mut run_all = |steps: Vec<Step>| -> Result<bool> {
+        for step in steps {
+            signals.check()?;
+            let is_needed = matches!(step, Step::Run { kind: Kind::Build, .. });
+            totals.add(run_step(step, args.resume, &passed)?);
+            if is_needed && !totals.failed.is_empty() {
+                break;
+            }
+        }
+        Ok(totals.failed.is_empty())
+    };
+    if run_all(steps::cheap(args))? {
+        println!("Building");
+        build.show()?;
+        if run_all(steps::lints(args))? {
+            run_all(steps::tests(args))?;
+        }
+        let left = before.left();
+        totals.check(&format!("nothing is left behind, but:\n{}", left.join("\n")), left.is_empty());
     }
-    let left = before.left();
-    totals.count(left.is_empty());
-    if !left.is_empty() {
-        println!("FAILED nothing left behind\n{}", left.join("\n"));
+    if args.require_live {
+        totals.require();
     }
-    for (name, why) in &totals.skipped {
-        println!("skipped {name}: {why}");
-    }
-    let refused = args.require_live && !totals.skipped.is_empty();
-    if refused {
-        println!("--require-live: the skipped ones count as failed");
-        totals.failed += std::mem::take(&mut totals.skipped).len();
-    }
+    totals.skipped.iter().for_each(|(name, why)| println!("skipped {name}: {why}"));
+    totals.flaky.iter().for_each(|name| println!("FLAKY  {name}: it has failed, and then passed alone"));
+    totals.failed.iter().for_each(|name| println!("FAILED {name}"));
     println!("{totals}");
-    Ok(if totals.failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(totals.failed.is_empty())
 }
 
 /// Installs missing packages if allowed. Otherwise the tests that need them are skipped.
 fn install_packages(args: &Args) -> Result<()> {
     let mut purposes = Vec::new();
-    if !args.no_live {
+    if !args.no_live || args.require_live {
         purposes.extend([Purpose::Host, Purpose::Lab, Purpose::Page, Purpose::Dist]);
     }
-    if !args.live {
+    if !args.no_live && !args.is_short() {
+        purposes.push(Purpose::Vcluster);
+    }
+    if args.has_checks() {
         purposes.push(Purpose::Lint);
     }
     // The virtual cluster's live test needs MPI too.
@@ -93,6 +129,7 @@ fn install_packages(args: &Args) -> Result<()> {
         purposes.push(Purpose::Mpi);
     }
     let consent = Consent { yes: false, no_install: args.no_install, dry_run: false };
+    setup::ensure_nextest(consent)?;
     match setup::ensure(&purposes, consent) {
         Err(error) if args.require_live => Err(error),
         Err(error) => {
@@ -103,47 +140,39 @@ fn install_packages(args: &Args) -> Result<()> {
     }
 }
 
-fn run_step(step: Step, resume: bool, passed: &PassedSteps, totals: &mut Totals) -> Result<()> {
+fn run_step(step: Step, resume: bool, passed: &PassedSteps) -> Result<Totals> {
     let (name, kind, mut command) = match step {
-        Step::Skip { name, why } => {
-            totals.skipped.push((name, why));
-            return Ok(());
-        }
+        Step::Skip { name, why } => return Ok(Totals { skipped: vec![(name, why)], ..Totals::default() }),
         Step::Run { name, kind, command } => (name, kind, command),
     };
     if let Some(count) = passed.get(&command).filter(|_| resume && kind != Kind::Build) {
         println!("ok     {name} (passed earlier)");
-        totals.passed += count;
-        return Ok(());
+        return Ok(Totals { passed: count, ..Totals::default() });
     }
-    let line = cmd::line(&command);
     let started = Instant::now();
     let terminal = std::io::stderr().is_terminal();
     if terminal {
         eprint!("...    {name}");
     }
-    let output = cmd::capture(&mut command)?;
+    let (totals, text) = match kind {
+        Kind::Tests(lane) => nextest::run(&name, lane, &mut command)?,
+        Kind::Build | Kind::Check => {
+            let (output, mut totals) = (cmd::capture(&mut command)?, Totals::default());
+            if kind == Kind::Check || !output.ok {
+                totals.check(&name, output.ok);
+            }
+            let text =
+                (!output.ok).then(|| format!("$ {}\n{}{}", cmd::line(&command), output.out, output.err));
+            (totals, text.unwrap_or_default())
+        }
+    };
     if terminal {
         // Clear the progress line.
         eprint!("\r\x1b[K");
     }
-    let seconds = started.elapsed().as_secs_f64();
-    let mut here = Totals::default();
-    match kind {
-        Kind::Build if output.ok => {}
-        Kind::Build | Kind::Check => here.count(output.ok),
-        Kind::Tests => here.read(&output.out, &output.err, output.ok),
-    }
-    let verdict = if output.ok { "ok    " } else { "FAILED" };
-    let tests = if kind == Kind::Tests { format!(", {here}") } else { String::new() };
-    println!("{verdict} {name} ({seconds:.1} s{tests})");
-    if !output.ok {
-        println!("$ {line}\n{}{}", output.out, output.err);
-    } else if output.err.contains("RESTARTED: ") {
-        // The testbed has restarted a guest that hung while booting.
-        print!("{}", output.err);
-    }
-    passed.set(&command, (output.ok && here.skipped.is_empty()).then_some(here.passed))?;
-    totals.add(here);
-    Ok(())
+    let verdict = if totals.failed.is_empty() { "ok    " } else { "FAILED" };
+    let tests = if matches!(kind, Kind::Tests(_)) { format!(", {totals}") } else { String::new() };
+    print!("{verdict} {name} ({:.1} s{tests})\n{text}", started.elapsed().as_secs_f64());
+    passed.set(&command, (totals.failed.is_empty() && totals.skipped.is_empty()).then_some(totals.passed))?;
+    Ok(totals)
 }

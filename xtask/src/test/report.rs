@@ -1,124 +1,153 @@
-//! Counts test results by parsing libtest's output.
+//! Reads the results of a nextest run from its JUnit file, and counts them.
 //!
-//! libtest cannot skip a test at run time. A test that cannot run writes `SKIPPED NAME: WHY` directly to stderr,
-//! bypassing output capture, and returns.
+//! No test runner can skip a test at run time. A test that cannot run writes `SKIPPED NAME: WHY` to stderr and returns.
 
+use anyhow::{Context, Result};
 use std::fmt;
+
+/// What a test prints if Trimtab has lost data, doubled a guest or left a knob turned (`trimtab_tests::Error::Broken`).
+const BROKEN: &str = "BROKEN PROMISE";
+
+/// One test of a run.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Case {
+    pub(super) name: String,
+    pub(super) seconds: f64,
+    pub(super) outcome: Outcome,
+    /// Its standard output and standard error.
+    pub(super) output: String,
+}
+
+/// How a test has ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Passed,
+    /// It has said why.
+    Skipped(String),
+    Failed,
+    /// It has failed in a way that no second try excuses.
+    Broken,
+}
+
+/// The tests in a JUnit file.
+pub(super) fn cases(xml: &str) -> Result<Vec<Case>> {
+    let document = roxmltree::Document::parse(xml).context("nextest's report is not XML")?;
+    let case = |node: roxmltree::Node<'_, '_>| {
+        let of = |names: [&'static str; 2]| {
+            node.children().filter(move |it| names.contains(&it.tag_name().name()))
+        };
+        let output: String = of(["system-out", "system-err"]).filter_map(|it| it.text()).collect();
+        let skipped =
+            output.lines().find_map(|line| Some(line.strip_prefix("SKIPPED ")?.split_once(": ")?.1));
+        let outcome = match (of(["failure", "error"]).next(), skipped) {
+            (Some(_), _) if output.contains(BROKEN) => Outcome::Broken,
+            (Some(_), _) => Outcome::Failed,
+            (None, Some(why)) => Outcome::Skipped(why.to_owned()),
+            (None, None) => Outcome::Passed,
+        };
+        let seconds = node.attribute("time").and_then(|time| time.parse().ok()).unwrap_or_default();
+        Case { name: node.attribute("name").unwrap_or_default().to_owned(), seconds, outcome, output }
+    };
+    let has_run = |node: &roxmltree::Node<'_, '_>| !node.children().any(|it| it.has_tag_name("skipped"));
+    Ok(document
+        .descendants()
+        .filter(|node| node.has_tag_name("testcase"))
+        .filter(has_run)
+        .map(case)
+        .collect())
+}
 
 /// Tests and checks counted so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Totals {
-    /// Ran and succeeded.
-    pub(crate) passed: usize,
-    /// Ran and failed, or could not be built.
-    pub(crate) failed: usize,
+pub(super) struct Totals {
+    /// Ran and succeeded, be it at the second try.
+    pub(super) passed: usize,
+    /// The names of what has failed, or could not be built.
+    pub(super) failed: Vec<String>,
     /// Could not run: name and why.
-    pub(crate) skipped: Vec<(String, String)>,
+    pub(super) skipped: Vec<(String, String)>,
+    /// The names of those that have passed only at the second try.
+    pub(super) flaky: Vec<String>,
 }
 
 impl fmt::Display for Totals {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} passed, {} failed, {} skipped", self.passed, self.failed, self.skipped.len())
+        write!(f, "{} passed, {} failed, {} skipped", self.passed, self.failed.len(), self.skipped.len())?;
+        if self.flaky.is_empty() { Ok(()) } else { write!(f, ", {} flaky", self.flaky.len()) }
     }
 }
 
 impl Totals {
     /// Counts the result of one check.
-    pub(crate) fn count(&mut self, ok: bool) {
-        if ok { self.passed += 1 } else { self.failed += 1 }
+    pub(super) fn check(&mut self, name: &str, ok: bool) {
+        if ok { self.passed += 1 } else { self.failed.push(name.to_owned()) }
     }
 
-    /// Add another count to this one.
-    pub(crate) fn add(&mut self, other: Totals) {
-        self.passed += other.passed;
-        self.failed += other.failed;
-        self.skipped.extend(other.skipped);
-    }
-
-    /// Adds the results in the stdout and stderr of one or more test binaries. `ok` is their overall exit status.
-    pub(crate) fn read(&mut self, out: &str, err: &str, ok: bool) {
-        let mut here = Totals::default();
-        for line in out.lines() {
-            if let Some(result) = line.strip_prefix("test result: ") {
-                here.passed += number_before(result, " passed");
-                here.failed += number_before(result, " failed");
-            } else if let Some((name, why)) = ignored(line) {
-                here.skipped.push((name.to_owned(), why.to_owned()));
+    /// Counts a test. If it has failed without breaking a promise, `again` may give it a second try, and tell whether that has passed.
+    pub(super) fn test(&mut self, case: &Case, again: impl FnOnce() -> Result<bool>) -> Result<()> {
+        match &case.outcome {
+            Outcome::Skipped(why) => self.skipped.push((case.name.clone(), why.clone())),
+            Outcome::Failed if again()? => {
+                self.passed += 1;
+                self.flaky.push(case.name.clone());
             }
+            outcome => self.check(&case.name, *outcome == Outcome::Passed),
         }
-        let mut gave_up: Vec<(String, String)> = err.lines().filter_map(gave_up).collect();
-        // Count a test once, even if it reports being skipped twice.
-        gave_up.dedup_by(|one, other| one.0 == other.0);
-        // libtest counts skipped tests as passed.
-        here.passed = here.passed.saturating_sub(gave_up.len());
-        here.skipped.extend(gave_up);
-        if !ok && here.failed == 0 {
-            // The build failed, or the binary died before printing its summary.
-            here.failed = 1;
-        }
-        self.add(here);
+        Ok(())
     }
-}
 
-/// Parses `SKIPPED NAME: WHY`.
-fn gave_up(line: &str) -> Option<(String, String)> {
-    let (name, why) = line.strip_prefix("SKIPPED ")?.split_once(": ")?;
-    Some((name.to_owned(), why.to_owned()))
-}
+    /// Counts the skipped ones as failed, but for those that are meant for another kind of system.
+    pub(super) fn require(&mut self) {
+        let missing = self.skipped.extract_if(.., |(_, why)| !why.starts_with("only with "));
+        self.failed
+            .extend(missing.map(|(name, why)| format!("{name}, which --require-live requires: {why}")));
+    }
 
-/// Parses `test NAME ... ignored, WHY`. Tests that only serve as another test's child process do not count.
-fn ignored(line: &str) -> Option<(&str, &str)> {
-    let (name, rest) = line.strip_prefix("test ")?.split_once(" ... ignored")?;
-    let why = rest.strip_prefix(", ").unwrap_or("marked #[ignore]");
-    (!why.starts_with("only a part of ")).then_some((name, why))
-}
-
-fn number_before(text: &str, word: &str) -> usize {
-    let Some(end) = text.find(word) else { return 0 };
-    let digits = text[..end].rsplit(|c: char| !c.is_ascii_digit()).next();
-    digits.and_then(|digits| digits.parse().ok()).unwrap_or(0)
+    /// Adds another count to this one.
+    pub(super) fn add(&mut self, other: Totals) {
+        self.passed += other.passed;
+        self.failed.extend(other.failed);
+        self.skipped.extend(other.skipped);
+        self.flaky.extend(other.flaky);
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn read(out: &str, err: &str, ok: bool) -> Totals {
+    const REPORT: &str = r#"<testsuites><testsuite name="live">
+        <testcase name="good" time="1.5"><system-out>ok</system-out></testcase>
+        <testcase name="late" time="60"><failure/><system-err>did not happen within 60 s</system-err></testcase>
+        <testcase name="lost" time="2"><failure/><system-err>BROKEN PROMISE: 4096 bytes</system-err></testcase>
+        <testcase name="bare" time="0"><system-err>SKIPPED bare: no root</system-err></testcase>
+        <testcase name="old" time="0"><system-err>SKIPPED old: only with cgroup v1</system-err></testcase>
+        <testcase name="ignored" time="0"><skipped/></testcase>
+        </testsuite></testsuites>"#;
+
+    fn counted(second_try: bool) -> Totals {
         let mut totals = Totals::default();
-        totals.read(out, err, ok);
+        cases(REPORT).unwrap().iter().for_each(|case| totals.test(case, || Ok(second_try)).unwrap());
         totals
     }
 
-    const SHOWN: &str = "\
-running 3 tests
-test a ... ok
-test b ... ok
-test c ... ignored, needs a moon
-test d ... ignored, only a part of a
-
-test result: ok. 2 passed; 0 failed; 1 ignored; 0 measured; 0 filtered out; finished in 0.00s
-";
-
     #[test]
-    fn skipped_tests_are_not_passed_ones() {
-        let totals = read(SHOWN, "SKIPPED a: no root\n   Compiling x\nSKIPPED a: no root\n", true);
-        assert_eq!((totals.passed, totals.failed), (1, 0));
-        let skipped = [("c".into(), "needs a moon".into()), ("a".into(), "no root".into())];
-        assert_eq!(totals.skipped, skipped);
-        assert_eq!(totals.to_string(), "1 passed, 0 failed, 2 skipped");
+    fn a_second_try_excuses_a_failure_but_no_broken_promise() {
+        let totals = counted(true);
+        assert_eq!(
+            (&totals.flaky[..], &totals.failed[..]),
+            (&["late".to_owned()][..], &["lost".to_owned()][..])
+        );
+        assert_eq!(totals.to_string(), "2 passed, 1 failed, 2 skipped, 1 flaky");
+        assert_eq!(counted(false).to_string(), "1 passed, 2 failed, 2 skipped");
+        assert_eq!(cases(REPORT).unwrap()[0].seconds, 1.5);
     }
 
     #[test]
-    fn several_programs_add_up() {
-        let two = "test result: ok. 7 passed; 0 failed; 0 ignored; 0 measured\n\
-                   test result: FAILED. 12 passed; 3 failed; 0 ignored; 0 measured\n";
-        let totals = read(two, "", false);
-        assert_eq!((totals.passed, totals.failed), (19, 3));
-    }
-
-    #[test]
-    fn a_program_that_died_or_was_not_built_failed() {
-        assert_eq!(read("", "error: could not compile", false).failed, 1);
-        assert_eq!(read("running 1 test\n", "", false).failed, 1);
+    fn only_a_test_for_another_system_may_be_skipped_when_all_are_required() {
+        let mut totals = counted(true);
+        totals.require();
+        assert_eq!(totals.skipped, [("old".to_owned(), "only with cgroup v1".to_owned())]);
+        assert_eq!(totals.failed[1], "bare, which --require-live requires: no root");
     }
 }

@@ -1,23 +1,22 @@
-//! Builds the list of test steps. New test files are discovered automatically.
+//! Builds the list of test steps.
 
 use super::Args;
-use crate::{cmd, mpi, workspace};
-use anyhow::{Context, Result};
-use serde_json::Value;
+use super::nextest::Lane;
+use crate::{mpi, workspace};
 use std::process::Command;
 
 /// The package that needs an MPI library to build.
 const MPI: &str = "trimtab-bench";
 
-/// One live test per component, as (test target, name filter): the lab, tuning, migration, copied disks, the package under systemd
-/// and virtual clusters. These run before every commit and in each additional environment.
-const ONE_OF_EACH_PART: [(&str, &str); 6] = [
-    ("lab", "ssh::"),
-    ("live_daemon", "live_every_change_is_on_record_and_can_be_reverted"),
-    ("live_moves", "live_a_guest_leaves_its_host"),
-    ("live_moves_cases", "live_only_the_local_disk_is_copied"),
-    ("live_systemd", ""),
-    ("live_vcluster", "live_a_job_runs"),
+/// The short set of live tests, one for each part: knobs, tuning, the quota of cgroup v1, moves, the package and virtual clusters.
+const SHORT: [&str; 7] = [
+    "libvirt::live_knobs_are_turned",
+    "daemon::ends::live_every_end_of_enforce",
+    "daemon::promises::loaded_every_change_is_on_record",
+    "daemon::limits::loaded_a_limit_that_cgroup_v1_refuses",
+    "move_cases::disks::live_only_the_local_disk_is_copied",
+    "package::live_the_service_is_confined",
+    "vcluster::live_a_job_runs",
 ];
 
 /// One step of a test run.
@@ -43,68 +42,61 @@ pub(super) enum Step {
 /// How the step's result is counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// Only a failure counts.
+    /// Only a failure counts, and it ends the run.
     Build,
     /// Counts as one test.
     Check,
     /// Counts as the tests that it reports.
-    Tests,
+    Tests(Lane),
 }
 
-/// All steps, in order.
-pub(super) fn all(args: &Args) -> Result<Vec<Step>> {
+/// The checks that take seconds and need no compiler.
+pub(super) fn cheap(args: &Args) -> Vec<Step> {
+    if args.has_checks() { checks() } else { Vec::new() }
+}
+
+/// The checks that take a minute.
+pub(super) fn lints(args: &Args) -> Vec<Step> {
+    let mut clippy = workspace::all_crates("clippy");
+    clippy.args(["--all-targets", "--", "-D", "warnings"]);
+    args.has_checks().then(|| check("clippy", clippy)).into_iter().collect()
+}
+
+/// The tests, in order.
+pub(super) fn tests(args: &Args) -> Vec<Step> {
     let mut steps = vec![programs()];
-    let (mut live, others): (Vec<String>, Vec<String>) =
-        test_targets()?.into_iter().partition(|name| name.starts_with("live_"));
-    if args.live {
-        // Its tests use a real sshd and real profilers. They need no libvirt host, so they otherwise run with the unit tests.
-        live.push("lab".to_owned());
-    } else {
-        if args.filter.is_none() {
-            checks(&mut steps);
-        }
+    if !args.live && !args.long {
         // First, because the tests of the released interfaces run trimtab-bench.
         if !args.no_mpi {
             with_mpi(&mut steps, args);
         }
-        unit(&mut steps, args, &others);
+        unit(&mut steps, args);
     }
-    if !args.no_live {
-        for target in &live {
-            let one = ONE_OF_EACH_PART.iter().find(|(of, _)| of == target);
-            let wanted = match (&args.filter, one) {
-                (Some(filter), _) => filter,
-                (None, _) if args.all => "",
-                (None, Some((_, test))) => test,
-                (None, None) => continue,
-            };
-            let mut command = workspace::all_crates("test");
-            // These cases mostly wait, and their guests take next to no CPU time.
-            let threads = if target == "live_moves_cases" { "--test-threads=3" } else { "--test-threads=1" };
-            command.args(["--test", target, "--", wanted, threads]);
-            if !args.all && args.filter.is_none() && std::env::var_os("TRIMTAB_FAULTS").is_none() {
-                // One fault during a migration instead of four.
-                command.env("TRIMTAB_FAULTS", "SourceKilled");
-            }
-            if args.require_live {
-                command.env("TRIMTAB_REQUIRE_LIVE", "1");
-            }
-            steps.push(Step::Run { name: format!("live tests: {target}"), kind: Kind::Tests, command });
-        }
+    let lanes: &[Lane] = match args {
+        Args { no_live: true, .. } => &[],
+        Args { long: true, .. } => &[Lane::Long],
+        _ => &[Lane::Quiet, Lane::Loaded],
+    };
+    for &lane in lanes {
+        let mut command = lane.command(&workspace::ALL_CRATES);
+        command.args(&args.filter).args(if args.is_short() { &SHORT[..] } else { &[] });
+        command.envs(args.require_live.then_some(("TRIMTAB_REQUIRE_LIVE", "1")));
+        steps.push(Step::Run {
+            name: format!("live tests: {}", lane.name()),
+            kind: Kind::Tests(lane),
+            command,
+        });
     }
-    Ok(steps)
+    steps
 }
 
 /// Runs shellcheck on every tracked file with a .sh suffix or a shell shebang on its first line.
 const SCRIPTS: &str = "{ git ls-files '*.sh'; git grep -nE '^#!/(usr/)?bin/(env )?(ba|da)?sh$' | sed -n 's/:1:#!.*//p'; } | \
     sort -u | xargs shellcheck --severity=warning --format=gcc";
 
-/// Format, lints, licences.
-fn checks(steps: &mut Vec<Step>) {
-    steps.push(check("rustfmt", cargo(&["fmt", "--all", "--check"])));
-    let mut clippy = workspace::all_crates("clippy");
-    clippy.args(["--all-targets", "--", "-D", "warnings"]);
-    steps.push(check("clippy", clippy));
+/// Format, scripts, licences.
+fn checks() -> Vec<Step> {
+    let mut steps = vec![check("rustfmt", cargo(&["fmt", "--all", "--check"]))];
     for (name, program, script) in
         [("shellcheck", "shellcheck", SCRIPTS), ("JavaScript lints and types", "npm", "cockpit/lint.sh")]
     {
@@ -123,6 +115,7 @@ fn checks(steps: &mut Vec<Step>) {
         // Not counted as a skip, so `--require-live` passes: the result changes only with Cargo.lock.
         println!("note: cargo-deny is not installed, licences of dependencies not checked");
     }
+    steps
 }
 
 /// The step that builds the programs used by live tests.
@@ -134,14 +127,13 @@ fn programs() -> Step {
 }
 
 /// Unit, property, rule and doc tests.
-fn unit(steps: &mut Vec<Step>, args: &Args, files: &[String]) {
-    let mut all = workspace::all_crates("test");
-    all.args(["--no-fail-fast", "--lib", "--bins"]);
-    all.args(files.iter().flat_map(|file| ["--test", file])).arg("--").args(&args.filter);
-    steps.push(tests("unit, property and rule tests", all));
+fn unit(steps: &mut Vec<Step>, args: &Args) {
+    let mut all = Lane::Default.command(&workspace::ALL_CRATES);
+    all.args(&args.filter);
+    steps.push(plain_tests("unit, property and rule tests", all));
     let mut doc = workspace::all_crates("test");
     doc.args(["--doc", "--"]).args(&args.filter);
-    steps.push(tests("doc tests", doc));
+    steps.push(check("doc tests", doc));
 }
 
 /// Slow tests that do not depend on the MPI library: detection of corrupted results, NPB reference values, the original
@@ -174,18 +166,17 @@ fn with_mpi(steps: &mut Vec<Step>, args: &Args) {
             clippy.args(["--", "-D", "warnings"]);
             steps.push(check(&format!("clippy of {name}"), clippy));
         }
-        let mut test = cargo(&["test", "--locked", "-p", MPI, "--no-fail-fast"]);
+        let mut test = Lane::Default.command(&["-p", MPI]);
         library.apply(&mut test);
         let again = !std::mem::take(&mut first);
         if again {
             test.args(["--test", "*"]);
         }
-        // One job at a time: ranks spin while they wait, and on fewer cores than ranks each message then costs a time slice.
-        test.args(["--", "--test-threads=1"]).args(&args.filter);
+        test.args(&args.filter).arg("--");
         if again || !all {
             test.args(ANY_LIBRARY.iter().flat_map(|name| ["--skip", name]));
         }
-        steps.push(tests(&name, test));
+        steps.push(plain_tests(&name, test));
     }
 }
 
@@ -199,17 +190,22 @@ fn check(name: &str, command: Command) -> Step {
     Step::Run { name: name.to_owned(), kind: Kind::Check, command }
 }
 
-fn tests(name: &str, command: Command) -> Step {
-    Step::Run { name: name.to_owned(), kind: Kind::Tests, command }
+fn plain_tests(name: &str, command: Command) -> Step {
+    Step::Run { name: name.to_owned(), kind: Kind::Tests(Lane::Default), command }
 }
 
-/// Lists the integration test targets, except trimtab-bench's. Those named `live_*` start real hosts.
-fn test_targets() -> Result<Vec<String>> {
-    let text = cmd::output(&mut cargo(&["metadata", "--no-deps", "--offline", "--format-version", "1"]))?;
-    let metadata: Value = serde_json::from_str(&text).context("cargo metadata is not JSON")?;
-    let packages = metadata["packages"].as_array().context("cargo metadata without packages")?;
-    let ours = packages.iter().filter(|package| package["name"] != MPI);
-    let targets = ours.filter_map(|package| package["targets"].as_array()).flatten();
-    let tests = targets.filter(|target| target["kind"][0] == "test");
-    Ok(tests.filter_map(|target| target["name"].as_str().map(str::to_owned)).collect())
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// nextest is content with a filter that matches nothing.
+    #[test]
+    fn each_test_of_the_short_set_exists() {
+        for filter in SHORT {
+            let (module, name) = filter.rsplit_once("::").unwrap();
+            let module = workspace::root().join("tests/tests/live").join(module.replace("::", "/"));
+            let text = [module.with_extension("rs"), module.join("mod.rs")].map(std::fs::read_to_string);
+            assert!(text.into_iter().flatten().any(|text| text.contains(&format!("fn {name}"))), "{filter}");
+        }
+    }
 }

@@ -41,8 +41,8 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "trimtab-vc",
         ],
     ),
-    ("trimtab-sim", &["trimtab-policy"]),
-    ("xtask", &[]),
+    ("trimtab-sim", &["trimtab-policy", "trimtab-stats"]),
+    ("xtask", &["trimtab-stats"]),
 ];
 
 /// Libraries that the policy crate may use: serialisation, errors, ciphers, seeded randomness and a sans-I/O membership

@@ -19,11 +19,11 @@ use super::progress::Progress;
 use super::rig::{EQUAL, Rig, VCPUS};
 use super::{Result, ScenarioError, report};
 use crate::testbed::interrupt;
-pub(crate) use sheet::{Bound, Sheet};
+pub(crate) use sheet::Sheet;
 use std::path::Path;
 use std::time::Duration;
-
-pub use sheet::Row;
+pub(crate) use trimtab_stats::row::Bound;
+use trimtab_stats::row::Row;
 
 /// Parts of the benchmarks; each takes a few minutes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -146,7 +146,7 @@ pub fn run(json: Option<&Path>, parts: &[Part]) -> Result<bool> {
             report::write(file, &(text + "\n"))?;
         }
     }
-    let missed = rows.iter().filter(|row| !row.pass).count();
+    let missed = rows.iter().filter(|row| !row.passes()).count();
     progress.say(&format!("\n{} numbers, {missed} missed", rows.len()));
     Ok(missed == 0)
 }
@@ -163,7 +163,7 @@ fn run_step(progress: &Progress, rig: Result<&Rig, &ScenarioError>, step: &Step)
         progress.say(&format!("  not all could be measured: {why}"));
     }
     let rows: Vec<Row> = sheet.rows().collect();
-    rows.iter().for_each(|row| progress.say(&row.line()));
+    rows.iter().for_each(|row| progress.say(&row.to_string()));
     rows
 }
 
@@ -179,12 +179,12 @@ pub(crate) fn finish(
         progress.say(&format!("  not all could be measured: {why}"));
     }
     let rows: Vec<Row> = sheet.rows().collect();
-    rows.iter().for_each(|row| progress.say(&row.line()));
+    rows.iter().for_each(|row| progress.say(&row.to_string()));
     if let Some(file) = json {
         let text = serde_json::to_string_pretty(&rows).map_err(|e| ScenarioError::Failed(e.to_string()))?;
         report::write(file, &(text + "\n"))?;
     }
-    Ok(rows.iter().all(|row| row.pass))
+    Ok(rows.iter().all(Row::passes))
 }
 
 #[cfg(test)]
@@ -198,7 +198,7 @@ mod tests {
         let progress = Progress::new(Duration::ZERO);
         for step in Part::value_variants().iter().flat_map(|part| part.steps()) {
             let rows = run_step(&progress, Err(&ScenarioError::Failed("no host".to_owned())), &step);
-            assert!(!rows.is_empty() && rows.iter().all(|row| row.value.is_none() && !row.pass));
+            assert!(!rows.is_empty() && rows.iter().all(|row| row.value.is_none() && !row.passes()));
         }
     }
 

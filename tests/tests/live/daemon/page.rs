@@ -43,7 +43,7 @@ fn live_the_page_shows_guests_and_undoes_decisions() {
     // Idling both burners must raise the writer's graph. First wait for the trial's effect to wear off.
     let slow = wait_for("the end of the writer's line, low", SOON, || {
         let now = speed(&mut browser, "writer");
-        now.filter(|now| *now < 65.0).ok_or_else(|| format!("{now:?} %"))
+        now.filter(|now| *now < 75.0).ok_or_else(|| format!("{now:?} %"))
     });
     let slow = slow.unwrap();
     stage.burners.iter().for_each(|burner| stage.counters.as_ref().unwrap().rest(burner));

@@ -37,8 +37,9 @@ fn shows_figures(trimtab: &Trimtab, config: &str) {
     .unwrap();
 }
 
+/// The shortest time-outs are met only on an idle machine.
 #[test]
-fn live_both_ends_of_every_key_leave_figures_and_an_honest_status() {
+fn loaded_both_ends_of_every_key_leave_figures_and_an_honest_status() {
     let stage = stage!();
     let pulse = stage.pulse();
     stage.trickle();

@@ -136,7 +136,7 @@ fn live_a_guest_leaves_by_command_and_comes_back_encrypted_by_the_page() {
     site.host(0).virsh(&[&format!("vcpupin g 0 {} --live", all.trim())]).unwrap();
     let eavesdropper = Eavesdropper::on(site.host(0));
     let text = site.ctl(0, &["evacuate", "--wait"]).unwrap();
-    assert!(text.contains("Every running guest has left"), "{text}");
+    assert!(text.contains("Every guest has left"), "{text}");
     site.ctl(0, &["uncordon"]).unwrap();
     let (at, log) = (site.settled(&guest).unwrap(), site.daemons[0].log());
     assert_eq!((at, log.contains("unencrypted"), eavesdropper.has_read()), (1, true, true), "{log}");

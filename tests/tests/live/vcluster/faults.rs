@@ -131,7 +131,8 @@ fn throttle_download(site: &Site, is_on: bool) -> Result<()> {
         return Ok(());
     }
     let blobs = site.services[1].images().join("blobs");
-    fs::remove_dir_all(&blobs).and_then(|()| fs::create_dir(&blobs)).map_err(Error::io("empty the cache"))?;
+    fs::remove_dir_all(&blobs).map_err(Error::io("empty the cache"))?;
+    site.host(1).give("trimtab-vc", "755", &blobs)?;
     let slow = ["rate", "24mbit", "burst", "64kb", "latency", "50ms"];
     network.exec(&[&["tc", "qdisc", "add", "dev", &peer, "root", "tbf"][..], &slow].concat())?;
     Ok(())
@@ -184,6 +185,7 @@ fn fill_disk(site: &mut Site, _: usize) -> Result<()> {
     let (host, images) = (site.host(1).clone(), site.services[1].images().display().to_string());
     let small = format!("mount -t tmpfs -o size=4m small {images} && mkdir {images}/blobs {images}/names");
     host.exec(&["sh", "-c", &small])?;
+    host.give("trimtab-vc", "755", site.services[1].images())?;
     let output = run_job(site);
     let left = host.exec(&["ls", "-A", &format!("{images}/blobs")])?;
     host.exec(&["umount", "-l", &images])?;

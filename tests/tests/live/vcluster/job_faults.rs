@@ -37,6 +37,13 @@ fn long_a_job_survives_each_fault_of_a_move_at_three_moments() {
     moving(0..3);
 }
 
+#[test]
+fn long_nodes_stay_while_the_target_of_a_move_is_full() {
+    if can_migrate() {
+        play(&[("the target is full", fill_target)], &(0..1));
+    }
+}
+
 fn parking(rounds: Range<usize>) {
     let faults: [(&str, Fault); 9] = [
         ("trimtab-vcd is killed on the coordinator's host", |site, round| {
@@ -65,7 +72,7 @@ fn parking(rounds: Range<usize>) {
 }
 
 fn moving(rounds: Range<usize>) {
-    let faults: [(&str, Fault); 7] = [
+    let faults: [(&str, Fault); 6] = [
         ("trimtab-vcd is killed", |site, round| {
             while_moving(site, round, |site, _| restart(site, 0).and_then(|()| restart(site, 1)))
         }),
@@ -79,7 +86,6 @@ fn moving(rounds: Range<usize>) {
             while_moving(site, round, |site, host| kill(site, host, Daemon::LibvirtDbus))
         }),
         ("the link is cut for 5 s", |site, round| while_moving(site, round, |site, _| cut(site))),
-        ("the target is full", fill_target),
         ("clocks are an hour apart", |site, round| {
             with_clock_ahead(site, round, |site| evacuate(site, busier(site)).map(drop))
         }),

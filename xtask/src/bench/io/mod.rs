@@ -8,7 +8,7 @@ mod figures;
 mod scratch;
 
 use super::hpcc::{build, launcher, launcher_bound, run_timed};
-use super::rows::{Better, Figures, Row, Sample, alternate, outcome};
+use super::rows::{Better, Comparison, Figures, Sample, alternate, outcome};
 use crate::cmd::SignalGuard;
 use crate::{mpi, workspace};
 use anyhow::{Context, Result, bail};
@@ -97,8 +97,8 @@ pub(super) fn run(programs: Programs<'_>, dir: Option<&Path>, pairs: u32) -> Res
             case.pairs.push(both);
         }
     }
-    let rows: Vec<Row> = cases.iter().flat_map(Case::rows).collect();
-    Ok(Row::table(&rows))
+    let rows: Vec<Comparison> = cases.iter().flat_map(Case::rows).collect();
+    Ok(Comparison::table(&rows))
 }
 
 /// The cases for the given programs.
@@ -130,7 +130,7 @@ fn program(named: &Path) -> Result<PathBuf> {
 }
 
 impl Case {
-    fn rows(&self) -> Vec<Row> {
+    fn rows(&self) -> Vec<Comparison> {
         let originals = self.pairs.iter().filter_map(|(original, _)| original.as_ref().ok());
         let (head, names) = match self.kind {
             Kind::Ior(args) => (format!("ior {}", args.join(" ")), vec!["write", "read"]),
@@ -143,7 +143,7 @@ impl Case {
         let row = |name: &str| {
             let samples: Vec<Sample> =
                 self.pairs.iter().map(|(original, trimtab)| Sample::of(name, original, trimtab)).collect();
-            Row::new(&format!("{head} {name} MiB/s"), Better::More, Some(BOUND), &samples)
+            Comparison::new(&format!("{head} {name} MiB/s"), Better::More, Some(BOUND), &samples)
                 .figure(format!("io.{}.{name}", head.replace(' ', "")))
         };
         names.into_iter().map(row).collect()

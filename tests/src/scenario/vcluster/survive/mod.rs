@@ -23,7 +23,7 @@ pub const SOON: Duration = Duration::from_secs(120);
 
 /// Two hosts with room for four vCPUs each, whatever the machine has, and a directory for parked nodes that both see.
 pub fn site() -> Builder {
-    let config = "vcpus_per_cpu = 2.0\ngrace_s = 60\n[quota]\nurgent_nodes = 2\n[park]\ndir = '$WORK/parked'\nat_shutdown = true";
+    let config = "vcpus_per_cpu = 2.0\ngrace_s = 60\nboot_s = 600\n[quota]\nurgent_nodes = 2\n[park]\ndir = '$WORK/parked'\nat_shutdown = true";
     Site::of(2).cpus(&[0, 1]).vcd(Nodes::Guests, config)
 }
 

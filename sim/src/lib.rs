@@ -26,5 +26,5 @@ mod trimtabd;
 pub use guest::{Domain, Guest};
 pub use host::{Disk, Host, Tally};
 pub use network::Network;
-pub use seeds::for_seeds;
+pub use seeds::{SEEDS, Trace, for_seeds};
 pub use state::{Break, Site};

@@ -5,7 +5,6 @@ use crate::host::host_at;
 use crate::machine;
 use crate::state::{PeerRequest, Site, life_of, next_number};
 use core::net::SocketAddr;
-use rand::RngExt;
 use trimtab_policy::cluster::controller::Event;
 use trimtab_policy::cluster::link::{LinkCommand, LinkEvent, Origin, Port, Report};
 use trimtab_policy::units::MonoNs;
@@ -99,9 +98,7 @@ fn send(
 /// Counts a frame, and returns when it arrives, if it does.
 fn arrival(site: &mut Site, from: usize, to: usize, frame: &[u8]) -> Option<MonoNs> {
     site.hosts[from].tally.sent_bytes += frame.len() as u64 + HEADERS;
-    let arrives = site.network.reaches(from, to) && !site.random.random_bool(site.network.loss);
-    let longest_ns = (1 + site.network.delay_ms) * 1_000_000;
-    arrives.then(|| MonoNs(site.agenda.now.0 + site.random.random_range(200_000..longest_ns)))
+    site.network.transit_ns(from, to, &mut site.random).map(|ns| MonoNs(site.agenda.now.0 + ns))
 }
 
 fn report(site: &mut Site, at: MonoNs, to: Life, report: Report) {

@@ -1,5 +1,7 @@
 //! What gets from one host to another, and when.
 
+use rand::RngExt;
+use rand::rngs::StdRng;
 use std::collections::BTreeSet;
 
 /// The network between all hosts.
@@ -33,5 +35,11 @@ impl Network {
     /// Whether there is a way in this direction.
     pub fn reaches(&self, from: usize, to: usize) -> bool {
         !self.cut.contains(&from) && !self.cut.contains(&to) && !self.deaf.contains(&(to, from))
+    }
+
+    /// How long one message takes; `None` if it is lost.
+    pub fn transit_ns(&self, from: usize, to: usize, random: &mut StdRng) -> Option<u64> {
+        let arrives = self.reaches(from, to) && !random.random_bool(self.loss);
+        arrives.then(|| random.random_range(200_000..(1 + self.delay_ms) * 1_000_000))
     }
 }

@@ -5,8 +5,42 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 /// Names the only seed to run. Sites then print all that happens.
 const VARIABLE: &str = "TRIMTAB_SEED";
 
-pub(crate) fn chosen() -> Option<u64> {
+/// The number of seeds that each fault is played with.
+pub const SEEDS: u64 = 200;
+
+/// Defines a test for each fault, which plays it with every seed.
+#[macro_export]
+macro_rules! faults {
+    ($($name:ident: $play:expr;)+) => {$(
+        #[test]
+        fn $name() {
+            $crate::for_seeds(stringify!($name), $crate::SEEDS, $play);
+        }
+    )+};
+}
+
+fn chosen() -> Option<u64> {
     std::env::var(VARIABLE).ok()?.parse().ok()
+}
+
+/// Shows the steps of a run, if its seed has been chosen.
+#[derive(Clone, Copy, Debug)]
+pub struct Trace {
+    pub(crate) is_on: bool,
+}
+
+impl Trace {
+    /// On if `TRIMTAB_SEED` is set.
+    pub fn from_env() -> Self {
+        Self { is_on: chosen().is_some() }
+    }
+
+    /// Prints what a host does, `now_s` into the run.
+    pub fn step(self, now_s: f64, host: usize, text: std::fmt::Arguments<'_>) {
+        if self.is_on {
+            eprintln!("{now_s:9.3} h{host} {:.400}", text.to_string());
+        }
+    }
 }
 
 /// Plays a fault once for each of `count` seeds.

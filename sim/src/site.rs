@@ -42,7 +42,7 @@ impl Site {
             responses: BTreeMap::new(),
             harmed: BTreeSet::new(),
             numbers: 0,
-            is_traced: seeds::chosen().is_some(),
+            trace: seeds::Trace::from_env(),
         };
         let keys = Keys { used: site.random.random(), next: None };
         for (at, host) in site.hosts.iter_mut().enumerate() {

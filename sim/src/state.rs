@@ -3,6 +3,7 @@
 use crate::agenda::{Agenda, Life};
 use crate::host::Host;
 use crate::network::Network;
+use crate::seeds::Trace;
 use rand::rngs::StdRng;
 use std::collections::{BTreeMap, BTreeSet};
 use trimtab_policy::cluster::controller::{Client, Response, Ticket};
@@ -31,7 +32,7 @@ pub struct Site {
     pub(crate) harmed: BTreeSet<GuestId>,
     /// The last number that was given to anything.
     pub(crate) numbers: u32,
-    pub(crate) is_traced: bool,
+    pub(crate) trace: Trace,
 }
 
 pub(crate) fn next_number(site: &mut Site) -> u32 {
@@ -50,9 +51,7 @@ pub(crate) fn wall_of(site: &Site, host: usize) -> UnixMs {
 
 /// Prints a step of a run that is being looked into.
 pub(crate) fn trace(site: &Site, host: usize, text: std::fmt::Arguments<'_>) {
-    if site.is_traced {
-        eprintln!("{:9.3} h{host} {:.400}", site.agenda.now.secs_since(MonoNs(0)), text.to_string());
-    }
+    site.trace.step(site.agenda.now.secs_since(MonoNs(0)), host, text);
 }
 
 /// A fault in the last exchange of a migration, in which the source's libvirtd asks the target's to finish.

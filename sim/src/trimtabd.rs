@@ -211,7 +211,7 @@ fn guest_facts<'a>((id, known): (&GuestId, &'a Known)) -> GuestFacts<'a> {
 /// Gives the controller an event, and carries out its effects.
 fn tell(site: &mut Site, life: Life, event: Event) {
     let (at, wall) = (life.host, wall_of(site, life.host));
-    if site.is_traced
+    if site.trace.is_on
         && !matches!(
             event,
             Event::Link(LinkEvent::Report(_)) | Event::Timeout | Event::Tick(_) | Event::Measured(_)
@@ -248,7 +248,7 @@ fn tell(site: &mut Site, life: Life, event: Event) {
 }
 
 fn carry_out(site: &mut Site, life: Life, effect: Effect) {
-    if site.is_traced && !matches!(effect, Effect::Link(_) | Effect::Migrating(..)) {
+    if site.trace.is_on && !matches!(effect, Effect::Link(_) | Effect::Migrating(..)) {
         trace(site, life.host, format_args!("-> {effect:?}"));
     }
     let Host { daemon: Some(daemon), disk, tally, call_ms, .. } = &mut site.hosts[life.host] else { return };

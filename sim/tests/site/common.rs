@@ -11,8 +11,6 @@ use trimtab_sim::bench::enforcing;
 use trimtab_sim::{Guest, Site};
 use trimtab_stats::row::Row;
 
-/// The number of seeds that each fault is played with.
-pub(crate) const SEEDS: u64 = 200;
 /// The hosts of [`pair`].
 pub(crate) const SOURCE: usize = 0;
 pub(crate) const TARGET: usize = 1;

@@ -41,7 +41,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "trimtab-vc",
         ],
     ),
-    ("trimtab-sim", &["trimtab-policy", "trimtab-stats"]),
+    ("trimtab-sim", &["trimtab-policy", "trimtab-stats", "trimtab-vc"]),
     ("xtask", &["trimtab-stats"]),
 ];
 

@@ -1,0 +1,81 @@
+//! What must stay true (docs/internals/ARCHITECTURE.md). The models call these checks at the moment that could break one.
+
+use crate::state::{Content, HOSTS, Node, Parked, SECRET, State};
+use std::collections::BTreeMap;
+use trimtab_vc::record::{Record, Stage};
+
+/// A node is about to get a qemu.
+pub(crate) fn before_starting(state: &State, node: &Node) {
+    let (name, now_s) = (&node.name, state.now_s());
+    assert!(!node.xml.contains(SECRET), "{now_s:.3} s: the XML of {name} has a secret");
+    let others = state.domains().map(|(_, it)| &it.node).chain(state.memories());
+    for other in others.filter(|it| it.uuid != node.uuid && !state.fates[&it.cluster].is_ending) {
+        assert!(other.address != node.address, "{now_s:.3} s: {name} has the address of {}", other.name);
+    }
+}
+
+/// A node's vCPUs are about to run.
+pub(crate) fn before_running(state: &State, host: usize, node: &Node) {
+    let (name, now_s) = (&node.name, state.now_s());
+    let has_twin = state.domains().any(|(at, it)| at != host && it.node.uuid == node.uuid && it.is_running);
+    assert!(!has_twin, "{now_s:.3} s: {name} runs twice, on h{host} and elsewhere");
+    for (other, parked) in state.parked.values().filter(|(it, _)| it.cluster == node.cluster) {
+        assert!(*parked == Parked::Restored, "{now_s:.3} s: {name} runs before {} is restored", other.name);
+    }
+}
+
+/// libvirt begins to save a node.
+pub(crate) fn before_saving(state: &State, node: &Node) {
+    for (_, other) in state.domains().filter(|(_, it)| it.node.cluster == node.cluster) {
+        let now_s = state.now_s();
+        assert!(!other.is_running, "{now_s:.3} s: {} is saved while {} runs", node.name, other.node.name);
+    }
+}
+
+/// trimtab-vcd has deleted or overwritten a file.
+pub(crate) fn after_deleting(state: &State, content: &Content) {
+    if let Content::Memory(Some(node)) = content {
+        assert!(
+            !state.parked.contains_key(&node.uuid) || state.fates[&node.cluster].is_ending,
+            "{:.3} s: the saved memory of {} is deleted before it runs again",
+            state.now_s(),
+            node.name
+        );
+    }
+}
+
+/// Something has changed. `records` are those of the clusters' coordinators.
+pub(crate) fn after_change(state: &mut State, records: &[Record]) {
+    let (now_s, mut owners) = (state.now_s(), BTreeMap::new());
+    for (at, record) in records.iter().enumerate() {
+        let Record { name, coordinator, stage, why, .. } = record;
+        if *stage >= Stage::Ending {
+            assert!(state.fate(name).may_end, "{now_s:.3} s: {name} ends without a reason to: {why:?}");
+            state.fate(name).is_ending = true;
+            continue;
+        }
+        if let Some(other) = records[..at].iter().find(|it| it.name == *name && it.stage < Stage::Ending) {
+            panic!("{now_s:.3} s: {name} has two coordinators, {coordinator} and {}", other.coordinator);
+        }
+        for (node, address) in record.nodes.iter().filter_map(|it| Some((&it.name, it.address?))) {
+            let other = owners.insert(address, node);
+            assert!(other.is_none(), "{now_s:.3} s: {address} is given twice, to {node} and {other:?}");
+        }
+        if *stage == Stage::Ready && !std::mem::replace(&mut state.fate(name).has_been_ready, true) {
+            let up = state.fate(name).booted;
+            assert!(up == record.nodes.len(), "{now_s:.3} s: {name} is ready with {up} nodes");
+        }
+    }
+}
+
+/// What is left when all clusters have ended; `None` if nothing is.
+pub(crate) fn leftover(state: &State) -> Option<String> {
+    if let Some((host, domain)) = state.domains().next() {
+        return Some(format!("{} on {}", domain.node.name, HOSTS[host]));
+    }
+    let trees = state.hosts.iter().map(|host| &host.files).chain([&state.shared_files]);
+    trees.zip(HOSTS.iter().chain(&["all hosts"])).find_map(|(tree, host)| {
+        let (path, _) = tree.iter().find(|(_, file)| !matches!(file.content, Content::Dir))?;
+        Some(format!("{path} on {host}"))
+    })
+}

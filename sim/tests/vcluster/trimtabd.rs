@@ -1,0 +1,127 @@
+//! trimtabd as trimtab-vcd sees it: it lists the peers, and relays orders over the simulator's network.
+
+use crate::state::{HOSTS, MEMORY_MIB, Question, State, VCPUS};
+use crate::world::Process;
+use async_trait::async_trait;
+use std::net::IpAddr;
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use trimtab_policy::cluster::link::ASK_LIMIT_MS;
+use trimtab_vc::error::{Error, Result};
+use trimtab_vc::order::HostState;
+use trimtab_vc::peers::{Load, Members, Peer, Trimtabd};
+
+/// How long a sender waits for its answer, and an order for its receiver.
+const ASK_LIMIT: Duration = Duration::from_millis(ASK_LIMIT_MS as u64);
+
+fn address(host: usize) -> Option<IpAddr> {
+    Some(IpAddr::from([10, 0, 0, 1 + host as u8]))
+}
+
+/// How long a message takes; `None` if it is lost.
+fn transit(state: &mut State, from: usize, to: usize, message: &[u8]) -> Option<Duration> {
+    let time = state.network.transit_ns(from, to, &mut state.random).map(Duration::from_nanos);
+    state.hits += u32::from(time.is_none_or(|time| time > Duration::from_millis(1)));
+    state.note(from, format_args!("to h{to} in {time:.0?}: {}", String::from_utf8_lossy(message)));
+    time
+}
+
+fn peer(state: &mut State, at: usize) -> Peer {
+    let host = &state.hosts[at];
+    let used = if host.is_crowded { VCPUS } else { host.domains.values().map(|it| it.node.vcpus).sum() };
+    let load = Load {
+        cpus: VCPUS.into(),
+        cpus_wanted: used.into(),
+        memory_mib: MEMORY_MIB,
+        memory_free_mib: MEMORY_MIB,
+    };
+    let load = (host.admission == HostState::Open && !host.is_off).then_some(load);
+    state.hits += u32::from(host.is_crowded);
+    Peer { id: at.to_string(), name: HOSTS[at].to_owned(), address: address(at), load }
+}
+
+#[async_trait]
+impl Trimtabd for Process {
+    async fn host_state(&self) -> Option<HostState> {
+        Some(self.world.lock().hosts[self.host].admission)
+    }
+
+    async fn members(&self) -> Option<Members> {
+        let mut state = self.step()?;
+        let peers = (0..HOSTS.len()).filter(|at| *at != self.host).map(|at| peer(&mut state, at)).collect();
+        Some(Members { address: address(self.host), peers })
+    }
+
+    async fn send(&self, peer: &str, order: &[u8]) -> Result<Vec<u8>> {
+        let (from, to, end) = (self.host, peer.parse().expect("an id"), Instant::now() + ASK_LIMIT);
+        let (reply, replied) = oneshot::channel();
+        if let Some(time) = self.step().and_then(|mut state| transit(&mut state, from, to, order)) {
+            let question = Question { from, order: order.to_vec(), arrived: Instant::now() + time, reply };
+            let world = self.world.clone();
+            // It arrives even if its sender is killed or gives up.
+            tokio::spawn(async move {
+                sleep_until(question.arrived).await;
+                let host = &mut world.lock().hosts[to];
+                host.inbox.extend((!host.is_off).then_some(question));
+                host.has_mail.notify_waiters();
+            });
+        }
+        let answer = async {
+            let (answer, time) = replied.await.ok()?;
+            sleep(time).await;
+            Some(answer)
+        };
+        if let Ok(Some(answer)) = timeout_at(end, answer).await {
+            return Ok(answer);
+        }
+        sleep_until(end).await;
+        Err(Error::Remote("no answer".to_owned()))
+    }
+
+    async fn next_order(&self) -> Option<(u32, Vec<u8>)> {
+        loop {
+            let has_mail = {
+                let mut state = self.step()?;
+                let number = state.steps as u32;
+                let host = &mut state.hosts[self.host];
+                host.inbox.retain(|it| it.arrived.elapsed() <= ASK_LIMIT);
+                if let Some(mut question) = host.inbox.pop_front() {
+                    let order = std::mem::take(&mut question.order);
+                    host.unanswered.insert(number, question);
+                    return Some((number, order));
+                }
+                host.has_mail.clone()
+            };
+            has_mail.notified().await;
+        }
+    }
+
+    async fn answer(&self, number: u32, answer: &[u8]) {
+        if let Some(mut state) = self.step()
+            && let Some(question) = state.hosts[self.host].unanswered.remove(&number)
+            && let Some(time) = transit(&mut state, self.host, question.from, answer)
+        {
+            drop(question.reply.send((answer.to_vec(), time)));
+        }
+    }
+
+    async fn reserve(&self, _: &str, _: f64, _: u64) -> Result<()> {
+        // Other orders may come in between.
+        sleep(Duration::from_millis(1)).await;
+        let is_crowded = self.world.lock().hosts[self.host].is_crowded;
+        if is_crowded { Err(Error::Remote("no room".to_owned())) } else { Ok(()) }
+    }
+
+    async fn release(&self, _: &str) {
+        sleep(Duration::from_millis(1)).await;
+    }
+
+    async fn make_room(&self, _: &str, _: (&str, f64, u64), _: bool) -> Option<u64> {
+        None
+    }
+
+    async fn wake_for(&self, _: f64, _: u64, _: u32) -> bool {
+        false
+    }
+}

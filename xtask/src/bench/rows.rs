@@ -159,12 +159,10 @@ impl Comparison {
 
 impl fmt::Display for Comparison {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let cell = |value: Option<f64>, digits: usize| {
-            value.map_or_else(|| "none".to_owned(), |value| format!("{value:.digits$}"))
-        };
-        let [original, trimtab] = [0, 1].map(|at| cell(self.figures.map(|figures| figures[at]), 4));
-        let [least, greatest] = [0, 2].map(|at| cell(self.ratios.map(|ratios| ratios[at]), 3));
-        write!(f, "{} ({least} to {greatest}; original {original}, trimtab {trimtab})", self.row)?;
+        write!(f, "{}", self.row)?;
+        if let (Some([least, _, greatest]), Some([original, trimtab])) = (self.ratios, self.figures) {
+            write!(f, " ({least:.3} to {greatest:.3}; original {original:.4}, trimtab {trimtab:.4})")?;
+        }
         match &self.why {
             Some(why) => write!(f, " ({why})"),
             None => Ok(()),

@@ -208,10 +208,8 @@ mod tests {
         let rates = |write: f64| Ok(BTreeMap::from([("write".to_owned(), write), ("read".to_owned(), 9.0)]));
         let good = case(Kind::Ior(IOR[1]), vec![(rates(2.0), rates(3.0))]);
         let lines: Vec<String> = good.rows().iter().map(ToString::to_string).collect();
-        assert!(
-            lines[0].starts_with("ior -a POSIX -F -e write MiB/s") && lines[0].ends_with("ok"),
-            "{lines:?}"
-        );
+        assert!(lines[0].starts_with("ior -a POSIX -F -e write MiB/s"), "{lines:?}");
+        assert!(lines[0].ends_with("ok (1.500 to 1.500; original 2.0000, trimtab 3.0000)"), "{lines:?}");
         let bad = case(Kind::Ior(IOR[0]), vec![(rates(2.0), Err("no space".to_owned()))]);
         let lines: Vec<String> = bad.rows().iter().map(ToString::to_string).collect();
         assert!(lines.iter().all(|line| line.ends_with("MISSED (trimtab: no space)")), "{lines:?}");

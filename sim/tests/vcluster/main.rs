@@ -26,7 +26,7 @@ use story::{FIRST, SECOND, SPARE, during};
 const BOTH: &[usize] = &[FIRST, SECOND];
 const ALL: &[usize] = &[FIRST, SECOND, SPARE];
 
-// Reboots during parking, moves and handovers are not listed: trimtab-vcd does not pass them yet.
+// Reboots while nodes are saved, during moves and handovers are not listed: trimtab-vcd does not pass them yet.
 trimtab_sim::faults! {
     start_loss: during(Start, Loss, ALL);
     start_long_partition: during(Start, LongPartition, &[SECOND]);
@@ -44,6 +44,7 @@ trimtab_sim::faults! {
 
     unpark_lost_replies: during(Unpark, LostReplies, &[SECOND]);
     unpark_killed: during(Unpark, Kill, BOTH);
+    unpark_reboot: during(Unpark, Reboot, BOTH);
     unpark_libvirt: during(Unpark, Libvirt, BOTH);
     unpark_full_disk: during(Unpark, FullDisk, BOTH);
     unpark_elsewhere_loss: during(UnparkElsewhere, Loss, ALL);

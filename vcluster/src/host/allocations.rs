@@ -125,9 +125,11 @@ impl Entry {
     }
 
     /// Whether it must be remembered over a reboot: for saved nodes, or for addresses that may be in use elsewhere.
+    /// A restored node has its saved memory until it runs.
     pub(super) fn is_durable(&self) -> bool {
         let may_leave = matches!(self.status.directive.leave, Leave::To(..));
-        self.goal() != Goal::Running || may_leave || self.count(&[NodeState::Away, NodeState::Saved]) > 0
+        let kept = self.count(&[NodeState::Away, NodeState::Saved, NodeState::Paused]);
+        self.goal() != Goal::Running || may_leave || kept > 0
     }
 }
 

@@ -26,7 +26,7 @@ use story::{FIRST, SECOND, SPARE, during};
 const BOTH: &[usize] = &[FIRST, SECOND];
 const ALL: &[usize] = &[FIRST, SECOND, SPARE];
 
-// Reboots while nodes are saved, during moves and handovers are not listed: trimtab-vcd does not pass them yet.
+// Reboots while nodes are saved and during handovers are not listed: trimtab-vcd does not pass them yet.
 trimtab_sim::faults! {
     start_loss: during(Start, Loss, ALL);
     start_long_partition: during(Start, LongPartition, &[SECOND]);
@@ -55,6 +55,7 @@ trimtab_sim::faults! {
 
     move_partition: during(Move, Partition, ALL);
     move_killed: during(Move, Kill, ALL);
+    move_reboot: during(Move, Reboot, &[SECOND, SPARE]);
     move_libvirt: during(Move, Libvirt, &[SECOND, SPARE]);
     move_targets_full: during(Move, NoRoom, ALL);
     move_migrations_fail: during(Move, FailingMigrations, ALL);

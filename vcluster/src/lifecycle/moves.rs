@@ -66,7 +66,9 @@ impl Moves {
             return None;
         }
         let is_evacuating = |host: &String| reports.is(host, HostState::Evacuating);
-        let mut nodes = cluster.record().nodes.iter();
+        // If a node has died during its move, the record learns of that only in the round after the move.
+        let nodes = cluster.record().nodes.iter();
+        let mut nodes = nodes.filter(|it| reports.state(&it.host, &it.name) != Some(NodeState::Down));
         let Some(node) = nodes.find(|it| it.state == NodeState::Up && is_evacuating(&it.host)) else {
             (self.blocked, self.plan, self.refusals) = Default::default();
             return None;

@@ -95,7 +95,13 @@ fn apply_statuses(record: &mut Record, reports: &Reports) {
     // A node that moves is gone from its host before it runs on the next.
     for node in record.nodes.iter_mut().filter(|node| node.moving_to.is_none()) {
         if let Some((state, last_line)) = reported.get(&(&node.host, &node.name)) {
-            (node.state, node.last_line) = (*state, last_line.clone());
+            (node.state, node.last_line) = match (node.state, *state) {
+                // Its host has rebooted, and knows the cluster again only from the next node that was to move there.
+                (NodeState::Up | NodeState::Down, NodeState::Away) => {
+                    (NodeState::Down, "its host has lost it".to_owned())
+                }
+                _ => (*state, last_line.clone()),
+            };
         }
     }
     let percent = reports.statuses.values().map(|status| status.image_percent).min();

@@ -197,6 +197,14 @@ impl Hypervisor for Process {
         self.call(&node.uuid, Call::Restore(node.clone())).await
     }
 
+    async fn is_incomplete(&self, file: &Path) -> Result<bool> {
+        self.query(|state| match state.tree(self.host, text(file)).get(text(file)) {
+            Some(File { content: Content::Memory(node), .. }) => Ok(node.is_none()),
+            _ => Err(failure("the file is missing")),
+        })
+        .await
+    }
+
     async fn set_settings(&self, uuid: &str, xml: &str) -> Result<()> {
         let only = between(xml, "<only>", '<');
         self.call(uuid, Call::Allow(HOSTS.iter().position(|name| Some(*name) == only))).await

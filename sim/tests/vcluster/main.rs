@@ -26,7 +26,7 @@ use story::{FIRST, SECOND, SPARE, during};
 const BOTH: &[usize] = &[FIRST, SECOND];
 const ALL: &[usize] = &[FIRST, SECOND, SPARE];
 
-// Reboots while nodes are saved and during handovers are not listed: trimtab-vcd does not pass them yet.
+// Reboots during handovers are not listed: trimtab-vcd does not pass them yet.
 trimtab_sim::faults! {
     start_loss: during(Start, Loss, ALL);
     start_long_partition: during(Start, LongPartition, &[SECOND]);
@@ -38,6 +38,7 @@ trimtab_sim::faults! {
     park_lost_requests: during(Park, LostRequests, &[SECOND]);
     park_delay: during(Park, Delay, ALL);
     park_killed: during(Park, Kill, BOTH);
+    park_reboot: during(Park, Reboot, BOTH);
     park_libvirt: during(Park, Libvirt, BOTH);
     park_full_disk: during(Park, FullDisk, BOTH);
     shutdown_clocks: during(Shutdown(SECOND), Clocks, ALL);

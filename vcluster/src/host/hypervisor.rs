@@ -34,6 +34,8 @@ pub trait Hypervisor: Send + Sync {
     async fn save(&self, uuid: &str, file: &Path) -> Result<()>;
     /// Restores a saved domain, paused.
     async fn restore(&self, file: &Path) -> Result<()>;
+    /// Whether a file is marked as one whose save has not finished.
+    async fn is_incomplete(&self, file: &Path) -> Result<bool>;
     /// Replaces the settings that trimtabd reads from a domain's metadata.
     async fn set_settings(&self, uuid: &str, xml: &str) -> Result<()>;
     /// A domain's XML.
@@ -116,6 +118,10 @@ impl Queued {
     pub(super) async fn restore(&self, file: &Path) -> Result<()> {
         let _turn = self.copies.acquire().await;
         self.calls.restore(file).await
+    }
+
+    pub(super) async fn is_incomplete(&self, file: &Path) -> Result<bool> {
+        self.short(self.calls.is_incomplete(file)).await
     }
 
     pub(super) async fn set_settings(&self, uuid: &str, xml: &str) -> Result<()> {

@@ -28,6 +28,8 @@ const LIVE: u32 = 1;
 trait Connect {
     #[zbus(name = "DomainCreateXML")]
     fn domain_create_xml(&self, xml: &str, flags: u32) -> zbus::Result<OwnedObjectPath>;
+    #[zbus(name = "DomainSaveImageGetXMLDesc")]
+    fn domain_save_image_get_xml_desc(&self, file: &str, flags: u32) -> zbus::Result<String>;
     fn domain_restore(&self, from: &str, xml: &str, flags: u32) -> zbus::Result<()>;
     fn list_domains(&self, flags: u32) -> zbus::Result<Vec<OwnedObjectPath>>;
     #[zbus(property)]
@@ -102,6 +104,15 @@ impl Hypervisor for LibvirtClient {
 
     async fn restore(&self, file: &Path) -> Result<()> {
         self.connect().await?.domain_restore(&file.to_string_lossy(), "", THEN_PAUSED).await.map_err(describe)
+    }
+
+    async fn is_incomplete(&self, file: &Path) -> Result<bool> {
+        match self.connect().await?.domain_save_image_get_xml_desc(&file.to_string_lossy(), 0).await {
+            Ok(_) => Ok(false),
+            // Only root can read the mark in the file's header, and libvirt-dbus passes on no error codes.
+            Err(why) if why.to_string().contains("save image is incomplete") => Ok(true),
+            Err(why) => Err(describe(why)),
+        }
     }
 
     async fn set_settings(&self, uuid: &str, xml: &str) -> Result<()> {

@@ -128,9 +128,10 @@ impl Host {
                 files.write(&note, cpu.as_bytes(), Write::Plain).context(note.display())?;
                 self.libvirt.save(uuid, &file).await.map(|()| NodeState::Saved)
             }
-            // A save has finished without us. libvirt refuses to restore a file that is incomplete.
+            // A save has finished without us, or a reboot has cut it short. In doubt the node counts as saved.
             (NodeState::Paused, false, _) if file.as_ref().is_ok_and(|file| files.exists(file)) => {
-                Ok(NodeState::Saved)
+                let is_lost = self.libvirt.is_incomplete(&file?).await.unwrap_or(false);
+                Ok(if is_lost { NodeState::Down } else { NodeState::Saved })
             }
             (NodeState::Paused, false, _) => Ok(NodeState::Down),
             // So has a restore, or it is still under way: then this call waits for it.

@@ -68,6 +68,19 @@ pub(crate) fn after_change(state: &mut State, records: &[Record]) {
     }
 }
 
+/// All clusters have ended, and the short leases have expired.
+pub(crate) fn after_ending(state: &State) {
+    assert!(state.domains().next().is_none(), "a node outlives its cluster");
+    for (path, file) in state.hosts.iter().flat_map(|host| &host.files).chain(&state.shared_files) {
+        let is_secret = match &file.content {
+            Content::Dir => false,
+            Content::Bytes(bytes) => String::from_utf8_lossy(bytes).contains(SECRET),
+            Content::Memory(_) => true,
+        };
+        assert!(!is_secret, "the secret in {path} outlives its cluster");
+    }
+}
+
 /// What is left when all clusters have ended; `None` if nothing is.
 pub(crate) fn leftover(state: &State) -> Option<String> {
     if let Some((host, domain)) = state.domains().next() {

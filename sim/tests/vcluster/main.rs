@@ -26,7 +26,6 @@ use story::{FIRST, SECOND, SPARE, during};
 const BOTH: &[usize] = &[FIRST, SECOND];
 const ALL: &[usize] = &[FIRST, SECOND, SPARE];
 
-// Reboots during handovers are not listed: trimtab-vcd does not pass them yet.
 trimtab_sim::faults! {
     start_loss: during(Start, Loss, ALL);
     start_long_partition: during(Start, LongPartition, &[SECOND]);
@@ -65,6 +64,7 @@ trimtab_sim::faults! {
     handover_lost_replies: during(Handover, LostReplies, &[SECOND]);
     handover_delay: during(Handover, Delay, ALL);
     handover_killed: during(Handover, Kill, BOTH);
+    handover_reboot: during(Handover, Reboot, BOTH);
     handover_full_disk: during(Handover, FullDisk, BOTH);
     handover_clocks: during(Handover, Clocks, ALL);
 }

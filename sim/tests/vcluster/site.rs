@@ -199,6 +199,12 @@ impl Site {
             self.end(&name).await;
         }
         self.run_until(SETTLED, &|site| site.leftover().is_none()).await;
+        invariants::after_ending(&self.world.lock());
+        if self.world.lock().is_record_lost && self.leftover().is_some() {
+            // A host cannot know that the nodes which have left it are gone, so it keeps their addresses for the long lease.
+            tokio::time::advance(Duration::from_secs(2 * config().park.limit_s())).await;
+            self.run_until(SETTLED, &|site| site.leftover().is_none()).await;
+        }
         assert_eq!(self.leftover(), None, "it outlives its cluster");
     }
 

@@ -137,6 +137,8 @@ pub(crate) struct State {
     /// How often a fault has made a difference.
     pub hits: u32,
     pub are_migrations_failing: bool,
+    /// A reboot has taken the record of a cluster, so maybe nobody tells its hosts that it has ended.
+    pub is_record_lost: bool,
     /// Tells the test that a file or a domain has changed.
     pub changed: Arc<Notify>,
     /// A task has panicked, which tokio would keep to itself.
@@ -158,6 +160,7 @@ impl State {
             fuse: None,
             hits: 0,
             are_migrations_failing: false,
+            is_record_lost: false,
             changed: Arc::default(),
             panic: None,
             start: Instant::now(),
@@ -234,6 +237,7 @@ impl State {
         let host = &mut self.hosts[at];
         host.is_off = true;
         host.libvirt_tasks.drain(..).for_each(|task| task.abort());
+        self.is_record_lost |= host.files.keys().any(|it| it.starts_with(RUN_DIR) && it.ends_with(".json"));
         host.files.retain(|path, _| !path.starts_with(RUN_DIR));
         host.inbox.clear();
         for (uuid, lost) in std::mem::take(&mut host.domains) {

@@ -120,8 +120,16 @@ impl Entry {
 
     /// Whether it only holds saved nodes, or addresses that are in use elsewhere.
     pub(super) fn is_dormant(&self) -> bool {
-        let is_empty = self.count(&[NodeState::Away, NodeState::Down]) == self.uuids.len();
-        self.goal() != Goal::Running || is_empty && self.is_durable()
+        self.goal() != Goal::Running || self.is_empty() && self.is_durable()
+    }
+
+    /// Whether all its nodes have left or ended.
+    fn is_empty(&self) -> bool {
+        self.count(&[NodeState::Away, NodeState::Down]) == self.uuids.len()
+    }
+
+    fn is_unpolled_for(&self, seconds: u64, now_ms: u64) -> bool {
+        self.polled_ms.saturating_add(seconds.saturating_mul(1000)) <= now_ms
     }
 
     /// Whether it must be remembered over a reboot: for saved nodes, or for addresses that may be in use elsewhere.
@@ -309,11 +317,17 @@ impl Allocations {
         self.all.remove(cluster);
     }
 
+    /// The clusters that have no node here, and whose coordinator has been silent for the short lease.
+    pub(super) fn deserted(&self, now_ms: u64) -> Vec<String> {
+        let is_deserted = |it: &&Entry| it.is_empty() && it.is_unpolled_for(it.allocation.lease_s, now_ms);
+        self.entries().filter(is_deserted).map(|entry| entry.allocation.cluster.clone()).collect()
+    }
+
     /// The clusters whose lease has expired.
     pub(super) fn expired(&self, now_ms: u64) -> Vec<String> {
         let is_late = |entry: &Entry| {
             let lease_s = if entry.is_dormant() { self.long_lease_s } else { entry.allocation.lease_s };
-            !entry.ending && entry.polled_ms.saturating_add(lease_s.saturating_mul(1000)) <= now_ms
+            !entry.ending && entry.is_unpolled_for(lease_s, now_ms)
         };
         self.all.iter().filter(|(_, entry)| is_late(entry)).map(|(cluster, _)| cluster.clone()).collect()
     }

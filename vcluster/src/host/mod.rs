@@ -298,6 +298,7 @@ impl Host {
                 self.end(&cluster).await;
             }
             if second % CLEANUP_INTERVAL_S == 0 {
+                self.delete_unused_keys();
                 self.remove_orphans().await;
                 if let Err(error) = self.machine.images.evict(self.config.cache_gib << 30) {
                     tracing::warn!(%error, "the cache of images could not be cleaned");

@@ -21,6 +21,9 @@ use tokio::time::timeout;
 
 /// How often to retry after an error, and to look at guests whose console is not connected.
 const POLL: Duration = Duration::from_secs(1);
+/// The boot files that are secret.
+const KEY: &str = "key";
+const MUNGE_KEY: &str = "munge.key";
 
 /// The task that accepts a node's console. Dropping it closes the socket, so that no guest of that node can start here.
 pub(super) struct Listener {
@@ -191,6 +194,18 @@ impl Host {
         self.wake(cluster);
     }
 
+    /// Deletes the keys of clusters that may have ended, of which this host only keeps addresses for the long lease.
+    /// A coordinator sends them again before a node comes here.
+    pub(super) fn delete_unused_keys(&self) {
+        let mut allocations = locked(&self.allocations);
+        for cluster in allocations.deserted(self.now_ms()) {
+            allocations.update(&cluster, |entry| entry.status.needs_boot = true);
+            for name in [KEY, MUNGE_KEY] {
+                self.machine.files.delete(&self.machine.dirs.run.join(&cluster).join(name));
+            }
+        }
+    }
+
     /// Starts one guest.
     async fn boot(self: &Arc<Self>, entry: &Entry, index: usize) {
         let (Allocation { cluster, shape, image, nodes, .. }, uuid) =
@@ -305,11 +320,11 @@ fn boot_files(boot_config: &BootConfig, shared: &[PathBuf]) -> Vec<(&'static str
     let text = |text: &String| text.clone().into_bytes();
     let mut files = vec![
         ("hosts", boot_config.hosts.text().into_bytes()),
-        ("key", text(&boot_config.key)),
+        (KEY, text(&boot_config.key)),
         ("authorized_keys", text(&boot_config.authorized_keys)),
     ];
     if let Some(slurm) = &boot_config.slurm {
-        files.extend([("slurmctld", text(&slurm.slurmctld)), ("munge.key", slurm.munge_key.clone())]);
+        files.extend([("slurmctld", text(&slurm.slurmctld)), (MUNGE_KEY, slurm.munge_key.clone())]);
         files.extend(slurm.passwd.iter().map(|line| ("slurm.passwd", text(line))));
     }
     if let Some(user) = &boot_config.user {

@@ -16,7 +16,7 @@ const OLD: usize = 0;
 const NEW: usize = 1;
 const TODAY: &str = env!("CARGO_PKG_VERSION");
 const SOON: Duration = Duration::from_secs(60);
-/// A daemon keeps its knobs when systemd restarts it; these hosts have no systemd. The rule makes a decision without a trial.
+/// A daemon keeps its knobs when systemd restarts it; these hosts have no systemd. The rule turns a knob without a trial.
 const TUNING: &str = "[policy]\non_stop = 'keep'\n[rule.cap]\nguests = 'bare'\ncpu_max = 0.5\n";
 
 /// Waits until `trimtabctl --json` on a host prints something that `is_right`, and returns that.
@@ -108,15 +108,18 @@ fn stop(site: &Site) {
         .unwrap();
 }
 
-/// What an upgrade must keep: the held knobs of `bare`, its rule's first decision, the moves, and the host's place in the cluster.
+/// What an upgrade must keep: the held knobs of `bare`, the journal's first note of its rule, the moves, and the host's place in the cluster.
 fn state(site: &Site) -> Value {
     let guest = until(site, OLD, &["guest", "bare"], |guest| guest["originals"][0]["knob"] == "cpu.quota");
     // The rule takes the shares back.
     let originals = guest["originals"].as_array().unwrap().iter().filter(|it| it["knob"] != "cpu.shares");
     let knobs = Vec::from_iter(originals.map(|it| json!([it["knob"], it["original"], it["set"]])));
     assert_eq!(knobs.len(), 3, "{guest}");
-    let decisions = until(site, OLD, &["decisions"], |decisions| decisions[0].is_object());
-    let first = decisions.as_array().unwrap().last().unwrap();
+    let of_the_rule = |notes: &Value| {
+        let notes = notes.as_array()?.iter().filter(|it| it["text"] == "rule cap holds for bare (always)");
+        notes.min_by_key(|it| it["time"].as_str()).cloned()
+    };
+    let note = of_the_rule(&until(site, OLD, &["notes"], |notes| of_the_rule(notes).is_some()));
     let moves = Vec::from_iter(
         site.daemons[OLD].moves().unwrap().into_iter().map(|it| (it.to_string(), it.id, it.began)),
     );
@@ -125,7 +128,7 @@ fn state(site: &Site) -> Value {
     assert!(metrics.contains("trimtab_cordon_info{reason=\"upgrade\"} 1"), "{metrics}");
     json!({
         "knobs": knobs,
-        "decision": [first["id"], first["time"], first["changes"]],
+        "note": note,
         "moves": moves,
         "member": [peer["id"], peer["address"]],
     })

@@ -150,22 +150,27 @@ fn while_parking(site: &mut Site, round: usize, fault: impl Fn(&mut Site) -> Res
     Ok(())
 }
 
+/// In round 0 the disk is too small from the start. Otherwise it shrinks once its room has been checked.
 fn fill_disk(site: &mut Site, round: usize) -> Result<()> {
     let (host, dir) = (site.host(1), site.work().join("parked/hostb").display().to_string());
-    host.exec(&[
-        "sh",
-        "-c",
-        &format!("mkdir -p {dir} && mount -t tmpfs -o size={} small {dir}", ["64m", "400m", "400m"][round]),
-    ])?;
-    let mut shrink = host.command("sh");
-    // The directory appears just before the check of the free space.
-    shrink.args([
-        "-c",
-        &format!("until [ -d {dir}/job-* ]; do sleep .01; done; sleep .03; mount -o remount,size=20m {dir}"),
-    ]);
-    let mut shrink = shrink.spawn().map_err(Error::io("sh"))?;
-    let parked = site.vc(0, &["park", JOB]).map_err(|why| why.to_string());
-    shrink.wait().map_err(Error::io("wait for sh"))?;
+    let size = if round == 0 { "64m" } else { "400m" };
+    host.exec(&["sh", "-c", &format!("mkdir -p {dir} && mount -t tmpfs -o size={size} small {dir}")])?;
+    // No node can be saved meanwhile. The directory appears just before the check of the free space.
+    host.signal(Daemon::LibvirtDbus, Signal::STOP)?;
+    let parked = std::thread::scope(|scope| {
+        let parking = scope.spawn(|| site.vc(0, &["park", JOB]).map_err(|why| why.to_string()));
+        let is_checked = || match host.exec(&["ls", &dir]) {
+            Ok(names) if names.contains(JOB) || parking.is_finished() => Ok(()),
+            other => Err(format!("{other:?}")),
+        };
+        let checked = wait_for("the check of the disk", SOON, is_checked);
+        sleep(Duration::from_millis(500));
+        let shrunk = host.exec(&["mount", "-o", "remount,size=20m", &dir]);
+        host.signal(Daemon::LibvirtDbus, Signal::CONT)
+            .and(checked)
+            .and(shrunk)
+            .map(|_| parking.join().unwrap())
+    })?;
     let left = host.exec(&["find", &dir, "-type", "f"])?;
     host.exec(&["umount", &dir])?;
     match parked {

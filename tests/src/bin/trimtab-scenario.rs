@@ -10,7 +10,7 @@ use trimtab_tests::scenario::{
     vcluster,
 };
 use trimtab_tests::site::containers;
-use trimtab_tests::{Testbed, testbed};
+use trimtab_tests::{Testbed, released, testbed};
 
 /// Scenarios on a private, real libvirt host.
 #[derive(Parser)]
@@ -106,6 +106,9 @@ enum Command {
         #[arg(long)]
         hollow: bool,
     },
+    /// Build the programs of release 0.1.0 (used by `cargo xtask test`)
+    #[command(hide = true)]
+    Released,
     /// Flood a host with unauthenticated frames (used by `cluster`)
     #[command(hide = true)]
     Stranger {
@@ -150,6 +153,10 @@ fn main() -> ExitCode {
     if let Command::Nodes { hollow } = &cli.command {
         return containers::serve(*hollow).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
     }
+    if let Command::Released = &cli.command {
+        let built = released::programs().inspect_err(|error| eprintln!("error: {error}"));
+        return built.map_or(ExitCode::FAILURE, |_| ExitCode::SUCCESS);
+    }
     if let Err(missing) = Testbed::available() {
         eprintln!("error: {missing}");
         return ExitCode::from(2);
@@ -178,7 +185,9 @@ fn main() -> ExitCode {
         Command::HealthCost { json } => machines::health::cost(json.as_deref()),
         Command::Moves { json } => moved::moves(json.as_deref()),
         Command::Disks { json, first } => disks::random::bench((*first).into(), json.as_deref()),
-        Command::Stranger { .. } | Command::Finish { .. } | Command::Nodes { .. } => Ok(true),
+        Command::Stranger { .. } | Command::Finish { .. } | Command::Nodes { .. } | Command::Released => {
+            Ok(true)
+        }
         Command::Bench { json, part } => bench::run(json.as_deref(), part),
     };
     testbed::interrupt::wait_if_interrupted();

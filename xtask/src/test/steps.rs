@@ -77,6 +77,9 @@ pub(super) fn tests(args: &Args) -> Vec<Step> {
         Args { long: true, .. } => &[Lane::Long],
         _ => &[Lane::Quiet, Lane::Loaded],
     };
+    if args.all && lanes.contains(&Lane::Quiet) {
+        steps.push(released_programs());
+    }
     for &lane in lanes {
         let mut command = lane.command(&workspace::ALL_CRATES);
         command.args(&args.filter).args(if args.is_short() { &SHORT[..] } else { &[] });
@@ -124,6 +127,13 @@ fn programs() -> Step {
     // Including an example enables the same dependency features as the tests use.
     command.args(["--bins", "--example", "sample_cost"]);
     Step::Run { name: "build of the programs".into(), kind: Kind::Build, command }
+}
+
+/// The test that needs them would build them itself, but a compiler takes the CPUs from the guests of the tests beside it.
+fn released_programs() -> Step {
+    let mut command = Command::new(workspace::target_dir().join("debug/trimtab-scenario"));
+    command.arg("released");
+    Step::Run { name: "build of release 0.1.0".into(), kind: Kind::Build, command }
 }
 
 /// Unit, property, rule and doc tests.

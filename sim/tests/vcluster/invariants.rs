@@ -2,6 +2,7 @@
 
 use crate::state::{Content, HOSTS, Node, Parked, SECRET, State};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use trimtab_vc::record::{Record, Stage};
 
 /// A node is about to get a qemu.
@@ -19,6 +20,8 @@ pub(crate) fn before_running(state: &State, host: usize, node: &Node) {
     let (name, now_s) = (&node.name, state.now_s());
     let has_twin = state.domains().any(|(at, it)| at != host && it.node.uuid == node.uuid && it.is_running);
     assert!(!has_twin, "{now_s:.3} s: {name} runs twice, on h{host} and elsewhere");
+    let is_saved = state.memories().any(|it| it.uuid == node.uuid);
+    assert!(!is_saved, "{now_s:.3} s: {name} runs, and a reboot could set it back to its saved memory");
     for (other, parked) in state.parked.values().filter(|(it, _)| it.cluster == node.cluster) {
         assert!(*parked == Parked::Restored, "{now_s:.3} s: {name} runs before {} is restored", other.name);
     }
@@ -35,9 +38,11 @@ pub(crate) fn before_saving(state: &State, node: &Node) {
 /// trimtab-vcd has deleted or overwritten a file.
 pub(crate) fn after_deleting(state: &State, content: &Content) {
     if let Content::Memory(Some(node)) = content {
+        let is_restored =
+            |(it, parked): &(Arc<Node>, Parked)| it.cluster != node.cluster || *parked == Parked::Restored;
         assert!(
-            !state.parked.contains_key(&node.uuid) || state.fates[&node.cluster].is_ending,
-            "{:.3} s: the saved memory of {} is deleted before it runs again",
+            state.parked.values().all(is_restored) || state.fates[&node.cluster].is_ending,
+            "{:.3} s: the saved memory of {} is deleted before all nodes are restored",
             state.now_s(),
             node.name
         );

@@ -133,7 +133,7 @@ impl Entry {
     }
 
     /// Whether it must be remembered over a reboot: for saved nodes, or for addresses that may be in use elsewhere.
-    /// A restored node has its saved memory until it runs.
+    /// A restored node has its saved memory until it is resumed.
     pub(super) fn is_durable(&self) -> bool {
         let may_leave = matches!(self.status.directive.leave, Leave::To(..));
         let kept = self.count(&[NodeState::Away, NodeState::Saved, NodeState::Paused]);

@@ -115,11 +115,9 @@ impl Host {
                 self.libvirt.suspend(uuid).await.map(|()| NodeState::Paused)
             }
             (NodeState::Paused, true, Goal::Running) => {
-                self.libvirt.resume(uuid).await?;
-                file.iter()
-                    .flat_map(|file| [cpu_file(file), file.clone()])
-                    .for_each(|file| files.delete(&file));
-                Ok(NodeState::Up)
+                // First, so that no reboot can set back a node that has run.
+                file.iter().for_each(|file| self.delete_memory(file));
+                self.libvirt.resume(uuid).await.map(|()| NodeState::Up)
             }
             (NodeState::Paused, true, Goal::Saved | Goal::Parked) => {
                 let file = file?;
@@ -130,8 +128,12 @@ impl Host {
             }
             // A save has finished without us, or a reboot has cut it short. In doubt the node counts as saved.
             (NodeState::Paused, false, _) if file.as_ref().is_ok_and(|file| files.exists(file)) => {
-                let is_lost = self.libvirt.is_incomplete(&file?).await.unwrap_or(false);
-                Ok(if is_lost { NodeState::Down } else { NodeState::Saved })
+                let file = file?;
+                if !self.libvirt.is_incomplete(&file).await.unwrap_or(false) {
+                    return Ok(NodeState::Saved);
+                }
+                self.delete_memory(&file);
+                Ok(NodeState::Down)
             }
             (NodeState::Paused, false, _) => Ok(NodeState::Down),
             // So has a restore, or it is still under way: then this call waits for it.
@@ -142,6 +144,11 @@ impl Host {
             }
             _ => Ok(state),
         }
+    }
+
+    fn delete_memory(&self, file: &Path) {
+        self.machine.files.delete(file);
+        self.machine.files.delete(&cpu_file(file));
     }
 
     /// Asks the coordinators to park this host's nodes, and waits until they have done so or given up.

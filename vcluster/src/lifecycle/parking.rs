@@ -255,8 +255,9 @@ fn relocation(record: &Record, mut free: BTreeMap<String, Capacity>) -> Result<O
         *free = free.minus(record.shape);
         Some(name.clone())
     };
-    let homeless: Vec<&NodeRecord> =
-        record.nodes.iter().filter(|node| take(Some(&node.host)).is_none()).collect();
+    // A node that is down has no memory to take elsewhere.
+    let saved = record.nodes.iter().filter(|node| node.state != NodeState::Down);
+    let homeless: Vec<&NodeRecord> = saved.filter(|node| take(Some(&node.host)).is_none()).collect();
     let targets = homeless.iter().map(|NodeRecord { name, host, .. }| {
         let details = format!("there is no room for {name} on {host} or elsewhere");
         take(None).map(|target| (name.clone(), target)).ok_or(Error::NoRoom { details, is_final: false })
@@ -333,5 +334,13 @@ mod tests {
         assert_eq!(relocate(&[("a", 0), ("b", 1), ("c", 1)]), Ok(Some("x-1 c".to_owned())));
         assert_eq!(relocate(&[("b", 2)]), Ok(Some("x-1 b".to_owned())));
         assert_eq!(relocate(&[("c", 1)]), Err("there is no room for x-2 on b or elsewhere".to_owned()));
+    }
+
+    #[test]
+    fn a_node_that_is_down_is_not_relocated() {
+        let mut record = record(Stage::Parked);
+        record.nodes[0].state = NodeState::Down;
+        let room = |host: &str| (host.to_owned(), Capacity { vcpus: 1, memory_mib: 999, addresses: 9 });
+        assert_eq!(relocation(&record, ["b", "c"].map(room).into()).unwrap(), None);
     }
 }

@@ -37,7 +37,7 @@ pub trait Files: Send + Sync {
     fn write(&self, path: &Path, bytes: &[u8], how: Write) -> io::Result<()>;
     /// Renames a file.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
-    /// Removes a file.
+    /// Removes a file, which a power cut does not bring back.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
     /// Removes a directory with all that is in it.
     fn remove_dir_all(&self, path: &Path) -> io::Result<()>;
@@ -138,7 +138,8 @@ impl Files for Disk {
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        fs::remove_file(path)
+        fs::remove_file(path)?;
+        File::open(path.parent().unwrap_or(Path::new("/")))?.sync_all()
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {

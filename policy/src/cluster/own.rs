@@ -122,6 +122,11 @@ impl LocalHost {
         self.rest.insert(guest, now.after_ms((rest_s * 1e3) as u64));
     }
 
+    /// Whether the latest snapshot counts this guest.
+    pub(super) fn has(&self, guest: GuestId) -> bool {
+        self.snapshot.guests.iter().any(|it| it.id == guest)
+    }
+
     /// Whether `cluster.mode` allows moves outside an evacuation.
     pub(super) fn may_move_guests(&self) -> bool {
         self.snapshot.may_move_guests

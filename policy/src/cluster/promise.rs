@@ -6,7 +6,7 @@ use super::peer::HostId;
 use super::plan::{self, Guest};
 use super::state::shown_as;
 use super::summary::Summary;
-use crate::units::MonoNs;
+use crate::units::{GuestId, MonoNs};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -103,12 +103,14 @@ pub struct Promises {
     held: BTreeMap<MoveId, Promise>,
     /// The make-room request that this host has committed to.
     kept: Option<(MoveId, Promise)>,
+    /// The promises of guests that have arrived, but are in no measurement of the host yet.
+    arrived: BTreeMap<GuestId, Promise>,
 }
 
 impl Promises {
     /// Creates the empty state at daemon start.
     pub fn new(now: MonoNs) -> Self {
-        Self { not_before: expiry(now), held: BTreeMap::new(), kept: None }
+        Self { not_before: expiry(now), held: BTreeMap::new(), kept: None, arrived: BTreeMap::new() }
     }
 
     /// Answers a request. `host` is the local summary without any promises.
@@ -184,7 +186,7 @@ impl Promises {
     /// The summary with promised room counted as used, but not the room set aside by [`Promises::keep`].
     pub fn with_incoming(&self, host: &Summary) -> Summary {
         let mut host = host.clone();
-        self.held.values().for_each(|promise| host.add_guest(&promise.needs.guest));
+        self.held.values().chain(self.arrived.values()).for_each(|it| host.add_guest(&it.needs.guest));
         host
     }
 
@@ -212,16 +214,29 @@ impl Promises {
         self.held.remove(&id)
     }
 
+    /// Ends the promise of a move that has succeeded, and returns it. Its room stays taken until [`Promises::drop_measured`] says so.
+    pub(super) fn mark_arrived(&mut self, now: MonoNs, id: MoveId, guest: GuestId) -> Option<Promise> {
+        let promise = self.end(id)?;
+        self.arrived.insert(guest, Promise { until: Some(expiry(now)), ..promise.clone() });
+        Some(promise)
+    }
+
+    /// Frees the room of the arrived guests that the host's own summary counts by now.
+    pub(super) fn drop_measured(&mut self, is_measured: impl Fn(GuestId) -> bool) {
+        self.arrived.retain(|guest, _| !is_measured(*guest));
+    }
+
     /// Drops expired promises.
     pub fn expire(&mut self, now: MonoNs) {
         let holds = |promise: &Promise| promise.until.is_none_or(|until| until > now);
         self.held.retain(|_, promise| holds(promise));
+        self.arrived.retain(|_, promise| holds(promise));
         self.kept.take_if(|(_, promise)| !holds(promise));
     }
 
     /// Whether nothing is promised.
     pub fn is_empty(&self) -> bool {
-        self.held.is_empty() && self.kept.is_none()
+        self.held.is_empty() && self.kept.is_none() && self.arrived.is_empty()
     }
 }
 

@@ -1,11 +1,14 @@
 //! Room is promised once, and forgotten when nobody wants it any more.
 
 use proptest::prelude::*;
-use trimtab_policy::cluster::peer::HostId;
+use trimtab_policy::cluster::node::{Node, Setup};
+use trimtab_policy::cluster::own::{GuestSnapshot, HostSnapshot};
+use trimtab_policy::cluster::peer::{HostId, Peer};
 use trimtab_policy::cluster::plan::{Constraints, Guest, Host};
 use trimtab_policy::cluster::promise::{Answer, MoveId, Needs, Promises, Question};
 use trimtab_policy::cluster::summary::Summary;
-use trimtab_policy::units::MonoNs;
+use trimtab_policy::cluster::wire::Keys;
+use trimtab_policy::units::{GuestId, MonoNs};
 
 const TOTAL_MIB: u64 = 1000;
 const NO_MEMORY: &str = "not enough memory (0.5 GiB asked for, 0.5 of 1.0 GiB promised, a tenth stays free; 0.2 GiB more would do, or \
@@ -54,6 +57,35 @@ fn the_same_question_gets_the_same_answer_until_the_promise_ends() {
     assert!(promises.with(&host).labels.len() == 1 && !promises.is_empty());
     promises.expire(at(36));
     assert!(promises.is_empty());
+}
+
+#[test]
+fn the_room_of_a_guest_that_has_arrived_stays_taken_until_it_is_measured() {
+    let own = Peer { host: HostId(0), boot: 1, rejoins: 0, address: ([10, 0, 0, 1], 7246).into() };
+    let (name, keys, known) = ("b".to_owned(), Keys::new(&[7; 32], None), [].into());
+    let mut node = Node::new(at(0), Setup { own, name, keys, known, window_s: 300.0, seed: [1; 32] });
+    let empty = HostSnapshot { cores: Some(64.0), memory: host().memory, ..HostSnapshot::default() };
+    node.observe(at(10), empty.clone());
+    assert_eq!(node.promise(at(10), reserve(1, 500, true)), Answer::Promised(id(1)));
+    let guest = GuestId([1; 16]);
+    node.end_incoming(at(11), id(1), Some(guest));
+    node.promise(at(11), Question::Release(id(1)));
+    node.observe(at(11), empty.clone());
+    assert_eq!(node.promise(at(11), reserve(2, 500, true)), Answer::Refused(id(2), NO_MEMORY.to_owned()));
+
+    let arrived = GuestSnapshot {
+        id: guest,
+        name: "1".to_owned(),
+        memory_mib: 500,
+        used_mib: None,
+        disks_mib: 0,
+        rules: Constraints::default(),
+        run_s: 0.0,
+        wait_s: 0.0,
+        moved_by_other: false,
+    };
+    node.observe(at(12), HostSnapshot { guests: vec![arrived], ..empty });
+    assert_eq!(node.summary().memory, host().memory, "from now on the measurement counts it");
 }
 
 #[test]

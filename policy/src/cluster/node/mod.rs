@@ -226,6 +226,7 @@ impl Node {
             self.plan_soon(now);
         }
         self.planner.own.observe(now, snapshot);
+        self.planner.promises.drop_measured(|guest| self.planner.own.has(guest));
         self.planner.promises.expire(now);
         self.planner.refresh_summary(&self.gossip);
         if self.planner.summary.differs(&self.gossip.announced) {
@@ -251,8 +252,9 @@ impl Node {
     /// Ends an incoming move. `arrived` names the guest if it now runs here.
     pub fn end_incoming(&mut self, now: MonoNs, id: MoveId, arrived: Option<GuestId>) {
         let Some(guest) = arrived else { return self.planner.promises.mark_failed(now, id) };
-        if let Some(promise) = self.planner.promises.end(id) {
+        if let Some(promise) = self.planner.promises.mark_arrived(now, id, guest) {
             self.planner.own.arrive(now, guest, promise.needs.guest.cores, now.secs_since(promise.since));
+            self.planner.promises.drop_measured(|guest| self.planner.own.has(guest));
         }
     }
 

@@ -309,7 +309,7 @@ fn start<H: Hypervisor>(work: Work, parts: &mut Parts<H>, events: &mpsc::Unbound
         }
         Work::Call(ticket, call) => parts.moves.mover.start(ticket, call),
         Work::Withdraw(ticket) => parts.moves.mover.withdraw(ticket),
-        // The receiver lives until the process exits.
+        // The receiver outlives the event loop.
         Work::SaveMember(member, done) => drop(parts.cluster.files.send((member, done))),
         Work::Machine(job) => drop(parts.machine.jobs.send(job)),
         // Handled in `run`, which has the loop's state.
@@ -410,6 +410,7 @@ async fn stop<H: Hypervisor>(
                         | Work::Call(..)
                         | Work::Withdraw(_)
                         | Work::RecordMove(..)
+                        | Work::SaveMember(..)
                 ) {
                     start(item, &mut parts, &events);
                 }

@@ -36,6 +36,8 @@ const REQUESTS: usize = 64;
 const RECENT_DECISIONS: u32 = 100;
 /// Number of earlier kept decisions loaded so that `restore` can close them; far more than are ever in effect at once.
 const KEPT_DECISIONS: u32 = 1000;
+/// How long a stopping daemon waits for its disk. With the time for its knobs that is less than `TimeoutStopSec=`.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Directories of this daemon.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -115,7 +117,7 @@ pub async fn run_daemon(cli: Cli, config: Config, registry: Registry) -> anyhow:
     let auth = AuthConfig::for_bus(&bus, &config.dbus.group);
     let server = dbus::serve(bus, Handle { requests, view: seen }, auth).await?;
     let (files, states) = mpsc::unbounded_channel();
-    tokio::spawn(save_members(directories.state.clone(), states));
+    let saving = tokio::spawn(save_members(directories.state.clone(), states));
     let (moved, moves) = mpsc::unbounded_channel();
     let parts = Parts {
         moves: MoveParts { mover: Mover::new(hypervisor.clone(), inspector, moved), events: moves },
@@ -129,6 +131,10 @@ pub async fn run_daemon(cli: Cli, config: Config, registry: Registry) -> anyhow:
         reload: reload(cli, config),
     };
     let result = run(control, parts).await;
+    // The queue has closed with `parts`; what is in it must still reach the disk.
+    if tokio::time::timeout(SAVE_TIMEOUT, saving).await.is_err() {
+        tracing::error!("this host's state in the cluster is not saved: the disk does not answer");
+    }
     server.close().await;
     result.context("cannot handle signals")
 }

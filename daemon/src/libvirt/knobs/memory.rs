@@ -44,8 +44,8 @@ impl KnobIo for MemoryIo {
             let wanted = wanted.ok_or_else(|| refused(format!("{knob} takes KiB, not {value}")))?;
             let was = read_current_kib(guest).await?;
             if wanted == was {
-                // An earlier request may have completed after we stopped waiting for it.
-                return Ok(());
+                // The target may still be lower: a driver that is unloaded empties the balloon, and fills it when it is loaded again.
+                return set(guest, wanted).await;
             }
             if wanted > was {
                 if set_and_wait(guest, was, wanted, DEFLATE_TIMEOUT).await? == was {

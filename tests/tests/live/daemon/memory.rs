@@ -33,8 +33,11 @@ fn lends_until_it_needs(before: fn(&Guest), after: fn(&Guest)) {
     before(&guest);
     promise_eq!(guest.shell(BURST).unwrap(), "0\n", "a process did not get its memory");
     after(&guest);
-    until(&guest, "all of it back", |mib| mib >= MIB - 1).map_err(Error::broken).unwrap();
-    guest.wait_ticks(2).unwrap();
+    // Twice, because a balloon whose target has stayed low takes a moment to fill again.
+    for _ in 0..2 {
+        until(&guest, "all of it back", |mib| mib >= MIB - 1).map_err(Error::broken).unwrap();
+        guest.wait_ticks(3).unwrap();
+    }
     // The daemon must also recognise that all memory is back.
     trimtab.restore().unwrap();
     trimtab.stop().unwrap();
@@ -71,7 +74,7 @@ fn live_a_guest_that_lends_memory_reboots() {
 #[test]
 fn live_a_guest_that_lends_memory_loses_its_balloon_driver() {
     let load = |guest: &Guest| {
-        // The reloaded driver may inflate at once to the previous target.
+        // Time for the daemon to see the empty balloon. The reloaded driver inflates to whatever target it finds.
         std::thread::sleep(Duration::from_secs(5));
         guest.shell("insmod /mod/virtio_balloon.ko").unwrap();
     };

@@ -1,6 +1,6 @@
 //! A Slurm with only virtual nodes (`slurm-conf --alone`), and how soon its jobs start.
 
-use super::{Result, SMALL, ScenarioError, stdout_of};
+use super::{Result, ScenarioError, stdout_of};
 use crate::scenario::bench::{Bound, Sheet};
 use crate::scenario::progress::Progress;
 use crate::site::containers::set_fault;
@@ -109,7 +109,9 @@ impl Slurm {
     /// Starts a site whose nodes are containers, brings the image to its second host, and starts Slurm.
     pub fn with_containers() -> Result<Self> {
         let site = Site::of(2).vcd(Nodes::Containers, CONFIG).start()?;
-        site.vc(0, &[&SMALL[..], &["hostname"]].concat())?;
+        // Without a job: the mpirun of Open MPI 5.0 now and then never ends if its ranks end at once.
+        site.vc(0, &["up", "first", "-n", "2", "--mem", "128M"])?;
+        site.vc(0, &["down", "first"])?;
         Self::start(site)
     }
 

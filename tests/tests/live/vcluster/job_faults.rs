@@ -56,10 +56,12 @@ fn parking(rounds: Range<usize>) {
             while_parking(site, round, |site| Ok(site.restart_daemon(round % 2)?))
         }),
         ("libvirtd is killed", |site, round| {
-            while_parking(site, round, |site| kill(site, 1, Daemon::Libvirtd))
+            let host = busier(site);
+            while_parking(site, round, |site| kill(site, host, Daemon::Libvirtd))
         }),
         ("libvirt-dbus is killed", |site, round| {
-            while_parking(site, round, |site| kill(site, 1, Daemon::LibvirtDbus))
+            let host = busier(site);
+            while_parking(site, round, |site| kill(site, host, Daemon::LibvirtDbus))
         }),
         ("the disk is too small, or fills up while a node is saved", fill_disk),
         ("a host reboots while the job is parked there", reboot),
@@ -152,7 +154,9 @@ fn while_parking(site: &mut Site, round: usize, fault: impl Fn(&mut Site) -> Res
 
 /// In round 0 the disk is too small from the start. Otherwise it shrinks once its room has been checked.
 fn fill_disk(site: &mut Site, round: usize) -> Result<()> {
-    let (host, dir) = (site.host(1), site.work().join("parked/hostb").display().to_string());
+    // On a busy machine a host may have declined its node when the job came back.
+    let host = site.host(busier(site));
+    let dir = site.work().join("parked").join(host.name()).display().to_string();
     let size = if round == 0 { "64m" } else { "400m" };
     host.exec(&["sh", "-c", &format!("mkdir -p {dir} && mount -t tmpfs -o size={size} small {dir}")])?;
     // No node can be saved meanwhile. The directory appears just before the check of the free space.

@@ -78,7 +78,9 @@ fn live_a_job_runs_and_nothing_is_left() {
     let hosts = Site::of(2)
         .each(|host| host.polkit = false)
         .users(&format!("u alice {ALICE} - / /bin/sh\nm alice trimtab-vc"));
-    let site = live!(can_run_with("mpicc.openmpi"), hosts.vcd(Nodes::Guests, "shared = ['$WORK/shared']"));
+    // Beside other tests, two emulated nodes on one host need more than the default time to boot.
+    let config = "boot_s = 600\nshared = ['$WORK/shared']";
+    let site = live!(can_run_with("mpicc.openmpi"), hosts.vcd(Nodes::Guests, config));
     let shared = site.work().join("shared");
     let hello = shared.join("hello");
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/guest/hello.c");

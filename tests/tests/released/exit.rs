@@ -2,6 +2,8 @@
 
 use crate::bus::{Bus, Running, VCLUSTER_TOML};
 use crate::lists::{parsed, released, restore_dump};
+use trimtab_tests::outcome::skip;
+use trimtab_tests::trimtab::program;
 
 #[test]
 fn programs_exit_as_they_did() {
@@ -15,6 +17,10 @@ fn programs_exit_as_they_did() {
     restore_dump("c00ea48/lab.sql", &bus.dir().join("trimtab-lab.sqlite"));
     for line in released("exit-statuses.txt").1.lines() {
         let (status, command) = line.split_once(' ').unwrap();
+        if command.starts_with("trimtab-bench") && program("trimtab-bench").is_err() {
+            skip(&"trimtab-bench is not built");
+            continue;
+        }
         let output = bus.run(command);
         assert_eq!(output.status.code(), Some(status.parse().unwrap()), "{command}: {output:?}");
     }

@@ -179,7 +179,7 @@ fn live_knobs_are_turned_undone_and_given_up_to_the_admin() {
         for (knob, from, to, _) in &steps {
             assert_eq!(turn(&actuator, a, *knob, to, from).await, Outcome::Done, "{knob}");
         }
-        assert_eq!(libvirt.knobs(id(a)).await.unwrap(), before);
+        trimtab_tests::promise_eq!(libvirt.knobs(id(a)).await.unwrap(), before);
         wait(&libvirt, |e| *e == LibvirtEvent::Tunable(id(a))).await;
 
         // A manual change is detected and not overwritten.

@@ -58,6 +58,6 @@ fn live_a_migrating_guest_is_not_tuned() {
     assert_eq!(allowed(&a, "CPU 0/"), "0");
     let out = command(&to, &Start::mode("enforce")).unwrap().arg("--restore").output().unwrap();
     assert!(out.status.success(), "{out:?}");
-    assert_eq!(allowed(&a, "CPU 0/"), allowed(&a, "CPU 1/"));
+    trimtab_tests::promise_eq!(allowed(&a, "CPU 0/"), allowed(&a, "CPU 1/"));
     a.wait_ticks(1).unwrap();
 }

@@ -1,6 +1,6 @@
 //! The `Hypervisor` implementation for libvirt-dbus.
 //!
-//! How libvirt 9.0 behaves when a qemu hangs (checked with SIGSTOP in `tests/tests/live_libvirt.rs`):
+//! How libvirt 9.0 behaves when a qemu hangs (checked with SIGSTOP in `tests/tests/live/libvirt/`):
 //! - The first call to its monitor blocks, holding the domain's job lock and a libvirt-dbus thread. Other calls that need the lock
 //!   hold a thread for 30 s and then fail.
 //! - `GetAllDomainStats` visits domains one by one, so the first one blocks too. NOWAIT only skips domains that are already locked.

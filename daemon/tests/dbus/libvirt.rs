@@ -1,5 +1,5 @@
 //! The libvirt client against a stand-in for libvirt-dbus on a real bus: calls that are never answered, and floods of
-//! signals. What libvirt itself does is tested on the real one (tests/tests/live_libvirt.rs).
+//! signals. What libvirt itself does is tested on the real one (tests/tests/live/libvirt/).
 
 use crate::bus::PrivateBus;
 use std::collections::{BTreeMap, BTreeSet, HashMap};

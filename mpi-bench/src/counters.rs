@@ -5,12 +5,14 @@ use std::time::Instant;
 
 use perf_event::events::{Cache, CacheId, CacheOp, CacheResult, Hardware, Raw, Software};
 use perf_event::{Builder, CountAndTime, Counter};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
 
 use crate::host;
+use crate::spec::Variant;
 
 /// One rank's counter deltas over a kernel run. Steal time covers the whole node.
-#[derive(Debug, Clone, Default, Serialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub struct Delta {
     /// Wall-clock seconds from set-up to report.
@@ -48,6 +50,32 @@ pub struct Delta {
     /// perf: last-level cache misses.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub llc_misses: Option<u64>,
+}
+
+/// All ranks' deltas over one kernel run: an entry of the JSON's `meta.counters`.
+#[derive(Debug, Clone, Serialize)]
+pub struct OfKernel {
+    name: &'static str,
+    variant: Variant,
+    sum_over_ranks: Map<String, Value>,
+    ranks: Vec<Delta>,
+}
+
+impl OfKernel {
+    /// Sums the counters. One that a rank lacks has no sum.
+    #[must_use]
+    pub fn new(name: &'static str, variant: Variant, ranks: Vec<Delta>) -> Self {
+        let mut deltas = ranks.iter().map(|delta| json!(delta));
+        let mut sums = deltas.next().and_then(|first| first.as_object().cloned()).unwrap_or_default();
+        sums.values_mut().for_each(|sum| *sum = json!(sum.as_f64()));
+        for delta in deltas {
+            sums.retain(|key, sum| {
+                *sum = json!(sum.as_f64().zip(delta[key].as_f64()).map(|(sum, more)| sum + more));
+                !sum.is_null()
+            });
+        }
+        Self { name, variant, sum_over_ranks: sums, ranks }
+    }
 }
 
 /// A set of running counters.

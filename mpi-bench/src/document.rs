@@ -6,15 +6,16 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::counters::OfKernel;
 use crate::error::{Error, Result};
 use crate::output;
 use crate::result::Row;
 
 /// The JSON document.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Document {
+pub struct Document<Meta = BTreeMap<String, Value>> {
     /// Metadata for reproducing and interpreting the results.
-    pub meta: BTreeMap<String, Value>,
+    pub meta: Meta,
     /// One entry per metric.
     pub results: Vec<Row>,
 }
@@ -25,9 +26,23 @@ impl Document {
     /// # Errors
     /// As [`output::write`].
     pub fn write(&self, path: &Path) -> Result<()> {
-        let text =
-            serde_json::to_string_pretty(self).map_err(|e| Error::Environment(format!("JSON: {e}")))?;
-        output::write(path, &(text + "\n"))
+        output::write_json(path, self)
+    }
+
+    /// Writes the document with `meta.counters`. They are most of a large run's file, and as a [`Value`] would take ten
+    /// times the memory.
+    ///
+    /// # Errors
+    /// As [`output::write`].
+    pub fn write_with_counters(self, path: &Path, counters: &[OfKernel]) -> Result<()> {
+        #[derive(Serialize)]
+        struct Meta<'a> {
+            #[serde(flatten)]
+            others: BTreeMap<String, Value>,
+            counters: &'a [OfKernel],
+        }
+        let Self { meta: others, results } = self;
+        output::write_json(path, &Document { meta: Meta { others, counters }, results })
     }
 
     /// Reads a document.

@@ -2,12 +2,13 @@
 //! place, and `-` is stdout.
 
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write as _};
+use std::io::{self, BufWriter, ErrorKind, Write as _};
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, fchown};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{Access, access};
+use serde::Serialize;
 
 use crate::error::{Error, Result};
 use crate::host;
@@ -94,7 +95,7 @@ pub fn write(path: &Path, text: &str) -> Result<()> {
 /// The write fails.
 pub fn write_bytes(path: &Path, bytes: &[u8]) -> Result<()> {
     put(path, bytes, |target, path| match target {
-        Target::File => replace(path, bytes).or_else(|error| match error.kind() {
+        Target::File => replace(path, |file| file.write_all(bytes)).or_else(|error| match error.kind() {
             // The directory is read-only, the owner cannot be kept or the file is a mount point: write in place.
             ErrorKind::PermissionDenied | ErrorKind::ResourceBusy | ErrorKind::ReadOnlyFilesystem
                 if path.exists() =>
@@ -105,6 +106,25 @@ pub fn write_bytes(path: &Path, bytes: &[u8]) -> Result<()> {
         }),
         _ => fs::write(path, bytes),
     })
+}
+
+/// Like [`write`], for indented JSON. A regular file gets it piece by piece, since it grows with the ranks.
+///
+/// # Errors
+/// The write fails.
+pub fn write_json(path: &Path, value: &impl Serialize) -> Result<()> {
+    let fill = |file: &mut File| {
+        let mut out = BufWriter::new(file);
+        serde_json::to_writer_pretty(&mut out, value)?;
+        out.write_all(b"\n").and_then(|()| out.flush())
+    };
+    let at = &resolve(path);
+    if classify(at) == Target::File && replace(at, fill).is_ok() {
+        return Ok(());
+    }
+    // `write` knows what to do about a failure, and about other targets.
+    let text = serde_json::to_string_pretty(value).map_err(|e| Error::Environment(format!("JSON: {e}")))?;
+    write(path, &(text + "\n"))
 }
 
 /// Appends text.
@@ -140,9 +160,9 @@ fn temp_sibling(path: &Path) -> io::Result<(TempPath, File)> {
 }
 
 /// Atomically replaces the file, keeping its owner and permissions.
-fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
+fn replace(path: &Path, fill: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<()> {
     let (part, mut file) = temp_sibling(path)?;
-    file.write_all(bytes)?;
+    fill(&mut file)?;
     if let Ok(old) = path.metadata() {
         fchown(&file, Some(old.uid()), Some(old.gid()))?;
         file.set_permissions(old.permissions())?;

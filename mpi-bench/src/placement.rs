@@ -20,7 +20,8 @@ pub fn shared_cpus(ranks: &[Value]) -> Vec<String> {
 /// Describes the first CPU set that has more ranks confined to it than CPUs.
 fn crowded(ranks: &[BTreeSet<u32>]) -> Option<String> {
     let all: BTreeSet<u32> = ranks.iter().flatten().copied().collect();
-    ranks.iter().chain([&all]).find_map(|cpus| {
+    let mut seen = BTreeSet::new();
+    ranks.iter().chain([&all]).filter(|cpus| seen.insert(*cpus)).find_map(|cpus| {
         let confined = ranks.iter().filter(|other| other.is_subset(cpus)).count();
         let words = if cpus.len() == 1 { "1 CPU".to_owned() } else { format!("{} CPUs", cpus.len()) };
         (confined > cpus.len()).then(|| format!("{confined} ranks on {words}"))

@@ -1,5 +1,7 @@
 //! A team is the set of ranks that run a kernel together: a communicator plus common collectives.
 
+mod gather;
+
 use std::time::Duration;
 
 use mpi::collective::SystemOperation;
@@ -188,7 +190,8 @@ impl Team {
     }
 
     /// Every rank's value, in rank order, on every rank. The values travel as JSON, so one that contains a
-    /// non-finite `f64` is left out. Not for timed regions.
+    /// non-finite `f64` is left out. Not for timed regions. All ranks together hold the square of their number, so
+    /// prefer [`Team::gather_on_root`].
     #[must_use]
     pub fn gather<T: Serialize + DeserializeOwned>(&self, mine: &T) -> Vec<T> {
         let all = self.gather_bytes(&serde_json::to_vec(mine).unwrap_or_default());

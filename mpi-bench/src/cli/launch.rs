@@ -179,7 +179,7 @@ pub(super) fn run_on(world: &Team, selection: &Selection, options: &RunOptions) 
 
 /// Warns if ranks share a CPU: they busy-wait for each other, which distorts the results. Collective.
 fn warn_of_shared_cpus(world: &Team) {
-    let ranks = world.gather(&host::rank_meta(world.rank()));
+    let ranks = world.gather_on_root(&host::rank_meta(world.rank()));
     if world.is_root() {
         for line in placement::shared_cpus(&ranks) {
             say::warn(&format!("warning: ranks share CPUs, which slows them down: {line}"));

@@ -269,7 +269,7 @@ fn run_part(team: &Team, args: &MdtestArgs, options: &Options, details: Option<&
         std::thread::sleep(options.delay);
         let outcome = repeat(team, options, &options.tops(team.index(), iteration))?;
         let mine: Vec<(u64, f64)> = outcome.timings.iter().map(|timing| timing.own).collect();
-        ranks.push(team.gather(&mine));
+        ranks.push(team.gather_on_root(&mine));
         if args.is_set("verbose")? || number(args, "verbosity")?.unwrap_or(0) > 0 {
             say(team, &text::repetition(&outcome));
         }

@@ -116,7 +116,8 @@ impl OsuArgs {
         let (least, most) = self.sizes.unwrap_or_default();
         let most = most.unwrap_or(match program.group {
             Group::Pair | Group::Pairs => LARGEST,
-            Group::Collective => LARGEST_COLLECTIVE.min(COLLECTIVE_MEMORY / ranks as u64),
+            Group::Collective if program.per_rank => LARGEST_COLLECTIVE.min(COLLECTIVE_MEMORY / ranks as u64),
+            Group::Collective => LARGEST_COLLECTIVE,
         });
         let doubled = std::iter::successors(Some(least.unwrap_or(1).max(1)), |size| size.checked_mul(2));
         let sizes = doubled.take_while(|size| *size <= most).filter(|size| *size >= element);
@@ -163,4 +164,26 @@ fn run_on(world: &Team, args: &OsuArgs, program: &Program) -> Result<Exit> {
         |words| say::warn(&words),
     )?;
     Ok(finished.exit)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args as _, Command, FromArgMatches as _};
+
+    use super::OsuArgs;
+
+    #[test]
+    fn many_ranks_shorten_only_the_messages_that_a_buffer_has_one_of_for_each() {
+        let largest = |name: &str, ranks| {
+            let matches = OsuArgs::augment_args(Command::new("osu")).get_matches_from(["osu", name]);
+            let args = OsuArgs::from_arg_matches(&matches).unwrap();
+            args.items(&args.program().unwrap(), ranks).last().unwrap().params["max_bytes"].clone()
+        };
+        for name in ["osu_bcast", "osu_allreduce", "osu_reduce"] {
+            assert_eq!(largest(name, 100_000), "1048576", "{name}");
+        }
+        for name in ["osu_alltoall", "osu_alltoallv", "osu_allgather", "osu_gatherv"] {
+            assert_eq!([512, 513, 100_000].map(|ranks| largest(name, ranks)), ["1048576", "524288", "4096"]);
+        }
+    }
 }

@@ -73,7 +73,7 @@ impl<'a> Report<'a> {
     /// # Errors
     /// The first write error. The remaining files are still written.
     pub(super) fn finish(mut self, world: &Team, finished: &Finished) -> Result<()> {
-        let ranks = world.gather(&host::rank_meta(world.rank()));
+        let ranks = world.gather_on_root(&host::rank_meta(world.rank()));
         // A mistyped parameter must not overwrite earlier results with an empty file.
         let nothing = finished.outcomes.is_empty() && finished.exit == Exit::Usage;
         if !world.is_root() || nothing {
@@ -82,9 +82,9 @@ impl<'a> Report<'a> {
         let meta = &mut self.document.meta;
         meta.remove(UNFINISHED);
         meta.insert("ranks".to_owned(), ranks.into());
-        meta.insert("counters".to_owned(), json!(finished.counters));
         meta.insert("errors".to_owned(), json!(finished.errors));
-        let json = self.options.json.as_deref().map_or(Ok(()), |path| self.document.write(path));
+        let write = |path| self.document.clone().write_with_counters(path, &finished.counters);
+        let json = self.options.json.as_deref().map_or(Ok(()), write);
         let rows = &self.document.results;
         let pictures = self.options.pictures.write(|| charts::of_run(rows), || page::of_run(&self.document));
         let hpcc =

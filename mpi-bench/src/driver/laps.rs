@@ -77,7 +77,7 @@ impl Run<'_> {
         self.phase("a report");
         let (params, facts) = self.describe(active.as_ref());
         let mut outcome = rows::outcome(self.item.entry.spec, self.variant, &params, facts, &laps, &checks);
-        if outcome.verified {
+        if outcome.verified && self.world.is_root() {
             outcome.rendered = (self.item.entry.render)(&outcome.rows);
         }
         Ok(outcome)
@@ -135,12 +135,14 @@ impl Run<'_> {
         self.world.agree(check)
     }
 
-    /// Combines the readings and checks of all ranks. Every rank gets the same result.
+    /// Combines the readings and checks of all ranks. Only rank 0 gets them, but all know whether the check passed.
     fn collect(&self, readings: Vec<Reading>, check: Option<Check>) -> (Vec<Reading>, Check) {
-        let ranks = self.world.gather(&check.map(|check| RankLap { readings, check }));
+        let ranks = self.world.gather_on_root(&check.map(|check| RankLap { readings, check }));
         let (readings, checks): (Vec<_>, Vec<_>) =
             ranks.into_iter().flatten().map(|rank| (rank.readings, rank.check)).unzip();
-        (rows::join_ranks(self.item.entry.spec, readings), rows::join_checks(&checks))
+        let mut check = rows::join_checks(&checks);
+        check.passed = self.world.any(check.passed);
+        (rows::join_ranks(self.item.entry.spec, readings), check)
     }
 
     /// Whether to stop, because a lap failed or the repeat rule is satisfied. Rank 0 decides.
@@ -152,8 +154,7 @@ impl Run<'_> {
 
     /// Parameters and facts of the lowest rank that takes part.
     fn describe(&self, active: Option<&Active<'_>>) -> (Facts, Facts) {
-        let ranks = self.world.gather(&active.map(|a| (a.job.params(), a.job.facts())));
-        ranks.into_iter().flatten().next().unwrap_or_default()
+        self.world.first(active.map(|a| (a.job.params(), a.job.facts())).as_ref()).unwrap_or_default()
     }
 }
 

@@ -9,12 +9,10 @@ mod rows;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use serde_json::{Map, Value, json};
-
 pub use laps::corruption_wanted;
 pub use repeat::Repeat;
 
-use crate::counters::Counters;
+use crate::counters::{Counters, OfKernel};
 use crate::entry::Entry;
 use crate::error::{Error, Exit, Kind, Result};
 use crate::host::memory;
@@ -82,7 +80,7 @@ pub struct Finished {
     /// One per kernel and variant.
     pub outcomes: Vec<Outcome>,
     /// Counter deltas per kernel and variant, for the JSON's meta.
-    pub counters: Vec<Value>,
+    pub counters: Vec<OfKernel>,
     /// The error messages that were reported.
     pub errors: Vec<String>,
     /// Exit code, in order of precedence: [`Exit::Usage`] (an invalid parameter ended the run), [`Exit::Environment`] (a
@@ -194,15 +192,9 @@ fn check_usage(world: &Team, items: &[Item], options: &Options) -> Result<()> {
 }
 
 /// Counter deltas of all ranks for one outcome; `None` on ranks other than 0.
-fn counter_entry(world: &Team, outcome: &Outcome, counters: Counters) -> Option<Value> {
-    let ranks = world.gather(&json!(counters.delta()));
-    world.is_root().then(|| {
-        // A counter that one rank lacks has no sum.
-        let sum = |key: &String| ranks.iter().map(|rank| rank[key].as_f64()).sum::<Option<f64>>();
-        let keys = ranks.first().and_then(Value::as_object).into_iter().flat_map(Map::keys);
-        let sums: Map<String, Value> = keys.filter_map(|key| Some((key.clone(), json!(sum(key)?)))).collect();
-        json!({"name": outcome.spec.name, "variant": outcome.variant, "sum_over_ranks": sums, "ranks": ranks})
-    })
+fn counter_entry(world: &Team, outcome: &Outcome, counters: Counters) -> Option<OfKernel> {
+    let ranks = world.gather_on_root(&counters.delta());
+    world.is_root().then(|| OfKernel::new(outcome.spec.name, outcome.variant, ranks))
 }
 
 /// Builds the kernel's view of the run for this rank's team.

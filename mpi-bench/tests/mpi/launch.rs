@@ -47,6 +47,16 @@ pub(crate) fn mpirun_each_in(ranks: u32, dirs: &Path) -> Command {
     command
 }
 
+/// A launcher command for `nodes` nodes named n0, n1 and so on, of `each` ranks. `script` runs in each rank's shell first,
+/// with `$node` set, and may change the program's arguments. Without root, reports a skip and returns `None`.
+pub(crate) fn mpirun_on_nodes(name: &str, (nodes, each): (u32, u32), script: &str) -> Option<Command> {
+    let mut command = launcher(nodes * each);
+    let node = format!("node=$((${{OMPI_COMM_WORLD_RANK-${{PMI_RANK-$PMIX_RANK}}}} / {each}))");
+    let script = format!("{node}; echo n$node > /proc/sys/kernel/hostname\n{script}\nexec \"$0\" \"$@\"");
+    command.args(["unshare", "--uts", "--mount", "sh", "-ec", &script, PROGRAM]);
+    is_root(name).then(|| without_kill_delay(command))
+}
+
 /// A launcher command for `ranks` ranks that allows oversubscription and root.
 pub(crate) fn launcher(ranks: u32) -> Command {
     let mut command = Command::new(if needs_pmix() { "mpirun.openmpi" } else { OWN });
@@ -118,15 +128,22 @@ pub(crate) fn signal_one_rank(signal: &str, launcher: u32) {
     panic!("no rank found under {launcher}");
 }
 
+/// Whether namespaces can be made. If not, reports that test `name` is skipped.
+fn is_root(name: &str) -> bool {
+    // SAFETY: takes nothing, returns a number.
+    let is_root = unsafe { libc::geteuid() } == 0;
+    if !is_root {
+        assert!(std::env::var_os("TRIMTAB_REQUIRE_LIVE").is_none(), "{name} needs root");
+        // Not eprintln!, which the test harness captures.
+        let _ = writeln!(std::io::stderr(), "SKIPPED {name}: namespaces need root");
+    }
+    is_root
+}
+
 /// Runs a command in a new mount namespace after the shell commands `mounts`. Without root, reports a skip and returns
 /// `None`.
 pub(crate) fn in_namespace(name: &str, mounts: &str, command: &Command) -> Option<Output> {
-    // SAFETY: takes nothing, returns a number.
-    if unsafe { libc::geteuid() } != 0 {
-        assert!(std::env::var_os("TRIMTAB_REQUIRE_LIVE").is_none(), "{name} needs root");
-        // Not eprintln!, which the test harness captures.
-        use std::io::Write;
-        let _ = writeln!(std::io::stderr(), "SKIPPED {name}: mounting needs root");
+    if !is_root(name) {
         return None;
     }
     let mut wrapped = Command::new("unshare");

@@ -5,6 +5,7 @@ mod corruption;
 mod driver;
 mod field;
 mod field_io;
+mod growth;
 mod harm;
 mod hpcc;
 mod hpcc_ranks;

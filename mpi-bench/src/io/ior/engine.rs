@@ -80,7 +80,7 @@ pub struct Engine {
     clock: Clock,
     pool: Pool,
     signature: u64,
-    /// Transfers written by each rank; `None` before the write phase.
+    /// Transfers written by each rank, or one number for all if they agree; `None` before the write phase.
     written: Option<Vec<u64>>,
     /// This rank's seconds in the last phase, with and without open and close.
     own: [f64; 2],
@@ -181,7 +181,8 @@ impl Engine {
         let share = self.work(team, operation, &target, pool, (&walk, limit), pattern);
         let share = team.agree(share)?;
         if operation == Operation::Write {
-            self.written = Some(team.gather(&share.transfers));
+            let even = team.min_u64(share.transfers) == team.max_u64(share.transfers);
+            self.written = Some(if even { vec![share.transfers] } else { team.gather(&share.transfers) });
         }
         let [open, _, begin, end, _, closed] = share.times;
         self.own = [closed - open, end - begin];
@@ -208,7 +209,7 @@ impl Engine {
     fn limit(&self, operation: Operation, walk: &Walk, writer: u64) -> u64 {
         let there = match (&self.written, operation) {
             (Some(written), Operation::Read | Operation::Check) => {
-                usize::try_from(writer).ok().and_then(|w| written.get(w).copied())
+                usize::try_from(writer).ok().and_then(|w| written.get(w).or(written.first()).copied())
             }
             _ => None,
         };

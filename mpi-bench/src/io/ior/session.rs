@@ -77,7 +77,7 @@ pub struct CompletedPhase {
     pub valid: bool,
     /// The page cache label, such as `cold`.
     pub page_cache: String,
-    /// Seconds of each rank, with and without open and close.
+    /// On rank 0, the seconds of each rank, with and without open and close.
     pub ranks: Vec<[f64; 2]>,
     /// Total size of the files; `None` for devices and DUMMY.
     pub file_bytes: Option<u64>,
@@ -132,8 +132,7 @@ pub fn check_targets(team: &Team, options: &Options) -> Result<Option<String>> {
         .collect();
     team.agree(there.iter().try_for_each(|file| check_target(file, options.write)))?;
     let count = team.sum_u64(there.len() as u64);
-    let first = there.first().map_or(&[][..], |file| file.as_os_str().as_bytes());
-    let first = team.gather_bytes(first).into_iter().find(|path| !path.is_empty());
+    let first = team.first(there.first().map(|file| file.as_os_str().as_bytes().to_vec()).as_ref());
     Ok(first.filter(|_| options.write).map(|first| {
         let first = PathBuf::from(OsString::from_vec(first));
         let fate = if options.use_existing || !is_replaceable(&first) { "overwritten" } else { "deleted" };
@@ -361,7 +360,7 @@ impl Session<'_> {
 
     fn add(&mut self, write: bool, phase: Phase, label: &serde_json::Value, file_bytes: Option<u64>) {
         let page_cache = label.as_str().unwrap_or_default().to_owned();
-        let ranks = self.team.gather(&self.engine.own_seconds());
+        let ranks = self.team.gather_on_root(&self.engine.own_seconds());
         let repetition = self.repetition;
         self.done.push(CompletedPhase {
             write,

@@ -1,27 +1,36 @@
-//! Network matrix: throughput between every two ranks, each pair alone or all pairs of a round at the same time, as a heat map
-//! (within a guest, between guests of a host, between hosts, several guests at once).
+//! Network matrix: throughput between ranks, each pair alone or all pairs of a round at the same time, as a heat map
+//! (within a guest, between guests of a host, between hosts, several guests at once). `plan` chooses the pairs.
+
+mod plan;
 
 use std::collections::BTreeMap;
 
-use mpi::traits::CommunicatorCollectives;
-use trimtab_stats::chart::{Chart, Plot};
+use trimtab_stats::chart::Chart;
 
 use crate::error::Result;
-use crate::host;
+use crate::heat_map;
 use crate::kernel::{Check, Facts, Family, Kernel, Lap, Metric, Reading, Spec, Variant, facts, param};
 use crate::mpi_raw::sendrecv;
+use crate::nodes::Nodes;
 use crate::result::Row;
 use crate::setup::{Setup, Size};
 use crate::team::Team;
+use plan::{Between, Schedule};
 
 const BYTES: u64 = 1 << 20;
 const REPETITIONS: usize = 50;
 const REPETITIONS_QUICK: usize = 10;
+/// With more ranks taking part, one pair at a time would take minutes.
+const MOST_ALONE: usize = 32;
 const TAG: i32 = 31;
 
 /// The network matrix kernel.
 pub(super) struct NetMatrix {
-    hosts: Vec<String>,
+    /// The ranks that take part; `None` on the others.
+    ends: Option<Team>,
+    /// On rank 0, each end's rank and host.
+    places: Vec<(usize, String)>,
+    schedule: Schedule,
     bytes: usize,
     repetitions: usize,
     /// All pairs of a round at once.
@@ -31,18 +40,6 @@ pub(super) struct NetMatrix {
     /// The fill byte of the last message received.
     expected: u8,
     wrong: u64,
-}
-
-/// A round-robin schedule (circle method) in which each pair meets once. With an odd count, one rank sits out each
-/// round.
-fn rounds(ranks: usize) -> Vec<Vec<(usize, usize)>> {
-    let even = ranks.next_multiple_of(2);
-    let round = |r: usize| {
-        let place = |k: usize| if k == 0 { 0 } else { 1 + (k - 1 + r) % (even - 1) };
-        let pairs = (0..even / 2).map(|k| (place(k), place(even - 1 - k)));
-        pairs.filter(|&(a, b)| a < ranks && b < ranks).map(|(a, b)| (a.min(b), a.max(b))).collect()
-    };
-    (0..even.saturating_sub(1)).map(round).collect()
 }
 
 /// The fill byte of messages from rank `from` to rank `to`.
@@ -68,7 +65,54 @@ impl NetMatrix {
         let took = mpi::time() - begin;
         self.expected = pattern(other, team.index());
         self.wrong += self.wrong_now();
-        (self.bytes * self.repetitions) as f64 / took
+        self.bytes as f64 * self.repetitions as f64 / took
+    }
+
+    /// Runs all rounds. On the first end, returns the two ends and the rate of every pair, in ascending order.
+    fn measure(&mut self, ends: &Team) -> Result<Lap> {
+        let (me, mut mine) = (ends.index(), Vec::new());
+        let turns = if self.together { 1 } else { self.schedule.turns() };
+        for round in 0..self.schedule.rounds {
+            ends.agree(Ok(()))?;
+            let meeting = self.schedule.meeting(round, me);
+            for turn in 0..turns {
+                if let Some(meeting) = meeting.filter(|meeting| self.together || meeting.turn == turn) {
+                    let (rate, peer) = ([self.exchange(ends, meeting.partner)], meeting.partner as i32);
+                    let mut theirs = [0.0];
+                    sendrecv(ends.comm(), (&rate, peer), (&mut theirs, peer), TAG);
+                    // Both ranks timed the exchange; the slower one saw all of it.
+                    mine.push((me, meeting.partner, rate[0].min(theirs[0]).to_bits()));
+                }
+                if !self.together {
+                    // Waiting ranks sleep, since they may share a host with the pair.
+                    ends.idle_barrier();
+                }
+            }
+        }
+        mine.retain(|(me, partner, _)| me < partner);
+        mine.sort_unstable();
+        let pairs = ends.gather_on_root(&mine).into_iter().flatten();
+        Ok(Lap(pairs.flat_map(|(a, b, rate)| [a as f64, b as f64, f64::from_bits(rate)]).collect()))
+    }
+}
+
+fn between(setup: &Setup<'_>) -> Result<Between> {
+    match setup.get::<String>("between")?.as_deref() {
+        None => Ok(Between::Sample),
+        Some("nodes") => Ok(Between::Nodes),
+        Some("ranks") => Ok(Between::Ranks),
+        Some(other) => Err(setup.invalid("between", other, "must be ranks or nodes")),
+    }
+}
+
+fn rounds(setup: &Setup<'_>) -> Result<usize> {
+    match setup.get::<String>("rounds")?.as_deref() {
+        None => Ok(plan::ROUNDS),
+        Some("all") => Ok(usize::MAX),
+        Some(text) => {
+            let rounds = text.parse().ok().filter(|rounds| *rounds > 0);
+            rounds.ok_or_else(|| setup.invalid("rounds", text, "must be at least 1, or all"))
+        }
     }
 }
 
@@ -76,7 +120,7 @@ impl Kernel for NetMatrix {
     const SPEC: Spec = Spec {
         name: "net-matrix",
         family: Family::Micro,
-        summary: "throughput between every two ranks, both directions at once",
+        summary: "throughput between pairs of ranks, both directions at once",
         source: "rank-pair matrix of inter-VM studies",
         variants: &[Variant::Mpi],
         min_ranks: 2,
@@ -84,7 +128,15 @@ impl Kernel for NetMatrix {
         params: &[
             param("bytes", "message length (default 1MiB)"),
             param("repetitions", "messages each way per pair (default 50, quick 10)"),
-            param("mode", "alone (default): one pair at a time; together: all pairs of a round"),
+            param(
+                "mode",
+                "alone: one pair at a time (default if up to 32 ranks take part); together: a whole round",
+            ),
+            param(
+                "between",
+                "ranks: all; nodes: one rank of each; default: 8 ranks, or one of each node if that is more",
+            ),
+            param("rounds", "partners of each rank, or all (default 7)"),
         ],
     };
 
@@ -99,17 +151,28 @@ impl Kernel for NetMatrix {
             return Err(setup.invalid("bytes", bytes, "must be at most 1 GiB"));
         }
         let together = match setup.get::<String>("mode")?.as_deref() {
-            None | Some("alone") => false,
-            Some("together") => true,
+            None => None,
+            Some("alone") => Some(false),
+            Some("together") => Some(true),
             Some(other) => return Err(setup.invalid("mode", other, "must be alone or together")),
         };
         setup.require_memory("bytes", bytes, 2 * bytes as u64)?;
-        let hosts = setup.team.gather(&host::hostname().unwrap_or_default());
+        let (between, rounds) = (between(setup)?, rounds(setup)?);
+        let (team, nodes) = (setup.team, Nodes::of(setup.team));
+        let is_end = between.includes((nodes.mine.index(), nodes.mine.len()), team.len(), nodes.count);
+        let count = team.sum_u64(is_end.into()) as usize;
+        if count < 2 {
+            return Err(setup.unsupported("are all on one node, so there is no link between nodes"));
+        }
+        let ends = Some(team.split(i32::from(!is_end))).filter(|_| is_end);
+        let ranks = ends.as_ref().map(|ends| ends.gather_on_root(&team.index())).unwrap_or_default();
         Ok(Self {
-            hosts,
+            ends,
+            places: ranks.into_iter().map(|rank| (rank, nodes.name_of(rank).to_owned())).collect(),
+            schedule: Schedule::new(count, rounds),
             bytes,
             repetitions,
-            together,
+            together: together.unwrap_or(count > MOST_ALONE),
             out: vec![0; bytes],
             into: vec![0; bytes],
             expected: 0,
@@ -127,23 +190,11 @@ impl Kernel for NetMatrix {
 
     fn run(&mut self, team: &Team) -> Result<Lap> {
         self.wrong = 0;
-        let me = team.index();
-        let mut row = vec![0.0; team.len()];
-        for round in rounds(team.len()) {
-            team.agree(Ok(()))?;
-            for &(a, b) in &round {
-                if me == a || me == b {
-                    let other = a + b - me;
-                    row[other] = self.exchange(team, other);
-                }
-                if !self.together {
-                    team.barrier();
-                }
-            }
-        }
-        let mut all = vec![0.0; team.len() * team.len()];
-        team.comm().all_gather_into(&row[..], &mut all[..]);
-        Ok(Lap(all))
+        let ends = self.ends.take();
+        let lap = ends.as_ref().map_or(Ok(Lap(Vec::new())), |ends| self.measure(ends));
+        self.ends = ends;
+        team.idle_barrier();
+        team.agree(lap)
     }
 
     fn verify(&mut self, team: &Team) -> Result<Check> {
@@ -151,16 +202,12 @@ impl Kernel for NetMatrix {
     }
 
     fn report(&self, lap: &Lap) -> Vec<Reading> {
-        let ranks = self.hosts.len();
-        let mut pairs = Vec::new();
-        for (a, b) in (0..ranks).flat_map(|a| (a + 1..ranks).map(move |b| (a, b))) {
-            // Both ranks timed the exchange; the slower one saw all of it.
-            let rate = 1e-9 * lap.0[a * ranks + b].min(lap.0[b * ranks + a]);
-            let reading = Reading::new("pair", rate).with("from", a).with("to", b);
-            pairs.push(
-                reading.with("from_host", self.hosts[a].as_str()).with("to_host", self.hosts[b].as_str()),
-            );
-        }
+        let reading = |pair: &[f64]| {
+            let [(from, from_host), (to, to_host)] = [pair[0], pair[1]].map(|end| &self.places[end as usize]);
+            let reading = Reading::new("pair", 1e-9 * pair[2]).with("from", *from).with("to", *to);
+            reading.with("from_host", from_host.as_str()).with("to_host", to_host.as_str())
+        };
+        let mut pairs: Vec<Reading> = lap.0.chunks(3).map(reading).collect();
         let slowest = pairs.iter().map(|p| p.value).fold(f64::INFINITY, f64::min);
         pairs.insert(0, Reading::new("slowest_pair", slowest));
         pairs
@@ -171,7 +218,7 @@ impl Kernel for NetMatrix {
     }
 
     fn charts(rows: &[Row]) -> Vec<Chart> {
-        let mut values: BTreeMap<(u64, u64), f64> = BTreeMap::new();
+        let mut pairs = Vec::new();
         let mut hosts: BTreeMap<u64, &str> = BTreeMap::new();
         for row in rows.iter().filter(|r| r.metric == "pair") {
             let number = |key: &str| row.params.get(key).and_then(serde_json::Value::as_u64);
@@ -179,44 +226,19 @@ impl Kernel for NetMatrix {
             let (Some(from), Some(to), Some(value)) = (number("from"), number("to"), row.value) else {
                 continue;
             };
-            values.extend([((from, to), value), ((to, from), value)]);
+            pairs.push((from, to, value));
             hosts.extend([(from, host("from_host")), (to, host("to_host"))]);
         }
         let several = hosts.values().any(|host| Some(host) != hosts.values().next());
         let row =
             |(rank, host): (&u64, &&str)| if several { format!("{host} {rank}") } else { rank.to_string() };
-        let line = |a: &u64| hosts.keys().map(|b| values.get(&(*a, *b)).copied()).collect();
+        let ends: Vec<_> = hosts.iter().map(|end| (end.0.to_string(), row(end))).collect();
+        let places: BTreeMap<u64, usize> = hosts.keys().copied().zip(0..).collect();
+        let pairs = pairs.iter().map(|(from, to, value)| (places[from], places[to], *value));
         vec![Chart {
             name: "net-matrix".to_owned(),
             title: "Throughput between ranks, each direction".to_owned(),
-            plot: Plot::Grid {
-                value: "GB/s".to_owned(),
-                x: ("rank".to_owned(), hosts.keys().map(ToString::to_string).collect()),
-                y: ("rank".to_owned(), hosts.iter().map(row).collect()),
-                values: hosts.keys().map(line).collect(),
-            },
+            plot: heat_map::of_pairs(("rank", "GB/s"), &ends, pairs, f64::min),
         }]
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use super::rounds;
-
-    #[test]
-    fn everybody_meets_everybody_once_and_nobody_twice_in_a_round() {
-        for ranks in 2..12 {
-            let mut met = BTreeSet::new();
-            for round in rounds(ranks) {
-                let mut busy = BTreeSet::new();
-                for (a, b) in round {
-                    assert!(a < b && busy.insert(a) && busy.insert(b));
-                    assert!(met.insert((a, b)), "{a} and {b} twice");
-                }
-            }
-            assert_eq!(met.len(), ranks * (ranks - 1) / 2, "{ranks} ranks");
-        }
     }
 }

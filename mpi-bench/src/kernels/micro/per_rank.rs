@@ -3,7 +3,6 @@
 use crate::kernel::{Lap, Metric, Reading};
 use crate::result::Row;
 use crate::team::Team;
-use mpi::traits::CommunicatorCollectives;
 use trimtab_stats::chart::{Axis, Bar, Bin, Chart, Group, Plot};
 
 /// The metrics that [`readings`] returns.
@@ -42,13 +41,13 @@ const HEAD: usize = 4;
 const LENGTH: usize = HEAD + BINS;
 
 impl Noise {
-    /// Gathers all ranks' measurements into a lap.
+    /// Gathers all ranks' measurements into rank 0's lap.
     pub(super) fn gather(&self, team: &Team) -> Lap {
         let mut mine = vec![self.percent, self.longest_s, self.per_second, self.cpu];
         mine.extend(self.histogram.iter().map(|&n| n as f64));
-        let mut all = vec![0.0; LENGTH * team.len()];
-        team.comm().all_gather_into(&mine[..], &mut all[..]);
-        Lap(all)
+        // As bits, so that no rank is left out for a NaN.
+        let all = team.gather_on_root(&mine.into_iter().map(f64::to_bits).collect::<Vec<_>>());
+        Lap(all.into_iter().flatten().map(f64::from_bits).collect())
     }
 }
 

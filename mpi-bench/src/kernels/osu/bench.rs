@@ -37,6 +37,8 @@ pub(super) trait Benchmark: 'static {
     const GROUP: Group;
     /// Sizes, counts, memory.
     const REQUIREMENTS: Requirements;
+    /// A buffer holds a message for each rank.
+    const PER_RANK: bool = false;
 
     /// Buffers for the sizes of the plan. Collective over the team.
     fn start(team: &Team, plan: &Plan) -> Result<Box<dyn Bench>>;

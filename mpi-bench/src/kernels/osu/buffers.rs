@@ -3,6 +3,9 @@
 use crate::error::Result;
 use crate::memory::{Array, Pages, Plain};
 
+/// [`pattern`] repeats after this many bytes.
+pub(super) const PERIOD: usize = 128;
+
 /// The byte that `rank` sends at offset `at`. It has seven bits so that the sum of two cannot overflow, which MPI
 /// libraries handle differently (Open MPI 4.1 with AVX saturates).
 pub(super) fn pattern(rank: usize, at: usize) -> u8 {

@@ -12,7 +12,7 @@ use mpi::traits::{CommunicatorCollectives, Root};
 use trimtab_stats::sample;
 
 use super::bench::{Bench, Benchmark, Group, spec};
-use super::buffers::{Buffers, pattern};
+use super::buffers::{Buffers, PERIOD, pattern};
 use super::plan::{COLLECTIVE, Counts, Element, Number, PARAMS, Plan, Requirements, SUM_PARAMS};
 use crate::error::Result;
 use crate::kernel::{Metric, Spec};
@@ -53,10 +53,10 @@ pub(super) fn time(team: &Team, counts: Counts, mut call: impl FnMut()) -> Vec<f
     [means, tails].concat()
 }
 
-/// Counts and displacements of equal blocks, for the `v` collectives.
+/// Counts and displacements of equal blocks, for the `v` collectives; empty for the others.
 pub(super) struct Blocks {
-    counts: Vec<i32>,
-    starts: Vec<i32>,
+    pub(super) counts: Vec<i32>,
+    pub(super) starts: Vec<i32>,
 }
 
 /// One collective of MPI.
@@ -66,8 +66,16 @@ pub(super) trait Operation: 'static {
     const NOTES: &'static [&'static str] = &["Datatype: MPI_CHAR."];
     type Item: Plain + Equivalence + From<u8> + PartialEq;
 
-    /// Messages that the send and the receive buffer hold.
-    fn messages(ranks: usize) -> (usize, usize);
+    /// There is a send buffer.
+    const SENDS: bool = true;
+    /// The call takes [`Blocks`].
+    const COUNTED: bool = false;
+    /// The receive buffer has a message of every rank.
+    const FROM_ALL: bool = false;
+    /// The send buffer has a message for every rank.
+    const TO_ALL: bool = false;
+    /// Only rank 0 receives.
+    const AT_ROOT: bool = false;
 
     /// The call; the buffers have the length of their messages.
     fn call(team: &Team, blocks: &Blocks, out: &[Self::Item], into: &mut [Self::Item]);
@@ -77,8 +85,8 @@ pub(super) trait Operation: 'static {
         pattern(rank, at)
     }
 
-    /// The element expected at offset `at` for messages of `len` elements; `None` if this rank receives nothing.
-    fn expected(team: &Team, len: usize, at: usize) -> Option<Self::Item>;
+    /// The element that `rank` expects at each offset, for messages of `len` elements.
+    fn expected(rank: usize, ranks: usize, len: usize) -> impl Fn(usize) -> Self::Item;
 }
 
 fn root(team: &Team) -> Process<'_> {
@@ -91,19 +99,19 @@ impl Operation for Broadcast {
     const SPEC: Spec = spec("osu-bcast", "broadcast from rank 0", "OSU 7.4 osu_bcast", METRICS, PARAMS);
     const TITLE: &'static str = "OSU MPI Broadcast Latency Test";
     type Item = u8;
-
-    fn messages(_ranks: usize) -> (usize, usize) {
-        (0, 1)
-    }
+    const SENDS: bool = false;
 
     fn call(team: &Team, _blocks: &Blocks, _out: &[u8], into: &mut [u8]) {
         root(team).broadcast_into(into);
     }
 
-    fn expected(_team: &Team, _len: usize, at: usize) -> Option<u8> {
-        Some(pattern(0, at))
+    fn expected(_rank: usize, _ranks: usize, _len: usize) -> impl Fn(usize) -> u8 {
+        |at| pattern(0, at)
     }
 }
+
+/// Further ranks add 0 to a verified sum.
+const SUMMANDS: usize = 255;
 
 /// A sum over type `T`: osu_allreduce if `EVERYWHERE`, otherwise osu_reduce.
 struct Sum<const EVERYWHERE: bool, T>(PhantomData<T>);
@@ -117,10 +125,7 @@ impl<const EVERYWHERE: bool, T: Plain + Equivalence + From<u8> + PartialEq> Oper
         if EVERYWHERE { "OSU MPI Allreduce Latency Test" } else { "OSU MPI Reduce Latency Test" };
     const NOTES: &'static [&'static str] = &[];
     type Item = T;
-
-    fn messages(_ranks: usize) -> (usize, usize) {
-        (1, 1)
-    }
+    const AT_ROOT: bool = !EVERYWHERE;
 
     fn call(team: &Team, _blocks: &Blocks, out: &[T], into: &mut [T]) {
         match (EVERYWHERE, team.is_root()) {
@@ -133,12 +138,13 @@ impl<const EVERYWHERE: bool, T: Plain + Equivalence + From<u8> + PartialEq> Oper
     /// Small enough that the sum fits into a byte, because MPI libraries handle overflow differently.
     fn sent(rank: usize, ranks: usize, at: usize) -> u8 {
         let limit = (255 / ranks).clamp(2, 128);
-        if rank < 255 { pattern(rank, at) % limit as u8 } else { 0 }
+        if rank < SUMMANDS { pattern(rank, at) % limit as u8 } else { 0 }
     }
 
-    fn expected(team: &Team, _len: usize, at: usize) -> Option<T> {
-        let sum = || (0..team.len()).map(|rank| Self::sent(rank, team.len(), at)).sum::<u8>();
-        (EVERYWHERE || team.is_root()).then(|| sum().into())
+    fn expected(_rank: usize, ranks: usize, _len: usize) -> impl Fn(usize) -> T {
+        let sum = |at| (0..ranks.min(SUMMANDS)).map(|rank| Self::sent(rank, ranks, at)).sum();
+        let sums: [u8; PERIOD] = std::array::from_fn(sum);
+        move |at| sums[at % PERIOD].into()
     }
 }
 
@@ -177,10 +183,9 @@ impl<const COUNTED: bool> Operation for AllToAll<COUNTED> {
         "OSU MPI All-to-All Personalized Exchange Latency Test"
     };
     type Item = u8;
-
-    fn messages(ranks: usize) -> (usize, usize) {
-        (ranks, ranks)
-    }
+    const COUNTED: bool = COUNTED;
+    const FROM_ALL: bool = true;
+    const TO_ALL: bool = true;
 
     fn call(team: &Team, blocks: &Blocks, out: &[u8], into: &mut [u8]) {
         if COUNTED {
@@ -193,8 +198,8 @@ impl<const COUNTED: bool> Operation for AllToAll<COUNTED> {
     }
 
     /// Block by block each sender's message for this rank.
-    fn expected(team: &Team, len: usize, at: usize) -> Option<u8> {
-        Some(pattern(at / len, team.index() * len + at % len))
+    fn expected(rank: usize, _ranks: usize, len: usize) -> impl Fn(usize) -> u8 {
+        move |at| pattern(at / len, rank * len + at % len)
     }
 }
 
@@ -205,17 +210,14 @@ impl Operation for AllGather {
         spec("osu-allgather", "every rank's message at every rank", "OSU 7.4 osu_allgather", METRICS, PARAMS);
     const TITLE: &'static str = "OSU MPI Allgather Latency Test";
     type Item = u8;
-
-    fn messages(ranks: usize) -> (usize, usize) {
-        (1, ranks)
-    }
+    const FROM_ALL: bool = true;
 
     fn call(team: &Team, _blocks: &Blocks, out: &[u8], into: &mut [u8]) {
         team.comm().all_gather_into(out, into);
     }
 
-    fn expected(_team: &Team, len: usize, at: usize) -> Option<u8> {
-        Some(pattern(at / len, at % len))
+    fn expected(_rank: usize, _ranks: usize, len: usize) -> impl Fn(usize) -> u8 {
+        move |at| pattern(at / len, at % len)
     }
 }
 
@@ -231,10 +233,9 @@ impl Operation for Gatherv {
     );
     const TITLE: &'static str = "OSU MPI Gatherv Latency Test";
     type Item = u8;
-
-    fn messages(ranks: usize) -> (usize, usize) {
-        (1, ranks)
-    }
+    const COUNTED: bool = true;
+    const FROM_ALL: bool = true;
+    const AT_ROOT: bool = true;
 
     fn call(team: &Team, blocks: &Blocks, out: &[u8], into: &mut [u8]) {
         if team.is_root() {
@@ -245,8 +246,8 @@ impl Operation for Gatherv {
         }
     }
 
-    fn expected(team: &Team, len: usize, at: usize) -> Option<u8> {
-        team.is_root().then(|| pattern(at / len, at % len))
+    fn expected(rank: usize, ranks: usize, len: usize) -> impl Fn(usize) -> u8 {
+        AllGather::expected(rank, ranks, len)
     }
 }
 
@@ -256,13 +257,31 @@ pub(super) struct Collective<O: Operation> {
     operation: PhantomData<O>,
 }
 
-/// Elements of a message, of the send buffer and of the receive buffer, and the blocks.
-fn shape<O: Operation>(team: &Team, bytes: usize) -> (usize, usize, usize, Blocks) {
-    let len = bytes / size_of::<O::Item>();
-    let (out, into) = O::messages(team.len());
-    let counts = vec![mpi_raw::count(len); team.len()];
-    let starts = (0..team.len()).map(|rank| mpi_raw::count(rank * len)).collect();
-    (len, out * len, into * len, Blocks { counts, starts })
+/// Messages in the send and in the receive buffer of `rank`. No rank has more than rank 0.
+fn messages<O: Operation>(rank: usize, ranks: usize) -> (usize, usize) {
+    let from_all = O::FROM_ALL && (rank == 0 || !O::AT_ROOT);
+    (if O::TO_ALL { ranks } else { O::SENDS.into() }, if from_all { ranks } else { 1 })
+}
+
+/// One rank's arguments for one message size.
+pub(super) struct Shape {
+    /// Elements of a message, of the send buffer and of the receive buffer.
+    len: usize,
+    pub(super) out: usize,
+    pub(super) into: usize,
+    pub(super) blocks: Blocks,
+}
+
+impl Shape {
+    /// A [`Plan`] keeps the buffers, and so every displacement, within MPI's counts.
+    pub(super) fn new<O: Operation>(rank: usize, ranks: usize, bytes: usize) -> Self {
+        let len = bytes / size_of::<O::Item>();
+        let (out, into) = messages::<O>(rank, ranks);
+        let blocks = if O::COUNTED { into } else { 0 };
+        let counts = vec![mpi_raw::count(len); blocks];
+        let starts = (0..blocks).map(|block| mpi_raw::count(block * len)).collect();
+        Self { len, out: out * len, into: into * len, blocks: Blocks { counts, starts } }
+    }
 }
 
 impl<O: Operation> Benchmark for Collective<O> {
@@ -275,35 +294,88 @@ impl<O: Operation> Benchmark for Collective<O> {
         element: Element::Bytes(size_of::<O::Item>()),
         windowed: false,
         bytes_per_iteration: BYTES_PER_ITERATION,
-        memory: |s, ranks| s * (O::messages(ranks).0 + O::messages(ranks).1),
+        memory: |s, ranks| s * (messages::<O>(0, ranks).0 + messages::<O>(0, ranks).1),
     };
+    const PER_RANK: bool = O::FROM_ALL;
 
     fn start(team: &Team, plan: &Plan) -> Result<Box<dyn Bench>> {
-        let (_, out, into, _) = shape::<O>(team, plan.largest());
+        let Shape { out, into, .. } = Shape::new::<O>(team.index(), team.len(), plan.largest());
         Ok(Box::new(Self { buffers: team.agree(Buffers::new(out, into))?, operation: PhantomData }))
     }
 }
 
 impl<O: Operation> Bench for Collective<O> {
     fn time(&mut self, team: &Team, bytes: usize, counts: Counts) -> Vec<f64> {
-        let (_, out, into, blocks) = shape::<O>(team, bytes);
+        let Shape { out, into, blocks, .. } = Shape::new::<O>(team.index(), team.len(), bytes);
         let (out, into) = (&self.buffers.out[..out], &mut self.buffers.into[..into]);
         time(team, counts, || O::call(team, &blocks, out, into))
     }
 
     fn exchange(&mut self, team: &Team, bytes: usize) {
-        let (_, out, into, blocks) = shape::<O>(team, bytes);
+        let Shape { out, into, blocks, .. } = Shape::new::<O>(team.index(), team.len(), bytes);
         let (rank, ranks) = (team.index(), team.len());
         self.buffers.mark_with(|at| O::sent(rank, ranks, at), out, into);
         O::call(team, &blocks, &self.buffers.out[..out], &mut self.buffers.into[..into]);
     }
 
     fn wrong(&self, team: &Team, bytes: usize) -> u64 {
-        let (len, _, into, _) = shape::<O>(team, bytes);
-        self.buffers.wrong(into, |at| O::expected(team, len, at))
+        if O::AT_ROOT && !team.is_root() {
+            return 0;
+        }
+        let Shape { len, into, .. } = Shape::new::<O>(team.index(), team.len(), bytes);
+        let expected = O::expected(team.index(), team.len(), len);
+        self.buffers.wrong(into, |at| Some(expected(at)))
     }
 
     fn corrupt(&mut self) {
         self.buffers.into[0] = 0.into();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::plan::{MEMORY_LIMIT, fitting};
+    use super::{AllGather, AllToAll, Benchmark, Broadcast, Collective, Gatherv, Operation, Shape, Sum};
+
+    /// The default size on `ranks` ranks, and the elements that the last rank has for it in buffers and blocks.
+    fn largest<O: Operation>(ranks: usize) -> (usize, usize) {
+        let bytes =
+            fitting(4 << 20, Collective::<O>::REQUIREMENTS, size_of::<O::Item>(), ranks, MEMORY_LIMIT);
+        let [first, last] = [0, ranks - 1].map(|rank| Shape::new::<O>(rank, ranks, bytes));
+        assert!((first.out + first.into) * size_of::<O::Item>() <= MEMORY_LIMIT, "{ranks} ranks");
+        assert_eq!(
+            first.blocks.starts.last().map(|at| *at as usize),
+            O::COUNTED.then(|| first.into - first.len)
+        );
+        (bytes, last.out + last.into + last.blocks.starts.len())
+    }
+
+    #[test]
+    fn no_count_overflows_and_only_ranks_that_hear_from_all_need_more_memory() {
+        for ranks in [2, 129, 512, 513, 4097, 100_000] {
+            assert_eq!(largest::<Broadcast>(ranks), (4 << 20, 4 << 20));
+            assert_eq!(largest::<Sum<true, i32>>(ranks), (4 << 20, 2 << 20));
+            assert_eq!(largest::<Sum<false, u8>>(ranks), (4 << 20, 8 << 20));
+            let (bytes, elements) = largest::<Gatherv>(ranks);
+            assert_eq!(elements, 2 * bytes + 1);
+            for (bytes, _) in [largest::<AllGather>, largest::<AllToAll<false>>, largest::<AllToAll<true>>]
+                .map(|of| of(ranks))
+            {
+                assert!(bytes >= 2048, "{ranks} ranks");
+            }
+        }
+        assert_eq!(Shape::new::<Broadcast>(2, 3, 1 << 30).into, 1 << 30);
+    }
+
+    #[test]
+    fn the_expected_sum_is_that_of_all_ranks() {
+        type Ints = Sum<true, i32>;
+        for ranks in [2, 3, 127, 128, 255, 256, 100_000] {
+            let expected = Ints::expected(0, ranks, 1000);
+            for at in [0, 1, 127, 128, 999] {
+                let sum: i32 = (0..ranks).map(|rank| i32::from(Ints::sent(rank, ranks, at))).sum();
+                assert_eq!(expected(at), sum, "{ranks} ranks, element {at}");
+            }
+        }
     }
 }

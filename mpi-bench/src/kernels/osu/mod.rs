@@ -25,10 +25,18 @@ pub struct Program {
     pub title: &'static str,
     /// Further comment lines.
     pub notes: &'static [&'static str],
+    /// A buffer holds a message for each rank.
+    pub per_rank: bool,
 }
 
 fn program<F: Benchmark>() -> Program {
-    Program { entry: entry::<Osu<F>>(), group: F::GROUP, title: F::TITLE, notes: F::NOTES }
+    Program {
+        entry: entry::<Osu<F>>(),
+        group: F::GROUP,
+        title: F::TITLE,
+        notes: F::NOTES,
+        per_rank: F::PER_RANK,
+    }
 }
 
 impl Program {

@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use crate::error::Result;
 use crate::kernel::{Facts, Param, param};
-use crate::setup::{Setup, Size};
+use crate::setup::{QUICK_BYTES, Setup, Size};
 
 /// Largest message of a full run. OSU stops its collectives at 1 MiB unless told otherwise; here all go to the same size.
 const LARGEST: usize = 4 << 20;
@@ -15,7 +15,7 @@ const QUICK_DIVISOR: usize = 10;
 /// Messages above this get OSU's counts for large ones.
 const LARGE_ABOVE: usize = 8192;
 /// OSU's memory limit per rank, which the default sizes respect.
-const MEMORY_LIMIT: usize = 512 << 20;
+pub(super) const MEMORY_LIMIT: usize = 512 << 20;
 /// Messages in flight of the bandwidth kernels.
 const WINDOW: usize = 64;
 const MAX_WINDOW: usize = 1 << 16;
@@ -262,7 +262,7 @@ fn sizes(setup: &Setup<'_>, requirements: Requirements, element: usize) -> Resul
     Ok(sizes)
 }
 
-/// OSU's largest size, reduced to a smaller power of two if `--size` or the memory limit requires it.
+/// OSU's largest size, reduced to a smaller power of two if `--size`, the memory limit or the free memory requires it.
 fn default_largest(setup: &Setup<'_>, requirements: Requirements, element: usize, ranks: usize) -> usize {
     let wanted = match setup.size() {
         Size::Auto => LARGEST,
@@ -271,7 +271,19 @@ fn default_largest(setup: &Setup<'_>, requirements: Requirements, element: usize
             LARGEST.min(1 << (setup.bytes_per_rank() as usize / 4).max(element).ilog2())
         }
     };
-    let fits = |s: &usize| (requirements.memory)(*s, ranks) <= MEMORY_LIMIT || *s <= element;
+    let limit = if setup.size() == Size::Quick { QUICK_BYTES as usize } else { MEMORY_LIMIT };
+    fitting(wanted, requirements, element, ranks, limit.min(setup.free_bytes_per_rank as usize))
+}
+
+/// Halves `wanted` until a rank's buffers take at most `limit` bytes, or a message is one element.
+pub(super) fn fitting(
+    wanted: usize,
+    requirements: Requirements,
+    element: usize,
+    ranks: usize,
+    limit: usize,
+) -> usize {
+    let fits = |s: &usize| (requirements.memory)(*s, ranks) <= limit || *s <= element;
     std::iter::successors(Some(wanted), |s| Some(s / 2)).find(fits).unwrap_or(element)
 }
 

@@ -11,7 +11,7 @@ mod ring;
 use crate::error::Result;
 use crate::kernel::{Check, Facts, Family, Kernel, Lap, Metric, Reading, Spec, Variant, facts, param};
 use crate::rng::Rng;
-use crate::setup::Setup;
+use crate::setup::{Setup, Size};
 use crate::team::Team;
 use ping_pong::PingPong;
 use ring::Ring;
@@ -43,10 +43,22 @@ struct Part {
     random_rings: usize,
     /// Time budget for all ping-pong pairs.
     time_s: f64,
+    /// About the most clients, and servers, whatever the time allows.
+    most_clients: f64,
 }
 
-const LATENCY: Part =
-    Part { bytes: 8, ping_pong_loops: 8, ring_loops: 8, measurements: 5, random_rings: 30, time_s: 10.0 };
+/// [`Part::most_clients`] of `--size quick`, which cannot spend the original's 40 seconds.
+const QUICK_CLIENTS: f64 = 8.0;
+
+const LATENCY: Part = Part {
+    bytes: 8,
+    ping_pong_loops: 8,
+    ring_loops: 8,
+    measurements: 5,
+    random_rings: 30,
+    time_s: 10.0,
+    most_clients: f64::INFINITY,
+};
 const BANDWIDTH: Part = Part {
     bytes: 2_000_000,
     ping_pong_loops: 1,
@@ -54,6 +66,7 @@ const BANDWIDTH: Part = Part {
     measurements: 2,
     random_rings: 10,
     time_s: 30.0,
+    most_clients: f64::INFINITY,
 };
 
 /// How long the ranks spin before the first measurement.
@@ -108,7 +121,11 @@ impl Kernel for BEff {
             }
             setup.require_memory(name, bytes, 4 * bytes as u64)?;
         }
-        let parts = [Part { bytes: latency, ..LATENCY }, Part { bytes: bandwidth, ..BANDWIDTH }];
+        let most_clients = if setup.size() == Size::Quick { QUICK_CLIENTS } else { f64::INFINITY };
+        let parts = [
+            Part { bytes: latency, most_clients, ..LATENCY },
+            Part { bytes: bandwidth, most_clients, ..BANDWIDTH },
+        ];
         Ok(Self {
             seed: setup.seed,
             pairs: [0; 2],

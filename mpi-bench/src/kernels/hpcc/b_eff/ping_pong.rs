@@ -162,7 +162,7 @@ impl PingPong {
 fn stride(ranks: i32, part: Part, one_way_s: f64) -> usize {
     let pair_s = (2.0 * one_way_s * f64::from(part.ping_pong_loops + 1)).max(SHORTEST_S);
     let pairs = part.time_s / (pair_s * part.measurements as f64);
-    let a_side = pairs.sqrt().max(5.0).floor();
+    let a_side = pairs.sqrt().min(part.most_clients).max(5.0).floor();
     let stride = (f64::from(ranks) / a_side + 0.9) as usize;
     match stride {
         0 | 1 => 1,
@@ -173,8 +173,20 @@ fn stride(ranks: i32, part: Part, one_way_s: f64) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{BANDWIDTH, LATENCY};
+    use super::super::{BANDWIDTH, LATENCY, Part, QUICK_CLIENTS};
     use super::stride;
+
+    #[test]
+    fn the_pairs_are_bounded_on_any_number_of_ranks() {
+        for ranks in (2..600).chain([10_000, 99_999, 100_000]) {
+            let clients = |part| (ranks as usize).div_ceil(stride(ranks, part, 1e-6));
+            let quick = clients(Part { most_clients: QUICK_CLIENTS, ..LATENCY });
+            assert!((2..=9).contains(&quick), "{ranks} ranks: {quick}");
+            // A pair takes 18 us in each of 5 measurements; the stride is rounded down by up to a tenth.
+            let seconds = clients(LATENCY).pow(2) as f64 * 90e-6;
+            assert!(seconds <= 1.25 * LATENCY.time_s, "{ranks} ranks: {seconds} s");
+        }
+    }
 
     #[test]
     fn few_ranks_measure_all_pairs_and_many_an_odd_share() {

@@ -80,17 +80,12 @@ impl Ring {
     /// Seconds per message: naturally ordered ring, and geometric mean of the random rings. Every rank gets both.
     pub(super) fn measure(&mut self, team: &Team, rng: &mut Rng) -> (f64, f64) {
         self.wrong = 0;
-        let mut orders: Vec<Vec<i32>> = vec![(0..team.size()).collect()];
-        for _ in 0..self.part.random_rings {
-            let mut order = orders[0].clone();
-            rng.shuffle(&mut order);
-            orders.push(order);
-        }
-        let mut best = vec![f64::INFINITY; orders.len()];
+        let rings = rings(team.rank(), team.size(), self.part.random_rings, rng);
+        let mut best = vec![f64::INFINITY; rings.len()];
         let mut loops = self.part.ring_loops;
         for _ in 0..self.part.measurements {
-            for (order, best) in orders.iter().zip(&mut best) {
-                let seconds = self.one_ring(team, neighbours(order, team.rank()), &mut loops);
+            for (neighbours, best) in rings.iter().zip(&mut best) {
+                let seconds = self.one_ring(team, *neighbours, &mut loops);
                 *best = best.min(team.max(seconds));
             }
         }
@@ -158,6 +153,18 @@ fn four_non_blocking(buffers: &mut Buffers<'_>, team: &Team, Neighbours { left, 
     wait_all([from_left, from_right, to_right, to_left]);
 }
 
+/// The neighbours of `rank` in the natural ring and in `random` others. Only one order exists at a time.
+fn rings(rank: i32, ranks: i32, random: usize, rng: &mut Rng) -> Vec<Neighbours> {
+    let ring = |number: usize| {
+        let mut order: Vec<i32> = (0..ranks).collect();
+        if number > 0 {
+            rng.shuffle(&mut order);
+        }
+        neighbours(&order, rank)
+    };
+    (0..=random).map(ring).collect()
+}
+
 fn neighbours(order: &[i32], rank: i32) -> Neighbours {
     let at = order.iter().position(|&r| r == rank).unwrap_or(0);
     let ranks = order.len();
@@ -166,7 +173,18 @@ fn neighbours(order: &[i32], rank: i32) -> Neighbours {
 
 #[cfg(test)]
 mod tests {
-    use super::neighbours;
+    use super::{Rng, neighbours, rings};
+
+    #[test]
+    fn neighbours_agree_on_each_ring_of_many_ranks() {
+        let of = |rank| rings(rank, 100_000, 3, &mut Rng::new(1));
+        let mine = of(99_999);
+        assert_eq!((mine.len(), mine[0].left, mine[0].right), (4, 99_998, 0));
+        for (ring, neighbours) in mine.iter().enumerate().skip(1) {
+            assert_eq!(of(neighbours.right)[ring].left, 99_999);
+            assert_ne!(neighbours.right, mine[ring - 1].right);
+        }
+    }
 
     #[test]
     fn neighbours_close_the_ring() {

@@ -72,6 +72,9 @@ fn size_chart_title(metric: &str) -> Option<(&'static str, &'static str)> {
     match metric {
         "latency" => Some(("latency", "Latency over message size")),
         "avg" => Some(("collectives", "Time of a collective over message size, mean of the ranks")),
+        "pure" => {
+            Some(("non-blocking", "Time of a non-blocking collective over message size, mean of the ranks"))
+        }
         "bandwidth" => Some(("bandwidth", "Bandwidth over message size")),
         _ => None,
     }

@@ -4,6 +4,7 @@
 //! aborts the job, so return codes are ignored.
 
 mod file;
+mod immediate;
 mod long;
 mod window;
 
@@ -18,6 +19,7 @@ use mpi::raw::AsRaw;
 use mpi::topology::{Communicator as _, SimpleCommunicator};
 
 pub use file::{MpiFile, View};
+pub use immediate::{Immediate, Prepared};
 use long::Elements;
 pub(crate) use long::most;
 pub use window::{Access, Epoch, Window};

@@ -42,7 +42,7 @@ pub(super) struct OsuArgs {
     /// Also show minimum and maximum latency and iterations (collectives)
     #[arg(short = 'f', long)]
     full: bool,
-    /// Show the 50th, 90th and 99th percentile, too (collectives)
+    /// Show the 50th, 90th and 99th percentile, too (blocking collectives)
     #[arg(short = 'z', long = "tail-lat")]
     tails: bool,
     /// Type of the data: mpi_char, for reductions also mpi_int or mpi_float
@@ -84,7 +84,7 @@ impl OsuArgs {
             // Every program supports mpi_char.
             (self.datatype.as_deref().is_some_and(|name| name != "char"), "-T", takes("datatype")),
             (self.full, "-f", collective),
-            (self.tails, "-z", collective),
+            (self.tails, "-z", program.entry.spec.metrics.iter().any(|metric| metric.name == "p50")),
         ] {
             if given && !meant {
                 return Err(Error::Usage(format!("{letter}: {} has no such option here", self.program)));

@@ -20,6 +20,8 @@ pub enum Access<'a, T> {
     Get(&'a mut [T]),
     /// `MPI_Accumulate`.
     Accumulate(&'a [T], SystemOperation),
+    /// `MPI_Get_accumulate`. The second buffer, which is as long as the first, gets what was there before.
+    GetAccumulate(&'a [T], &'a mut [T], SystemOperation),
 }
 
 /// The group of one rank.
@@ -89,11 +91,15 @@ impl<T: Plain + Equivalence> Window<T> {
     /// [`Epoch::With`] both ranks call it, and the partner's accesses complete too.
     ///
     /// # Panics
-    /// The data is longer than the window.
+    /// The data is longer than the window, or two buffers differ in length.
     pub fn access(&self, rank: c_int, mut what: Access<'_, T>, times: usize) {
         let len = match &what {
             Access::Put(data) | Access::Accumulate(data, _) => data.len(),
             Access::Get(data) => data.len(),
+            Access::GetAccumulate(data, before, _) => {
+                assert_eq!(data.len(), before.len(), "buffers of different lengths");
+                data.len()
+            }
         };
         assert!(len <= self.len, "access of {len} elements to a window of {}", self.len);
         let window = self.window;
@@ -123,6 +129,11 @@ impl<T: Plain + Equivalence> Window<T> {
                         let (at, all) = parts(data);
                         let (n, kind) = (all.count, all.datatype);
                         ffi::MPI_Accumulate(at, n, kind, rank, 0, n, kind, op.as_raw(), window);
+                    }
+                    Access::GetAccumulate(data, before, op) => {
+                        let ((at, all), old) = (parts(data), before.as_mut_ptr().cast());
+                        let (n, kind, op) = (all.count, all.datatype, op.as_raw());
+                        ffi::MPI_Get_accumulate(at, n, kind, old, n, kind, rank, 0, n, kind, op, window);
                     }
                 }
             }

@@ -39,6 +39,37 @@ fn text_has_the_lines_that_parsers_of_osu_read() {
 }
 
 #[test]
+fn a_non_blocking_collective_computes_for_as_long_as_it_takes_alone() {
+    let table = |args: &[&str]| {
+        let output = run(2, &[&["osu"], args, &["-i", "20", "-x", "2"]].concat());
+        assert!(output.status.success(), "{}", text(&output));
+        let shown = String::from_utf8_lossy(&output.stdout).into_owned();
+        let mut lines = shown.lines().rev();
+        let figures = lines.next().expect("figures").split_whitespace().map(|word| word.parse().expect(word));
+        let head: Vec<&str> = lines
+            .next()
+            .expect("a head")
+            .split("  ")
+            .map(str::trim)
+            .filter(|word| !word.is_empty())
+            .collect();
+        (head.join("|"), figures.collect::<Vec<f64>>())
+    };
+    let (head, figures) = table(&["osu_ibarrier"]);
+    assert_eq!((head.as_str(), figures.len()), ("# Overall(us)|Compute(us)|Pure Comm.(us)|Overlap(%)", 4));
+    let (head, figures) = table(&["osu_ialltoall", "-f", "-m", "65536:65536"]);
+    assert!(
+        head.contains("|Compute(us)|Coll. Init(us)|MPI_Test(us)|MPI_Wait(us)|Pure Comm.(us)|Min"),
+        "{head}"
+    );
+    let [_, overall, compute, init, test, wait, pure, min, max, overlap] = figures[..] else {
+        panic!("{figures:?}")
+    };
+    assert!((init + compute + test + wait - overall).abs() < 0.03 && compute >= pure, "{figures:?}");
+    assert!(0.0 < min && min <= pure && pure <= max && (0.0..=100.0).contains(&overlap), "{figures:?}");
+}
+
+#[test]
 fn the_suite_runs_on_any_number_of_ranks() {
     for ranks in [3, 4, 8].into_iter().filter(|&ranks| is_feasible(ranks)) {
         let dir = tempfile::tempdir().expect("tempdir");

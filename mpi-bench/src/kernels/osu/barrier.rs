@@ -35,8 +35,26 @@ impl Benchmark for Barrier {
     };
 
     fn start(team: &Team, _plan: &Plan) -> Result<Box<dyn Bench>> {
-        let arrivals = allocate_window(team, Self::SPEC.name, 1, Epoch::Always)?;
-        Ok(Box::new(Self { arrivals, seen: 0, due: 0 }))
+        Ok(Box::new(Self::new(team, Self::SPEC.name)?))
+    }
+}
+
+impl Barrier {
+    /// Makes the counter for `kernel`. Collective.
+    pub(super) fn new(team: &Team, kernel: &str) -> Result<Self> {
+        Ok(Self { arrivals: allocate_window(team, kernel, 1, Epoch::Always)?, seen: 0, due: 0 })
+    }
+
+    /// Counts who has arrived when `barrier` returns. Collective.
+    pub(super) fn count_arrivals(&mut self, team: &Team, barrier: impl FnOnce()) {
+        self.arrivals.access(0, Access::Accumulate(&[1], SystemOperation::sum()), 1);
+        barrier();
+        let mut seen = [0];
+        self.arrivals.access(0, Access::Get(&mut seen), 1);
+        self.seen = seen[0];
+        self.due += team.len() as u64;
+        // No rank may increment again until all have read the counter.
+        team.barrier();
     }
 }
 
@@ -46,14 +64,7 @@ impl Bench for Barrier {
     }
 
     fn exchange(&mut self, team: &Team, _bytes: usize) {
-        self.arrivals.access(0, Access::Accumulate(&[1], SystemOperation::sum()), 1);
-        team.barrier();
-        let mut seen = [0];
-        self.arrivals.access(0, Access::Get(&mut seen), 1);
-        self.seen = seen[0];
-        self.due += team.len() as u64;
-        // No rank may increment again until all have read the counter.
-        team.barrier();
+        self.count_arrivals(team, || team.barrier());
     }
 
     fn wrong(&self, _team: &Team, _bytes: usize) -> u64 {

@@ -114,7 +114,7 @@ impl Operation for Broadcast {
 const SUMMANDS: usize = 255;
 
 /// A sum over type `T`: osu_allreduce if `EVERYWHERE`, otherwise osu_reduce.
-struct Sum<const EVERYWHERE: bool, T>(PhantomData<T>);
+pub(super) struct Sum<const EVERYWHERE: bool, T>(PhantomData<T>);
 impl<const EVERYWHERE: bool, T: Plain + Equivalence + From<u8> + PartialEq> Operation for Sum<EVERYWHERE, T> {
     const SPEC: Spec = if EVERYWHERE {
         spec("osu-allreduce", "sum of numbers at every rank", "OSU 7.4 osu_allreduce", METRICS, SUM_PARAMS)
@@ -253,7 +253,7 @@ impl Operation for Gatherv {
 
 /// The benchmark of collective `O`.
 pub(super) struct Collective<O: Operation> {
-    buffers: Buffers<O::Item>,
+    pub(super) buffers: Buffers<O::Item>,
     operation: PhantomData<O>,
 }
 
@@ -299,8 +299,23 @@ impl<O: Operation> Benchmark for Collective<O> {
     const PER_RANK: bool = O::FROM_ALL;
 
     fn start(team: &Team, plan: &Plan) -> Result<Box<dyn Bench>> {
+        Ok(Box::new(Self::new(team, plan)?))
+    }
+}
+
+impl<O: Operation> Collective<O> {
+    /// Allocates the buffers. Collective.
+    pub(super) fn new(team: &Team, plan: &Plan) -> Result<Self> {
         let Shape { out, into, .. } = Shape::new::<O>(team.index(), team.len(), plan.largest());
-        Ok(Box::new(Self { buffers: team.agree(Buffers::new(out, into))?, operation: PhantomData }))
+        Ok(Self { buffers: team.agree(Buffers::new(out, into))?, operation: PhantomData })
+    }
+
+    /// Fills the buffers for the verified exchange.
+    pub(super) fn mark(&mut self, team: &Team, bytes: usize) -> Shape {
+        let (rank, ranks) = (team.index(), team.len());
+        let shape = Shape::new::<O>(rank, ranks, bytes);
+        self.buffers.mark_with(|at| O::sent(rank, ranks, at), shape.out, shape.into);
+        shape
     }
 }
 
@@ -312,9 +327,7 @@ impl<O: Operation> Bench for Collective<O> {
     }
 
     fn exchange(&mut self, team: &Team, bytes: usize) {
-        let Shape { out, into, blocks, .. } = Shape::new::<O>(team.index(), team.len(), bytes);
-        let (rank, ranks) = (team.index(), team.len());
-        self.buffers.mark_with(|at| O::sent(rank, ranks, at), out, into);
+        let Shape { out, into, blocks, .. } = self.mark(team, bytes);
         O::call(team, &blocks, &self.buffers.out[..out], &mut self.buffers.into[..into]);
     }
 

@@ -6,6 +6,8 @@ mod bench;
 mod buffers;
 mod collective;
 mod latency;
+mod nonblocking;
+mod overlap;
 mod plan;
 mod rma;
 pub mod text;
@@ -13,6 +15,7 @@ pub mod text;
 use crate::entry::{Entry, entry};
 pub use bench::Group;
 use bench::{Benchmark, Osu};
+use nonblocking::{NonBlocking, NonBlockingBarrier, NonBlockingSum};
 
 /// One of OSU's programs.
 #[derive(Clone, Copy)]
@@ -69,9 +72,18 @@ pub fn programs() -> Vec<Program> {
         program::<collective::Collective<collective::AllToAll<true>>>(),
         program::<collective::Collective<collective::AllGather>>(),
         program::<collective::Collective<collective::Gatherv>>(),
+        program::<NonBlockingBarrier>(),
+        program::<NonBlocking<collective::Broadcast>>(),
+        program::<NonBlockingSum<false>>(),
+        program::<NonBlockingSum<true>>(),
+        program::<NonBlocking<collective::AllToAll<false>>>(),
+        program::<NonBlocking<collective::AllToAll<true>>>(),
+        program::<NonBlocking<collective::AllGather>>(),
+        program::<NonBlocking<collective::Gatherv>>(),
         program::<rma::Rma<rma::PutLatency>>(),
         program::<rma::Rma<rma::GetLatency>>(),
         program::<rma::Rma<rma::AccumulateLatency>>(),
+        program::<rma::Rma<rma::GetAccumulateLatency>>(),
         program::<rma::Rma<rma::PutBandwidth>>(),
         program::<rma::Rma<rma::GetBandwidth>>(),
         program::<rma::Rma<rma::PutBothWays>>(),

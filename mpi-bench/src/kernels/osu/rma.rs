@@ -1,5 +1,5 @@
-//! One-sided benchmarks from rank 0 to rank 1 (osu_put_latency, osu_get_latency, osu_acc_latency, osu_put_bw,
-//! osu_get_bw) and in both directions (osu_put_bibw).
+//! One-sided benchmarks from rank 0 to rank 1 (osu_put_latency, osu_get_latency, osu_acc_latency,
+//! osu_get_acc_latency, osu_put_bw, osu_get_bw) and in both directions (osu_put_bibw).
 //!
 //! They use OSU's defaults: MPI_Win_allocate, and MPI_Win_flush within one long passive epoch. The bidirectional test
 //! opens an active epoch per message window.
@@ -28,6 +28,7 @@ pub(super) enum Kind {
     Put,
     Get,
     Accumulate,
+    GetAccumulate,
 }
 
 /// What distinguishes the kernels.
@@ -73,6 +74,21 @@ impl Transfer for AccumulateLatency {
     );
     const TITLE: &'static str = "OSU MPI_Accumulate latency Test";
     const KIND: Kind = Kind::Accumulate;
+    const WINDOWED: bool = false;
+}
+
+/// osu_get_acc_latency.
+pub(super) struct GetAccumulateLatency;
+impl Transfer for GetAccumulateLatency {
+    const SPEC: Spec = spec(
+        "osu-get-acc-latency",
+        "MPI_Get_accumulate (sum of bytes) and flush",
+        "OSU 7.4 osu_get_acc_latency",
+        LATENCY_METRIC,
+        PARAMS,
+    );
+    const TITLE: &'static str = "OSU MPI_Get_accumulate latency Test";
+    const KIND: Kind = Kind::GetAccumulate;
     const WINDOWED: bool = false;
 }
 
@@ -131,6 +147,10 @@ impl<X: Transfer> Rma<X> {
             Kind::Put => Access::Put(&self.buffers.out[..bytes]),
             Kind::Get => Access::Get(&mut self.buffers.into[..bytes]),
             Kind::Accumulate => Access::Accumulate(&self.buffers.out[..bytes], SystemOperation::sum()),
+            Kind::GetAccumulate => {
+                let Buffers { out, into } = &mut self.buffers;
+                Access::GetAccumulate(&out[..bytes], &mut into[..bytes], SystemOperation::sum())
+            }
         };
         self.memory.access(self.partner as i32, what, times);
     }
@@ -207,10 +227,12 @@ impl<X: Transfer> Bench for Rma<X> {
 
     fn wrong(&self, team: &Team, bytes: usize) -> u64 {
         match (X::KIND, team.index()) {
-            (Kind::Get, ORIGIN) => self.buffers.wrong(bytes, |at| Some(pattern(TARGET, at))),
+            (Kind::Get | Kind::GetAccumulate, ORIGIN) => {
+                self.buffers.wrong(bytes, |at| Some(pattern(TARGET, at)))
+            }
             (Kind::Put, ORIGIN) if !X::BOTH => 0,
             (Kind::Put, ORIGIN | TARGET) => self.buffers.wrong(bytes, |at| Some(pattern(self.partner, at))),
-            (Kind::Accumulate, TARGET) => {
+            (Kind::Accumulate | Kind::GetAccumulate, TARGET) => {
                 self.buffers.wrong(bytes, |at| Some(pattern(ORIGIN, at) + pattern(TARGET, at)))
             }
             _ => 0,

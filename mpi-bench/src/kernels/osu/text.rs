@@ -16,7 +16,7 @@ const WIDTH: usize = 18;
 /// Optional columns.
 #[derive(Debug, Clone, Default)]
 pub struct Columns {
-    /// Minimum and maximum latency of a rank, and iterations.
+    /// Minimum and maximum latency of a rank, and iterations or the parts of a non-blocking call.
     pub full: bool,
     /// The validation result.
     pub validation: bool,
@@ -33,8 +33,10 @@ impl Columns {
     /// The rows to show before and after the validation column.
     fn of<'a>(&self, rows: &'a [Row]) -> (Vec<&'a Row>, Vec<&'a Row>) {
         let (tails, others): (Vec<&Row>, Vec<&Row>) = rows.iter().partition(is_tail);
-        let others =
-            others.into_iter().filter(|row| self.full || !matches!(row.metric.as_str(), "min" | "max"));
+        let is_detail = |row: &Row| {
+            matches!(row.metric.as_str(), "min" | "max" | "init" | "wait" | "pure_min" | "pure_max")
+        };
+        let others = others.into_iter().filter(|row| self.full || !is_detail(row));
         (others.collect(), if self.tails { tails } else { Vec::new() })
     }
 }
@@ -49,6 +51,14 @@ fn heading(metric: &str, alone: bool) -> &'static str {
         "avg" => "Avg Latency(us)",
         "min" => "Min Latency(us)",
         "max" => "Max Latency(us)",
+        "overall" => "Overall(us)",
+        "compute" => "Compute(us)",
+        "init" => "Coll. Init(us)",
+        "wait" => "MPI_Wait(us)",
+        "pure" => "Pure Comm.(us)",
+        "pure_min" => "Min Comm.(us)",
+        "pure_max" => "Max Comm.(us)",
+        "overlap" => "Overlap(%)",
         "p50" => "P50 Tail Lat(us)",
         "p90" => "P90 Tail Lat(us)",
         _ => "P99 Tail Lat(us)",
@@ -73,6 +83,9 @@ pub fn head(title: &str, notes: &[&str], rows: &[Row], columns: &Columns) -> Str
         _ if notes.len() > 1 => {}
         _ => text.insert(0, '\n'),
     }
+    if first.metric == "overall" {
+        text += "# Overall = Coll. Init + Compute + MPI_Test + MPI_Wait\n\n";
+    }
     if let Some(datatype) = param("datatype").and_then(Value::as_str) {
         let _ = writeln!(text, "# Datatype: {datatype}.");
     }
@@ -91,6 +104,9 @@ pub fn head(title: &str, notes: &[&str], rows: &[Row], columns: &Columns) -> Str
         let _ = write!(line, "{:>WIDTH$}", heading(&row.metric, alone));
         if row.metric == "max" {
             let _ = write!(line, "{:>COUNT_WIDTH$}", "Iterations");
+        }
+        if row.metric == "init" {
+            let _ = write!(line, "{:>WIDTH$}", "MPI_Test(us)");
         }
     }
     if columns.validation {
@@ -122,6 +138,10 @@ pub fn line(rows: &[Row], columns: &Columns) -> String {
         if row.metric == "max" {
             let iterations = row.params.get("iterations").and_then(Value::as_u64).unwrap_or(0);
             let _ = write!(text, "{iterations:>COUNT_WIDTH$}");
+        }
+        // The time in MPI_Test, which OSU too calls only with -t.
+        if row.metric == "init" {
+            let _ = write!(text, "{:>WIDTH$.2}", figure(row) * 0.0);
         }
     }
     if columns.validation {

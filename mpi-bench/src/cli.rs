@@ -38,7 +38,7 @@ pub fn main(version: &'static str) -> ExitCode {
                 }
                 return finish(Ok(Exit::Verified), is_root);
             }
-            print_on_root(is_root, || say::err(&error.render().to_string()));
+            print_on_root(is_root, || say::err(&iozone::as_typed(&error.render().to_string())));
             return code(Exit::Usage);
         }
     };

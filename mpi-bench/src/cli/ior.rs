@@ -102,15 +102,19 @@ impl<'a> Report<'a> {
         Ok(report)
     }
 
+    fn warn(&mut self, warning: &str) {
+        // In a file the warning would be seen too late, and JSON and CSV have no place for it.
+        if self.main.file.is_some() || self.format != Format::Default {
+            say::err(warning);
+        } else {
+            self.main.add(warning);
+        }
+    }
+
     /// Starts a test's output. `warning` is about existing files that the test will replace.
     fn begin(&mut self, tested: TestResult, warning: Option<&str>) {
-        match warning {
-            // In a file the warning would be seen too late, and JSON and CSV have no place for it.
-            Some(warning) if self.main.file.is_some() || self.format != Format::Default => {
-                say::err(warning);
-            }
-            Some(warning) => self.main.add(warning),
-            None => {}
+        if let Some(warning) = warning {
+            self.warn(warning);
         }
         if self.format == Format::Default {
             self.main.add(&table::head(&tested));
@@ -120,6 +124,9 @@ impl<'a> Report<'a> {
 
     /// Adds a repetition to the current test.
     fn add_repetition(&mut self, repetition: Repetition<'_>) {
+        for phase in repetition.done.iter().filter(|phase| phase.valid && !phase.outliers.is_empty()) {
+            self.warn(&phase.outliers);
+        }
         let Some(TestResult { options, world, done, .. }) = self.tested.last_mut() else { return };
         done.extend_from_slice(repetition.done);
         match self.format {

@@ -85,6 +85,11 @@ pub(super) fn expand_args(mut args: Vec<OsString>) -> Vec<OsString> {
     args
 }
 
+/// Undoes [`expand_args`] in a message.
+pub(super) fn as_typed(message: &str) -> String {
+    message.replace("--+", "-+")
+}
+
 /// Parses a size into bytes. Without a suffix it is in kB.
 fn parse_size(text: &str) -> Option<u64> {
     let bare = text.bytes().all(|b| b.is_ascii_digit());

@@ -6,6 +6,7 @@ mod progress;
 mod repeat;
 mod rows;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -156,6 +157,8 @@ fn variants(item: &Item, options: &Options) -> Vec<Variant> {
 }
 
 fn check_usage(world: &Team, items: &[Item], options: &Options) -> Result<()> {
+    // An input file can make thousands of items of one kernel.
+    let specs: BTreeMap<_, _> = items.iter().map(|item| (item.entry.spec.name, item.entry.spec)).collect();
     for item in items {
         let spec = item.entry.spec;
         if world.size() < spec.min_ranks {
@@ -172,8 +175,7 @@ fn check_usage(world: &Team, items: &[Item], options: &Options) -> Result<()> {
             return Err(Error::Usage(format!("{} has no such variant, only {}", spec.name, own.join(", "))));
         }
         for name in item.params.keys() {
-            let known = items.iter().any(|i| {
-                let spec = i.entry.spec;
+            let known = specs.values().any(|spec| {
                 let bare =
                     name.strip_prefix(spec.name).and_then(|rest| rest.strip_prefix('.')).unwrap_or(name);
                 spec.params.iter().any(|p| p.name == bare)

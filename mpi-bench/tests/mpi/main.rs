@@ -12,6 +12,7 @@ mod hpcc_ranks;
 mod io;
 mod io_faults;
 mod launch;
+mod limits;
 mod links;
 mod mdtest;
 mod nodes;

@@ -39,7 +39,7 @@ fn picture(chart: &Chart, style: &Markup) -> Markup {
         Plot::Histogram { x, bins } => bars::histogram(x, bins),
     };
     let (wide, high) = (WIDTH + 2.0 * MARGIN, height + HEAD + 2.0 * MARGIN);
-    html! {
+    let picture = html! {
         svg.chart xmlns="http://www.w3.org/2000/svg" width=(px(wide)) height=(px(high))
             viewBox=(format!("0 0 {} {}", px(wide), px(high))) role="img" aria-label=(chart.title) {
             (style)
@@ -49,7 +49,13 @@ fn picture(chart: &Chart, style: &Markup) -> Markup {
                 g transform=(format!("translate(0 {HEAD})")) { (drawn) }
             }
         }
-    }
+    };
+    PreEscaped(picture.into_string().replace(is_forbidden, "\u{fffd}"))
+}
+
+/// Whether XML has no way to write the character, not even escaped.
+fn is_forbidden(c: char) -> bool {
+    (c < ' ' && !matches!(c, '\t' | '\n' | '\r')) || matches!(c, '\u{fffe}' | '\u{ffff}')
 }
 
 #[cfg(test)]

@@ -12,6 +12,10 @@ use crate::io::ior::test::{InvalidOption, Stonewall, Test};
 use crate::io::ior::walk::{Random, Reorder};
 use crate::setup::parse_bytes;
 
+/// Limits of a script, each of whose tests has a copy of all directives before it.
+const MAX_TESTS: usize = 1000;
+const MAX_DIRECTIVES: usize = 5000;
+
 /// IOR's options.
 #[derive(Debug, Clone)]
 pub(in crate::cli) struct Ior;
@@ -49,6 +53,7 @@ impl OptionTable for Ior {
             "Signature of the data: needed to compare data of an earlier run",
         ),
         value(Some('i'), "repetitions", "N", "Repetitions (default 1)"),
+        value(Some('j'), "outlierThreshold", "SECONDS", "Name ranks whose times are that far from the mean"),
         flag(Some('k'), "keepFile", "Keep the files"),
         flag(Some('K'), "keepFileWithError", "Keep files whose data were wrong"),
         value(Some('l'), "dataPacketType", "TYPE", "Data: timestamp (default), incompressible or random"),
@@ -329,6 +334,7 @@ fn options(args: &IorArgs, test: Test) -> Result<Options> {
         multi_file: args.is_set("multiFile")?,
         delay: args.seconds("interTestDelay")?.unwrap_or_default(),
         max_time: minutes.map(|minutes| Duration::from_secs(minutes.saturating_mul(60))),
+        outlier_threshold: args.seconds("outlierThreshold")?.filter(|time| !time.is_zero()),
         // As in IOR, 0 means no signature and only the low 32 bits are used.
         signature: Some(integer(args, "setTimeStampSignature")?.cast_unsigned() & u64::from(u32::MAX))
             .filter(|signature| *signature > 0),
@@ -376,7 +382,8 @@ pub(super) fn tests(args: &IorArgs) -> Result<(Vec<Plan>, IorArgs)> {
 fn script(args: &IorArgs, path: &Path, text: &str) -> Result<Vec<IorArgs>> {
     let fault = |line, why: &str| Error::Input { path: path.to_owned(), line, why: why.to_owned() };
     let is_mark = |line: &str, mark: &str| line.eq_ignore_ascii_case(mark);
-    let lines = text.lines().map(|line| line.split('#').next().unwrap_or_default().trim());
+    let text = text.replace("\r\n", "\n");
+    let lines = text.split(['\n', '\r']).map(|line| line.split('#').next().unwrap_or_default().trim());
     let mut lines = (1..).zip(lines).skip_while(|(_, line)| !is_mark(line, "IOR START"));
     lines.next().ok_or_else(|| fault(1, "expected a line IOR START before the directives"))?;
     let mut tests = vec![args.clone()];
@@ -390,6 +397,12 @@ fn script(args: &IorArgs, path: &Path, text: &str) -> Result<Vec<IorArgs>> {
         over = is_mark(line, "RUN");
         if let Some(test) = tests.last_mut().filter(|_| !over) {
             test.direct(line.trim_end_matches(',')).map_err(|error| fault(number, &error.to_string()))?;
+        }
+        if tests.len() > MAX_TESTS || tests.last().is_some_and(|test| test.given().count() > MAX_DIRECTIVES) {
+            return Err(fault(
+                number,
+                &format!("a script has at most {MAX_TESTS} tests and {MAX_DIRECTIVES} directives"),
+            ));
         }
     }
     Ok(tests)

@@ -82,8 +82,8 @@ pub struct Engine {
     signature: u64,
     /// Transfers written by each rank, or one number for all if they agree; `None` before the write phase.
     written: Option<Vec<u64>>,
-    /// This rank's seconds in the last phase, with and without open and close.
-    own: [f64; 2],
+    /// When this rank's open, transfers and close began and ended in the last phase.
+    own: [f64; 6],
 }
 
 /// One rank's result of a phase.
@@ -115,7 +115,7 @@ impl Engine {
             test,
             signature: 0,
             written: None,
-            own: [0.0; 2],
+            own: [0.0; 6],
         })
     }
 
@@ -144,6 +144,13 @@ impl Engine {
     /// This rank's seconds in the last phase, with and without open and close.
     #[must_use]
     pub fn own_seconds(&self) -> [f64; 2] {
+        let [open, _, begin, end, _, closed] = self.own;
+        [closed - open, end - begin]
+    }
+
+    /// When this rank's open, transfers and close began and ended in the last phase, in seconds.
+    #[must_use]
+    pub fn own_times(&self) -> [f64; 6] {
         self.own
     }
 
@@ -184,8 +191,7 @@ impl Engine {
             let even = team.min_u64(share.transfers) == team.max_u64(share.transfers);
             self.written = Some(if even { vec![share.transfers] } else { team.gather(&share.transfers) });
         }
-        let [open, _, begin, end, _, closed] = share.times;
-        self.own = [closed - open, end - begin];
+        self.own = share.times;
         Ok(self.join(team, &share))
     }
 

@@ -149,8 +149,14 @@ fn parameters(options: &Options, world: Context) -> Value {
         "transferSize": test.transfer,
         "blockSize": test.block,
     });
+    let threshold = options.outlier_threshold.unwrap_or_default();
+    parameters["outlierThreshold"] = if threshold.subsec_nanos() == 0 {
+        json!(threshold.as_secs())
+    } else {
+        json!(threshold.as_secs_f64())
+    };
     // IOR options that we lack, but whose keys a parser may expect.
-    for name in ["outlierThreshold", "dryRun", "warningAsErrors"] {
+    for name in ["dryRun", "warningAsErrors"] {
         parameters[name] = 0.into();
     }
     parameters

@@ -3,6 +3,7 @@
 pub mod engine;
 pub mod json;
 pub mod kernel;
+mod outliers;
 pub mod session;
 pub mod table;
 pub mod test;

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use super::engine::{Engine, Operation, Phase};
+use super::outliers;
 use super::test::Test;
 use super::walk::{Random, Reorder};
 use crate::error::{Error, Result};
@@ -50,6 +51,8 @@ pub struct Options {
     pub delay: Duration,
     /// `-T`: no new repetition after this time.
     pub max_time: Option<Duration>,
+    /// `-j`: name the ranks whose times are further than this from the mean.
+    pub outlier_threshold: Option<Duration>,
     /// `-G`: fixed data signature. By default each repetition gets a new one.
     pub signature: Option<u64>,
     /// `-X` below 0: the random order of readers differs between the repetitions.
@@ -79,6 +82,8 @@ pub struct CompletedPhase {
     pub page_cache: String,
     /// On rank 0, the seconds of each rank, with and without open and close.
     pub ranks: Vec<[f64; 2]>,
+    /// On rank 0, the warnings of `-j`.
+    pub outliers: String,
     /// Total size of the files; `None` for devices and DUMMY.
     pub file_bytes: Option<u64>,
 }
@@ -361,6 +366,10 @@ impl Session<'_> {
     fn add(&mut self, write: bool, phase: Phase, label: &serde_json::Value, file_bytes: Option<u64>) {
         let page_cache = label.as_str().unwrap_or_default().to_owned();
         let ranks = self.team.gather_on_root(&self.engine.own_seconds());
+        let warnings = |threshold: Duration| {
+            outliers::warnings(self.team, write, self.engine.own_times(), threshold.as_secs_f64())
+        };
+        let outliers = self.options.outlier_threshold.map(warnings).unwrap_or_default();
         let repetition = self.repetition;
         self.done.push(CompletedPhase {
             write,
@@ -369,6 +378,7 @@ impl Session<'_> {
             valid: true,
             page_cache,
             ranks,
+            outliers,
             file_bytes,
         });
     }

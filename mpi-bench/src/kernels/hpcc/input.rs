@@ -8,6 +8,8 @@ use crate::error::{Error, Result};
 
 /// The original's limit on values per list.
 const MAX_VALUES: usize = 20;
+/// The most combinations of the lists' values. Each is a run of HPL.
+const MAX_TESTS: usize = 100_000;
 
 /// The content of `HPL.dat`, which is also the first part of `hpccinf.txt`.
 #[derive(Debug, Clone, PartialEq)]
@@ -92,7 +94,7 @@ impl HpccInput {
     pub fn bytes_per_process(&self) -> u64 {
         let n = self.hpl.n.iter().copied().max().unwrap_or(0) as u64;
         let procs = self.hpl.grids.iter().map(|(p, q)| (p * q) as u64).min().unwrap_or(1);
-        8 * n * n / procs.max(1)
+        n.saturating_mul(n).saturating_mul(8) / procs.max(1)
     }
 }
 
@@ -126,11 +128,13 @@ fn cross<T: Copy>(tests: Vec<HplTest>, values: &[T], set: fn(&mut HplTest, T)) -
 struct Lines<'a> {
     path: &'a Path,
     lines: std::iter::Enumerate<std::str::Lines<'a>>,
+    /// Combinations of the lists so far.
+    tests: usize,
 }
 
 impl<'a> Lines<'a> {
     fn new(path: &'a Path, text: &'a str) -> Self {
-        Self { path, lines: text.lines().enumerate() }
+        Self { path, lines: text.lines().enumerate(), tests: 1 }
     }
 
     fn error(&self, line: usize, why: String) -> Error {
@@ -155,7 +159,12 @@ impl<'a> Lines<'a> {
     /// Reads a line with a count, then a line with that many values.
     fn list(&mut self, what: &str, least: usize) -> Result<(usize, Vec<usize>)> {
         let (at, count) = self.values(1, &format!("number of {what}"), 0)?;
+        self.tests = self.tests.saturating_mul(count[0]);
         match count[0] {
+            count @ 1..=MAX_VALUES if self.tests > MAX_TESTS => {
+                Err(self
+                    .error(at, format!("{count} {what}: with the lists above, more than {MAX_TESTS} tests")))
+            }
             count @ 1..=MAX_VALUES => self.values(count, what, least),
             count => Err(self.error(at, format!("{count} {what}: expected 1 to {MAX_VALUES}"))),
         }
@@ -229,7 +238,8 @@ fn hpl(lines: &mut Lines<'_>, ranks: usize) -> Result<HplInput> {
 /// As C's `atof`, without infinities.
 fn leading_decimal(word: &str) -> f64 {
     let number = |end: &usize| word.get(..*end)?.parse().ok().filter(|value: &f64| value.is_finite());
-    (0..=word.len()).rev().find_map(|end| number(&end)).unwrap_or(0.0)
+    // No double needs more characters, and each length is parsed anew.
+    (0..=word.len().min(400)).rev().find_map(|end| number(&end)).unwrap_or(0.0)
 }
 
 /// Parses `HPL.dat` for `ranks` ranks; `path` is for error messages.
@@ -260,12 +270,14 @@ pub fn parse(path: &Path, text: &str, ranks: usize) -> Result<HpccInput> {
 
 /// Reads a trailing list that may be empty or, in a plain HPL.dat, missing.
 fn optional(lines: &mut Lines<'_>, what: &str) -> Result<Vec<usize>> {
-    match lines.setting(0) {
+    let Some((at, line)) = lines.lines.next() else { return Ok(Vec::new()) };
+    match line.split_whitespace().next().map_or(0, leading_number) {
         0 => {
             lines.lines.next();
             Ok(Vec::new())
         }
-        count => Ok(lines.values(count, what, 1)?.1),
+        count @ 1..=MAX_VALUES => Ok(lines.values(count, what, 1)?.1),
+        count => Err(lines.error(at + 1, format!("{count} {what}: expected 0 to {MAX_VALUES}"))),
     }
 }
 
@@ -377,5 +389,12 @@ HPL.out      output file name (if any)
         }
         assert!(message(&TEXT.replace("2            # of problems", "21 #"), 4).contains("hpccinf.txt:5:"));
         assert!(message(&TEXT[..300], 4).contains("ends before"));
+        let ptrans = TEXT.replace("\n3      ", "\n21 ").replace("1200 100 300", &"900 ".repeat(21));
+        assert!(message(&ptrans, 4).contains(":33: 21 PTRANS sizes"));
+        let full = format!("20\n{}\n", "2 ".repeat(20));
+        let all = format!("\n\nout\n6\n{full}{full}0\n{full}{}16.0\n{}", &full[3..], full.repeat(6));
+        assert!(
+            message(&all, 4).contains(":14: 20 panel factorisations (PFACT): with the lists above, more")
+        );
     }
 }

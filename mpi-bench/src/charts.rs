@@ -6,6 +6,8 @@ use std::path::Path;
 use trimtab_stats::chart::{Axis, Bar, Chart, Group, Line, Panel, Plot};
 use trimtab_stats::svg;
 
+use crate::accept;
+use crate::document::Document;
 use crate::error::{Error, Result};
 use crate::keys::{Key, keyed, message_size};
 use crate::output;
@@ -25,6 +27,12 @@ pub fn of_run(rows: &[Row]) -> Vec<Chart> {
     charts.extend(over_size(&keyed));
     charts.extend(kernel_charts.into_iter().map(|(_, chart)| chart));
     charts
+}
+
+/// The charts of a result file: those of the verdict if it has one, otherwise [`of_run`].
+#[must_use]
+pub fn of_document(document: &Document) -> Vec<Chart> {
+    if document.acceptance.is_some() { accept::charts(document) } else { of_run(&document.results) }
 }
 
 /// Writes the charts as SVG files, creating `directory` if needed.

@@ -1,5 +1,6 @@
 //! The command line: parsing, dispatch to subcommands, and exit codes. Only rank 0 prints errors.
 
+mod accept;
 mod args;
 mod command;
 mod ior;
@@ -78,8 +79,8 @@ fn dispatch(cli: Cli, is_root: bool) -> Result<Exit> {
             Ok(Exit::Verified)
         }
         Command::Run { names, options } => launch::run(&suites::by_name(&names)?, &options),
-        Command::Suite { suite, input, output, verbose, quiet, options } => {
-            launch::run(&suites::of(suite, input, output, (verbose, quiet))?, &options)
+        Command::Suite { suite, input, output, verbose, quiet, accept, options } => {
+            launch::run(&suites::of(suite, input, output, (verbose, quiet), accept)?, &options)
         }
         Command::Ior(args) => ior::run(&args),
         Command::Iozone(args) => iozone::run(&args),
@@ -100,7 +101,8 @@ fn dispatch(cli: Cli, is_root: bool) -> Result<Exit> {
             if is_root {
                 let rows = &document.results;
                 say::out(&if verbose { print::rows(rows) } else { summary::screen(rows) });
-                pictures.write(|| charts::of_run(rows), || page::of_run(&document))?;
+                say::out(&print::closing(&document, verbose));
+                pictures.write(|| charts::of_document(&document), || page::of_run(&document))?;
             }
             Ok(Exit::Verified)
         }

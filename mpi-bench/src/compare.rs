@@ -184,7 +184,11 @@ mod tests {
 
     fn run(label: &str, ranks: u32, samples: &[f64]) -> Run {
         let meta = BTreeMap::from([("world_size".to_owned(), json!(ranks))]);
-        Run { label: label.to_owned(), document: Document { meta, results: vec![row("gflops", 8, samples)] } }
+        let results = vec![row("gflops", 8, samples)];
+        Run {
+            label: label.to_owned(),
+            document: Document { meta, results, spreads: Vec::new(), acceptance: None },
+        }
     }
 
     #[test]

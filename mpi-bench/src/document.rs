@@ -10,6 +10,8 @@ use crate::counters::OfKernel;
 use crate::error::{Error, Result};
 use crate::output;
 use crate::result::Row;
+use crate::spread::Spread;
+use crate::verdict::Verdict;
 
 /// The JSON document.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -18,6 +20,12 @@ pub struct Document<Meta = BTreeMap<String, Value>> {
     pub meta: Meta,
     /// One entry per metric.
     pub results: Vec<Row>,
+    /// One entry per verified metric of the Star variant.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub spreads: Vec<Spread>,
+    /// The verdict of `suite accept`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub acceptance: Option<Verdict>,
 }
 
 impl Document {
@@ -41,8 +49,8 @@ impl Document {
             others: BTreeMap<String, Value>,
             counters: &'a [OfKernel],
         }
-        let Self { meta: others, results } = self;
-        output::write_json(path, &Document { meta: Meta { others, counters }, results })
+        let Self { meta: others, results, spreads, acceptance } = self;
+        output::write_json(path, &Document { meta: Meta { others, counters }, results, spreads, acceptance })
     }
 
     /// Reads a document.

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub enum Exit {
     /// Every result verified.
     Verified = 0,
-    /// At least one result failed its verification.
+    /// At least one result failed its verification, or `suite accept` found a fault.
     VerificationFailed = 1,
     /// The command line, a parameter or an input file is wrong.
     Usage = 2,

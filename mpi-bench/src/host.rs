@@ -4,13 +4,14 @@
 pub mod memory;
 pub mod network;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 #[cfg(target_arch = "x86_64")]
 use crate::cpu::detected;
 use crate::memory::peak_array_bytes;
+use crate::placement;
 
 /// Total memory in KiB.
 #[must_use]
@@ -73,6 +74,40 @@ pub fn meta() -> BTreeMap<String, Value> {
     put("started", Some(jiff::Timestamp::now().to_string().into()));
     put("command", Some(std::env::args().collect::<Vec<_>>().into()));
     meta
+}
+
+/// What this node is made of and how its clocks are set. Frequencies are the highest of any CPU.
+#[must_use]
+pub fn node_meta() -> Map<String, Value> {
+    let cpus = read("/sys/devices/system/cpu/online").and_then(|list| placement::cpus(&list));
+    let cpufreq = |name: &'static str| {
+        cpus.iter()
+            .flatten()
+            .filter_map(move |cpu| read(&format!("/sys/devices/system/cpu/cpu{cpu}/cpufreq/{name}")))
+    };
+    let max_khz = cpufreq("scaling_max_freq").filter_map(|khz| khz.parse::<u64>().ok()).max();
+    let governors: BTreeSet<String> = cpufreq("scaling_governor").collect();
+    let cpuinfo = read("/proc/cpuinfo").unwrap_or_default();
+    let mhz = cpuinfo
+        .lines()
+        .filter_map(|line| line.strip_prefix("cpu MHz")?.split_once(':')?.1.trim().parse().ok());
+    let facts = [
+        ("cpu", json!(cpu())),
+        ("cpus", json!(cpus.as_ref().map(BTreeSet::len))),
+        ("memory_kib", json!(memory_kib())),
+        ("mhz", json!(mhz.reduce(f64::max))),
+        ("max_mhz", json!(max_khz.map(|khz| khz / 1000))),
+        ("governor", json!(governors.into_iter().reduce(|all, next| all + "," + &next))),
+        ("clocksource", json!(read("/sys/devices/system/clocksource/clocksource0/current_clocksource"))),
+        ("transparent_hugepages", json!(read("/sys/kernel/mm/transparent_hugepage/enabled"))),
+        ("kernel", json!(read("/proc/sys/kernel/osrelease"))),
+        ("hypervisor", json!(hypervisor())),
+    ];
+    facts
+        .into_iter()
+        .filter(|(_, value)| !value.is_null())
+        .map(|(key, value)| (key.to_owned(), value))
+        .collect()
 }
 
 /// Per-rank metadata, including peak RSS, peak size of the benchmark arrays, and their difference.

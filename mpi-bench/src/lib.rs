@@ -3,6 +3,7 @@
 //! A kernel (`kernel.rs`) computes. The driver (`driver/`) decides which ranks run it, how often, and whether the result
 //! may be shown. Kernels neither print nor read the command line, and all unsafe MPI calls are in `mpi_raw`.
 
+pub mod accept;
 pub mod charts;
 pub mod cli;
 pub mod compare;
@@ -33,7 +34,9 @@ pub mod rng;
 pub mod say;
 pub mod setup;
 pub mod spec;
+pub mod spread;
 pub mod summary;
 pub mod team;
 pub mod threads;
+pub mod verdict;
 pub mod watchdog;

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use serde_json::{Map, Value};
+
 use crate::host;
 use crate::team::Team;
 
@@ -36,6 +38,26 @@ impl Nodes {
         let (of_rank, names): (_, Vec<_>) =
             team.gather_on_root(&(index, leads.then_some(name))).into_iter().unzip();
         Self { mine, index, count, names: distinct(names.into_iter().flatten()), of_rank }
+    }
+
+    /// On rank 0, the JSON's `meta.nodes`. A node's instruction sets are those that all its ranks may use. Collective.
+    #[must_use]
+    pub fn meta(&self, team: &Team) -> Vec<Map<String, Value>> {
+        let mut features: Vec<String> = host::cpu_features().into_iter().map(str::to_owned).collect();
+        for theirs in self.mine.gather_on_root(&features) {
+            features.retain(|feature| theirs.contains(feature));
+        }
+        let mine = self.mine.is_root().then(|| {
+            let mut meta = host::node_meta();
+            meta.insert("cpu_features".to_owned(), features.into());
+            meta.insert("ranks".to_owned(), self.mine.len().into());
+            meta
+        });
+        let mut all: Vec<_> = team.gather_on_root(&mine).into_iter().flatten().collect();
+        for (meta, name) in all.iter_mut().zip(&self.names) {
+            meta.insert("name".to_owned(), name.as_str().into());
+        }
+        all
     }
 
     /// The name of a rank's node. Empty on ranks other than 0.

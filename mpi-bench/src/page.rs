@@ -8,6 +8,7 @@ use crate::charts;
 use crate::document::Document;
 use crate::keys::keyed;
 use crate::placement::shared_cpus;
+use crate::spread::Spread;
 
 /// The `meta` keys to show, with their labels.
 const FACTS: [(&str, &str); 9] = [
@@ -22,6 +23,10 @@ const FACTS: [(&str, &str); 9] = [
     ("version", "trimtab-bench"),
 ];
 
+/// The keys of `meta.nodes` to show.
+const NODE_FACTS: [&str; 8] =
+    ["name", "ranks", "cpu", "cpu_features", "cpus", "memory_kib", "mhz", "governor"];
+
 /// The page for `--html`.
 #[must_use]
 pub fn of_run(document: &Document) -> Page {
@@ -35,6 +40,12 @@ pub fn of_run(document: &Document) -> Page {
         _ => format!("{failed} of {} figures did not verify and are withheld.", document.results.len()),
     };
     let mut blocks = vec![Block::Text(verified)];
+    if let Some(verdict) = &document.acceptance {
+        let findings = verdict.findings.iter().map(|finding| finding.text.clone());
+        let notes = verdict.notes.iter().map(|note| format!("note: {note}"));
+        blocks
+            .splice(..0, [Block::Heading(verdict.headline()), Block::List(findings.chain(notes).collect())]);
+    }
     let warnings = shared_cpus(meta("ranks").and_then(Value::as_array).map_or(&[], Vec::as_slice));
     if !warnings.is_empty() {
         blocks.push(Block::List(
@@ -46,11 +57,18 @@ pub fn of_run(document: &Document) -> Page {
     if let Some(kib) = meta("memory_kib").and_then(Value::as_u64) {
         facts.push(vec!["memory".to_owned(), bytes(kib << 10)]);
     }
-    blocks.extend(charts::of_run(&document.results).into_iter().map(Block::Chart));
+    blocks.extend(charts::of_document(document).into_iter().map(Block::Chart));
     blocks.push(Block::Details(
         "Where it ran".to_owned(),
         vec![Block::Table(Table { head: vec![String::new(); 2], rows: facts })],
     ));
+    if let Some(nodes) = meta("nodes").and_then(Value::as_array) {
+        let cells = |node: &Value| NODE_FACTS.map(|key| node.get(key).map_or_else(String::new, plain)).into();
+        let table =
+            Table { head: NODE_FACTS.map(str::to_owned).into(), rows: nodes.iter().map(cells).collect() };
+        let spreads = Block::List(document.spreads.iter().map(Spread::line).collect());
+        blocks.push(Block::Details("Nodes and ranks".to_owned(), vec![Block::Table(table), spreads]));
+    }
     blocks.push(Block::Details("Every figure".to_owned(), vec![Block::Table(figures(document))]));
     Page { title: format!("trimtab-bench: {label}"), blocks }
 }

@@ -5,8 +5,10 @@ use std::fmt::Write as _;
 use serde_json::{Value, json};
 use trimtab_stats::text::significant;
 
+use crate::document::Document;
 use crate::entry::Entry;
 use crate::result::{Outcome, Row};
+use crate::spread::Spread;
 
 /// Every kernel with metrics, units, variants, parameters and source.
 #[must_use]
@@ -62,6 +64,21 @@ pub fn outcome(outcome: &Outcome) -> String {
 #[must_use]
 pub fn rows(rows: &[Row]) -> String {
     rows.iter().map(|row| line(row) + "\n").collect()
+}
+
+/// How ranks and nodes differ, and the verdict if there is one. Unless `all`, only the widest spread, or those that a
+/// verdict rests on.
+#[must_use]
+pub fn closing(document: &Document, all: bool) -> String {
+    let mut spreads: Vec<&Spread> =
+        document.spreads.iter().filter(|spread| spread.min < spread.max).collect();
+    if !all && document.acceptance.is_some() {
+        spreads.retain(|spread| matches!(spread.metric.as_str(), "gflops" | "triad"));
+    } else if !all {
+        spreads = spreads.into_iter().max_by(|a, b| a.gap().total_cmp(&b.gap())).into_iter().collect();
+    }
+    let lines: String = spreads.iter().map(|spread| wrapped(&spread.line()) + "\n").collect();
+    lines + &document.acceptance.as_ref().map_or_else(String::new, |verdict| verdict.text(all))
 }
 
 /// Wraps text at 100 columns.

@@ -26,6 +26,8 @@ pub(super) enum Suite {
     Io,
     /// A little of everything in under a minute
     Quick,
+    /// Pass or fail for a cluster: names the nodes and links that stand out
+    Accept,
 }
 
 #[derive(Debug, Clone, Args)]
@@ -40,9 +42,9 @@ pub(super) struct RunOptions {
     /// Run only these variants
     #[arg(long, value_delimiter = ',', value_name = "VARIANT")]
     pub(super) variant: Option<Vec<Variant>>,
-    /// Number of laps, or `until` the confidence interval is narrow enough (--ci)
-    #[arg(long, default_value = "1", value_name = "N|until", value_parser = parse_repeat)]
-    pub(super) repeat: RepeatArg,
+    /// Number of laps, or `until` the confidence interval is narrow enough (--ci) (default: 1, in suite accept 5)
+    #[arg(long, value_name = "N|until", value_parser = parse_repeat)]
+    pub(super) repeat: Option<RepeatArg>,
     /// Half width of the 95 % interval, relative to the mean, at which `--repeat until` stops
     #[arg(long, default_value = "2%", value_name = "PERCENT", value_parser = parse_percent)]
     pub(super) ci: f64,
@@ -86,9 +88,9 @@ pub(super) enum RepeatArg {
 pub(super) struct Timeout(pub(super) Option<Duration>);
 
 impl RunOptions {
-    /// Combines `--repeat`, `--ci` and `--max-repeat`.
-    pub(super) fn repeat_rule(&self) -> Repeat {
-        match self.repeat {
+    /// Combines `--repeat`, `--ci` and `--max-repeat`. Without them there are `laps` laps.
+    pub(super) fn repeat_rule(&self, laps: u32) -> Repeat {
+        match self.repeat.unwrap_or(RepeatArg::Times(laps)) {
             RepeatArg::Times(n) => Repeat::Times(n),
             RepeatArg::Until => Repeat::Until { relative_half_width: self.ci, limit: self.max_repeat },
         }
@@ -126,7 +128,7 @@ fn parse_repeat(text: &str) -> Result<RepeatArg, String> {
     }
 }
 
-fn parse_percent(text: &str) -> Result<f64, String> {
+pub(super) fn parse_percent(text: &str) -> Result<f64, String> {
     let number = text.strip_suffix('%').unwrap_or(text).parse::<f64>();
     number
         .ok()

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
 
+use super::accept::AcceptOptions;
 use super::args::{RunOptions, Suite};
 use super::ior::IorArgs;
 use super::iozone::IozoneArgs;
@@ -15,7 +16,7 @@ use super::stream::StreamArgs;
 /// MPI benchmarks that verify what they measure.
 ///
 /// Start it with mpirun or srun; without either it runs as one rank.
-/// Exit codes: 0 all results verified, 1 a verification failed, 2 usage, 3 environment.
+/// Exit codes: 0 all results verified, 1 a verification or suite accept failed, 2 usage, 3 environment.
 #[derive(Debug, Parser)]
 #[command(name = "trimtab-bench", version, max_term_width = 110)]
 pub(super) struct Cli {
@@ -49,12 +50,14 @@ pub(super) enum Command {
         /// Where suite hpcc appends its report
         #[arg(long, value_name = "FILE", default_value = "hpccoutf.txt")]
         output: PathBuf,
-        /// Print every figure of suite quick, not only a summary
+        /// Print every figure of suite quick or accept, not only a summary
         #[arg(short, long)]
         verbose: bool,
         /// Print no figures; only write the result files
         #[arg(short, long, conflicts_with = "verbose")]
         quiet: bool,
+        #[command(flatten)]
+        accept: AcceptOptions,
         #[command(flatten)]
         options: RunOptions,
     },

@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use mpi::Threading;
 
+use super::accept::{self, AcceptOptions};
 use super::args::RunOptions;
 use super::report::Report;
 use super::suites::{Chosen, Screen, Selection};
-use crate::driver::{self, Options};
+use crate::driver::{self, Options, Star};
 use crate::error::{Error, Exit, Result};
+use crate::kernel::Variant;
 use crate::team::Team;
 use crate::{cpu, host, janitor, output, placement, print, say, setup, watchdog};
 
@@ -139,6 +141,8 @@ pub(super) fn without_mpi(body: impl FnOnce() -> Result<Exit>) -> Result<Exit> {
 /// Runs the selected kernels once MPI is up. All ranks return the same error.
 pub(super) fn run_on(world: &Team, selection: &Selection, options: &RunOptions) -> Result<Exit> {
     world.agree(check_paths(world, options, selection.hpcc_output()))?;
+    let accept = selection.accept.as_ref();
+    let stored = world.on_root(|| accept.map_or(Ok(None), AcceptOptions::stored))?;
     warn_of_shared_cpus(world);
     let Chosen { items, hpl, .. } = choose(selection, options, world)?;
     let auto_bytes = setup::auto_bytes(driver::free_bytes_per_rank(world)?);
@@ -153,8 +157,9 @@ pub(super) fn run_on(world: &Team, selection: &Selection, options: &RunOptions) 
         world,
         &items,
         &Options {
-            variants: options.variant.clone(),
-            repeat: options.repeat_rule(),
+            variants: options.variant.clone().or_else(|| accept.map(|_| vec![Variant::Star, Variant::Mpi])),
+            star: accept.map_or(Star::All, AcceptOptions::star),
+            repeat: options.repeat_rule(accept.map_or(1, |_| accept::LAPS)),
             warmup: options.warmup,
             seed: options.seed,
             timeout: options.timeout.0,
@@ -169,12 +174,18 @@ pub(super) fn run_on(world: &Team, selection: &Selection, options: &RunOptions) 
         },
         |words| say::warn(&words),
     )?;
-    if screen == Screen::Summary && world.is_root() {
-        show(&report.screen());
-    }
     watchdog::phase("the report", options.timeout.0);
+    let mut rejected = false;
+    if world.is_root() {
+        rejected = !report.conclude(&finished, accept.map(AcceptOptions::tolerance), stored.as_ref());
+        show(&report.closing(screen));
+    }
     world.agree(report.finish(world, &finished))?;
-    Ok(finished.exit)
+    Ok(if world.any(rejected) && finished.exit == Exit::Verified {
+        Exit::VerificationFailed
+    } else {
+        finished.exit
+    })
 }
 
 /// Warns if ranks share a CPU: they busy-wait for each other, which distorts the results. Collective.

@@ -7,15 +7,17 @@ use std::path::Path;
 use serde_json::json;
 
 use super::args::RunOptions;
+use super::suites::Screen;
 use crate::document::Document;
 use crate::driver::{Finished, Item};
 use crate::error::{Exit, Result};
 use crate::kernels::hpcc::input::HplInput;
 use crate::kernels::hpcc::report;
+use crate::nodes::Nodes;
 use crate::result::Outcome;
 use crate::setup::Size;
 use crate::team::Team;
-use crate::{charts, driver, host, output, page, summary};
+use crate::{accept, charts, driver, host, output, page, print, summary};
 
 /// Metadata key that is present until the run completes.
 const UNFINISHED: &str = "unfinished";
@@ -31,7 +33,7 @@ pub(super) struct Report<'a> {
 }
 
 impl<'a> Report<'a> {
-    /// Collects the metadata. Writes nothing yet.
+    /// Collects the metadata. Writes nothing yet. Collective.
     pub(super) fn new(
         world: &Team,
         items: &[Item],
@@ -53,11 +55,16 @@ impl<'a> Report<'a> {
             ("auto_bytes_per_rank", json!(auto_bytes)),
             ("warmup_laps", json!(options.warmup)),
             ("world_size", json!(world.size())),
+            ("nodes", json!(Nodes::of(world).meta(world))),
             (UNFINISHED, json!(true)),
         ] {
             meta.insert(key.to_owned(), value);
         }
-        Self { options, hpcc, document: Document { meta, results: Vec::new() } }
+        Self {
+            options,
+            hpcc,
+            document: Document { meta, results: Vec::new(), spreads: Vec::new(), acceptance: None },
+        }
     }
 
     /// Adds an outcome and rewrites the JSON. Write errors are left for `finish` to report.
@@ -65,6 +72,35 @@ impl<'a> Report<'a> {
         self.document.results.extend(outcome.rows.iter().cloned());
         if let Some(path) = self.options.json.as_ref().filter(|path| output::is_file(path)) {
             let _ = self.document.write(path);
+        }
+    }
+
+    /// Adds the spreads and, given a tolerance, the verdict of suite accept. Returns false if that is "fail".
+    pub(super) fn conclude(
+        &mut self,
+        finished: &Finished,
+        tolerance: Option<f64>,
+        stored: Option<&Document>,
+    ) -> bool {
+        self.document.spreads.clone_from(&finished.spreads);
+        let Some(tolerance) = tolerance.filter(|_| finished.exit != Exit::Usage) else { return true };
+        let wrong = finished.outcomes.iter().filter(|outcome| !outcome.verified);
+        let mut failures: Vec<String> =
+            wrong.map(|it| format!("{} did not verify: {}", it.spec.name, it.detail)).collect();
+        if finished.exit == Exit::Environment {
+            failures.extend_from_slice(&finished.errors);
+        }
+        let verdict = accept::judge(&self.document, stored, tolerance, &failures);
+        self.document.acceptance.insert(verdict).passed
+    }
+
+    /// What to print at the end.
+    pub(super) fn closing(&self, screen: Screen) -> String {
+        let closing = print::closing(&self.document, screen == Screen::Figures);
+        match screen {
+            Screen::Summary if self.document.acceptance.is_none() => self.screen() + &closing,
+            Screen::Summary | Screen::Figures => closing,
+            Screen::Empty => String::new(),
         }
     }
 
@@ -85,15 +121,17 @@ impl<'a> Report<'a> {
         meta.insert("errors".to_owned(), json!(finished.errors));
         let write = |path| self.document.clone().write_with_counters(path, &finished.counters);
         let json = self.options.json.as_deref().map_or(Ok(()), write);
-        let rows = &self.document.results;
-        let pictures = self.options.pictures.write(|| charts::of_run(rows), || page::of_run(&self.document));
+        let pictures = self
+            .options
+            .pictures
+            .write(|| charts::of_document(&self.document), || page::of_run(&self.document));
         let hpcc =
             self.hpcc.as_ref().map_or(Ok(()), |(path, hpl)| append_hpcc(path, hpl.as_ref(), world, finished));
         json.and(pictures).and(hpcc)
     }
 
     /// A one-screen summary of the run.
-    pub(super) fn screen(&self) -> String {
+    fn screen(&self) -> String {
         let rows = &self.document.results;
         let failed = rows.iter().filter(|row| !row.verified).count();
         let verdict = if failed == 0 { "all verified".to_owned() } else { format!("{failed} NOT VERIFIED") };
@@ -109,5 +147,5 @@ impl<'a> Report<'a> {
 fn append_hpcc(path: &Path, hpl: Option<&HplInput>, world: &Team, finished: &Finished) -> Result<()> {
     let host = host::hostname().unwrap_or_default();
     let now = jiff::Timestamp::now().to_string();
-    output::append(path, &report::text(&finished.outcomes, hpl, world.size(), &host, &now))
+    output::append(path, &report::text(&finished.outcomes, &finished.spreads, hpl, world.size(), &host, &now))
 }

@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use super::accept::{self, AcceptOptions};
 use super::args::Suite;
 use crate::driver::Item;
 use crate::entry::Entry;
@@ -35,6 +36,8 @@ pub(super) struct Selection {
     is_suite: bool,
     hpcc: Option<HpccFiles>,
     screen: Screen,
+    /// The options of suite accept, if this is it.
+    pub(super) accept: Option<AcceptOptions>,
 }
 
 /// A selection resolved for the actual number of ranks.
@@ -80,27 +83,38 @@ pub(super) fn by_name(names: &[String]) -> Result<Selection> {
         })
     };
     let entries = names.iter().map(find).collect::<Result<_>>()?;
-    Ok(Selection { entries, default_size: Size::Auto, is_suite: false, hpcc: None, screen: Screen::Figures })
+    Ok(Selection {
+        entries,
+        default_size: Size::Auto,
+        is_suite: false,
+        hpcc: None,
+        screen: Screen::Figures,
+        accept: None,
+    })
 }
 
 /// The kernels of a suite.
 ///
 /// # Errors
-/// `verbose` for a suite that prints every figure anyway.
+/// `verbose` for a suite that prints every figure anyway, or options of suite accept for another.
 pub(super) fn of(
     suite: Suite,
     input: Option<PathBuf>,
     output: PathBuf,
     (verbose, quiet): (bool, bool),
+    accept: AcceptOptions,
 ) -> Result<Selection> {
     let screen = match suite {
         _ if quiet => Screen::Empty,
-        Suite::Quick if !verbose => Screen::Summary,
+        Suite::Quick | Suite::Accept if !verbose => Screen::Summary,
         _ => Screen::Figures,
     };
-    if verbose && suite != Suite::Quick {
+    if suite != Suite::Accept && accept != AcceptOptions::default() {
+        return Err(Error::Usage("--against, --tolerance and --in-turns are for suite accept".to_owned()));
+    }
+    if verbose && !matches!(suite, Suite::Quick | Suite::Accept) {
         return Err(Error::Usage(
-            "-v: only suite quick has a summary, the others print every figure".to_owned(),
+            "-v: only suite quick has a summary, and suite accept; the others print every figure".to_owned(),
         ));
     }
     let (entries, default_size) = match suite {
@@ -109,9 +123,17 @@ pub(super) fn of(
         Suite::Osu => (registry::family(Family::Osu), Size::Auto),
         Suite::Io => (registry::family(Family::Io), Size::Auto),
         Suite::Quick => (registry::all(), Size::Quick),
+        Suite::Accept => (accept::KERNELS.into_iter().filter_map(registry::find).collect(), accept::SIZE),
     };
     let hpcc = (suite == Suite::Hpcc).then_some(HpccFiles { input, output });
-    Ok(Selection { entries, default_size, is_suite: true, hpcc, screen })
+    Ok(Selection {
+        entries,
+        default_size,
+        is_suite: true,
+        hpcc,
+        screen,
+        accept: (suite == Suite::Accept).then_some(accept),
+    })
 }
 
 impl Selection {
@@ -152,7 +174,11 @@ impl Selection {
             Some(input) => from_input(entry, input, params),
             None => plain(entry),
         });
-        let items = items.collect();
+        let mut items: Vec<Item> = items.collect();
+        if let Some(accept) = &self.accept {
+            let links = items.iter_mut().filter(|item| item.entry.spec.name == "net-matrix");
+            links.for_each(|item| accept.complete(&mut item.params));
+        }
         Ok(Chosen { items, left_out, remarks, hpl: input.map(|input| input.hpl) })
     }
 }

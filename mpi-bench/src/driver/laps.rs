@@ -3,17 +3,21 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Item, Options, free_bytes_per_rank, rows, setup_for};
+use super::tally::Tally;
+use super::{Item, Options, Star, free_bytes_per_rank, rows, setup_for};
 use crate::entry::Job;
 use crate::error::Result;
 use crate::kernel::{Check, Facts, Reading, Variant};
+use crate::nodes::Nodes;
 use crate::result::Outcome;
+use crate::spread::Spread;
 use crate::team::Team;
 use crate::watchdog;
 
 /// One kernel in one variant.
 pub(super) struct Run<'a> {
     pub(super) world: &'a Team,
+    pub(super) nodes: &'a Nodes,
     pub(super) item: &'a Item,
     pub(super) variant: Variant,
     /// The rank that runs [`Variant::Single`].
@@ -24,6 +28,7 @@ pub(super) struct Run<'a> {
 /// A rank's results of one lap.
 #[derive(Debug, Serialize, Deserialize)]
 struct RankLap {
+    rank: usize,
     readings: Vec<Reading>,
     check: Check,
 }
@@ -35,10 +40,11 @@ struct Active<'a> {
 }
 
 impl Run<'_> {
-    /// Runs all phases. Only rank 0 gets the full outcome, but `verified` is valid on every rank.
-    pub(super) fn execute(&self) -> Result<Outcome> {
+    /// Runs all phases. Only rank 0 gets the full outcome and the spreads, but `verified` is valid on every rank.
+    pub(super) fn execute(&self) -> Result<(Outcome, Vec<Spread>)> {
         let solo = match self.variant {
-            Variant::Star => Team::star(self.world),
+            Variant::Star if self.options.star == Star::All => Team::star(self.world),
+            Variant::Star => Team::star(&self.nodes.mine),
             Variant::Single | Variant::Mpi => Team::solo(),
         };
         // If only some ranks take part, they get their own communicator.
@@ -62,12 +68,13 @@ impl Run<'_> {
         }
         let mut laps: Vec<Vec<Reading>> = Vec::new();
         let mut checks: Vec<Check> = Vec::new();
+        let mut tally = Tally::default();
         loop {
             self.phase("a lap");
             let readings = self.timed(&mut active)?;
             self.phase("a verification");
             let check = self.verify(&mut active)?;
-            let (lap, check) = self.collect(readings, check);
+            let (lap, check) = self.collect(readings, check, &mut tally);
             laps.push(lap);
             checks.push(check);
             if self.enough(&laps, &checks) {
@@ -80,7 +87,8 @@ impl Run<'_> {
         if outcome.verified && self.world.is_root() {
             outcome.rendered = (self.item.entry.render)(&outcome.rows);
         }
-        Ok(outcome)
+        let spreads = tally.spreads(outcome.spec, &outcome.rows, self.nodes);
+        Ok((outcome, spreads))
     }
 
     fn phase(&self, what: &str) {
@@ -105,7 +113,7 @@ impl Run<'_> {
     fn some_are_idle(&self) -> bool {
         match self.variant {
             Variant::Single => true,
-            Variant::Star => false,
+            Variant::Star => self.options.star != Star::All,
             Variant::Mpi => self.item.ranks.is_some_and(|ranks| ranks < self.world.len()),
         }
     }
@@ -113,9 +121,15 @@ impl Run<'_> {
     /// Runs one lap. Ranks that do not take part sleep meanwhile.
     fn timed(&self, active: &mut Option<Active<'_>>) -> Result<Vec<Reading>> {
         self.world.idle_barrier();
-        let lap = active.as_mut().map(|a| a.job.run(a.team)).transpose();
-        if self.some_are_idle() {
-            self.world.idle_barrier();
+        let in_turns = self.variant == Variant::Star && self.options.star == Star::InTurns;
+        let mut lap = Ok(None);
+        for turn in 0..if in_turns { self.nodes.count } else { 1 } {
+            if !in_turns || turn == self.nodes.index {
+                lap = active.as_mut().map(|a| a.job.run(a.team)).transpose();
+            }
+            if self.some_are_idle() {
+                self.world.idle_barrier();
+            }
         }
         let lap = self.world.agree(lap)?;
         Ok(match (lap, active) {
@@ -136,10 +150,24 @@ impl Run<'_> {
     }
 
     /// Combines the readings and checks of all ranks. Only rank 0 gets them, but all know whether the check passed.
-    fn collect(&self, readings: Vec<Reading>, check: Option<Check>) -> (Vec<Reading>, Check) {
-        let ranks = self.world.gather_on_root(&check.map(|check| RankLap { readings, check }));
+    fn collect(
+        &self,
+        readings: Vec<Reading>,
+        check: Option<Check>,
+        tally: &mut Tally,
+    ) -> (Vec<Reading>, Check) {
+        let mine = check.map(|check| RankLap { rank: self.world.index(), readings, check });
+        let mut ranks: Vec<RankLap> = self.world.gather_on_root(&mine).into_iter().flatten().collect();
+        for RankLap { rank, readings, check } in &mut ranks {
+            if self.variant == Variant::Star {
+                tally.add(*rank, readings);
+            }
+            if self.variant != Variant::Mpi && !check.passed {
+                check.detail = format!("rank {rank} on {}: {}", self.nodes.name_of(*rank), check.detail);
+            }
+        }
         let (readings, checks): (Vec<_>, Vec<_>) =
-            ranks.into_iter().flatten().map(|rank| (rank.readings, rank.check)).unzip();
+            ranks.into_iter().map(|rank| (rank.readings, rank.check)).unzip();
         let mut check = rows::join_checks(&checks);
         check.passed = self.world.any(check.passed);
         (rows::join_ranks(self.item.entry.spec, readings), check)

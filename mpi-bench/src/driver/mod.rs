@@ -5,6 +5,7 @@ mod laps;
 mod progress;
 mod repeat;
 mod rows;
+mod tally;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -18,17 +19,32 @@ use crate::entry::Entry;
 use crate::error::{Error, Exit, Kind, Result};
 use crate::host::memory;
 use crate::kernel::Variant;
+use crate::nodes::Nodes;
 use crate::result::Outcome;
 use crate::rng::Rng;
 use crate::setup::{ParamMap, Setup, Size};
+use crate::spread::Spread;
 use crate::team::Team;
 use progress::Progress;
+
+/// Which ranks keep step with each other in the Star variant.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Star {
+    /// All ranks, as in HPC Challenge.
+    All,
+    /// The ranks of a node, so that a slow node does not hold up the others.
+    ByNode,
+    /// As [`Star::ByNode`], one node at a time.
+    InTurns,
+}
 
 /// Settings common to all kernels of a run.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// Variants wanted; `None` means each kernel's own list.
     pub variants: Option<Vec<Variant>>,
+    /// How the Star variant runs.
+    pub star: Star,
     /// How many laps to run.
     pub repeat: Repeat,
     /// Number of warm-up laps.
@@ -50,6 +66,7 @@ impl Options {
     pub fn once() -> Self {
         Self {
             variants: None,
+            star: Star::All,
             repeat: Repeat::Times(1),
             warmup: 0,
             seed: 1,
@@ -75,11 +92,13 @@ pub struct Item {
     pub optional: bool,
 }
 
-/// The result of a run. Only rank 0 has outcomes and counters; `exit` is the same on every rank.
+/// The result of a run. Only rank 0 has outcomes, spreads and counters; `exit` is the same on every rank.
 #[derive(Debug)]
 pub struct Finished {
     /// One per kernel and variant.
     pub outcomes: Vec<Outcome>,
+    /// How the figures of the Star variant differ between ranks and nodes.
+    pub spreads: Vec<Spread>,
     /// Counter deltas per kernel and variant, for the JSON's meta.
     pub counters: Vec<OfKernel>,
     /// The error messages that were reported.
@@ -107,16 +126,23 @@ pub fn run(
     let of_item = |(at, item)| variants(item, options).into_iter().map(move |v| (at, item, v));
     let runs: Vec<(usize, &Item, Variant)> = items.iter().enumerate().flat_map(of_item).collect();
     let mut progress = Progress::new(world.is_root(), runs.len());
-    let mut finished =
-        Finished { outcomes: Vec::new(), counters: Vec::new(), errors: Vec::new(), exit: Exit::Verified };
+    let mut finished = Finished {
+        outcomes: Vec::new(),
+        spreads: Vec::new(),
+        counters: Vec::new(),
+        errors: Vec::new(),
+        exit: Exit::Verified,
+    };
+    let nodes = &Nodes::of(world);
     let mut rng = Rng::new(options.seed);
     for (at, item, variant) in runs {
         let single_rank = i32::try_from(rng.below(world.len() as u64)).unwrap_or_default();
         progress.begin(item.entry.spec.name, variant);
         let counters = Counters::start();
-        let run = laps::Run { world, item, variant, single_rank, options };
+        let run = laps::Run { world, nodes, item, variant, single_rank, options };
         match run.execute() {
-            Ok(outcome) => {
+            Ok((outcome, spreads)) => {
+                finished.spreads.extend(spreads);
                 let outcome = Outcome { item: at, ..outcome };
                 finished.counters.extend(counter_entry(world, &outcome, counters));
                 if !outcome.verified && finished.exit == Exit::Verified {

@@ -11,6 +11,7 @@ use super::input::HplInput;
 use super::{EPS, hpl_text};
 use crate::kernel::{Family, Variant};
 use crate::result::{Outcome, Row};
+use crate::spread::Spread;
 
 /// Summary keys that come from a result row: (key, kernel, variant, metric, scale factor).
 const FIGURES: &[(&str, &str, Variant, &str, f64)] = &[
@@ -103,7 +104,14 @@ const FACTS: &[(&str, &str, Variant, &str)] = &[
 
 /// The text to append for one run. If `hpl` is given, its tests are the run's first items.
 #[must_use]
-pub fn text(outcomes: &[Outcome], hpl: Option<&HplInput>, ranks: i32, host: &str, now: &str) -> String {
+pub fn text(
+    outcomes: &[Outcome],
+    spreads: &[Spread],
+    hpl: Option<&HplInput>,
+    ranks: i32,
+    host: &str,
+    now: &str,
+) -> String {
     const RULE: &str = "########################################################################\n";
     let mut text = format!(
         "{RULE}This is the DARPA/DOE HPC Challenge Benchmark version 1.5.0, as trimtab-bench {} runs it\n\
@@ -114,8 +122,10 @@ pub fn text(outcomes: &[Outcome], hpl: Option<&HplInput>, ranks: i32, host: &str
         outcomes.iter().partition(|o| hpl.is_some() && o.spec.name == "hpl");
     for outcome in others.into_iter().filter(|o| o.spec.family == Family::Hpcc) {
         let name = section(outcome);
-        text +=
-            &format!("Begin of {name} section.\n{}End of {name} section.\n", crate::print::outcome(outcome));
+        let own =
+            spreads.iter().filter(|it| outcome.variant == Variant::Star && it.name == outcome.spec.name);
+        let body = crate::print::outcome(outcome) + &own.map(spread).collect::<String>();
+        text += &format!("Begin of {name} section.\n{body}End of {name} section.\n");
     }
     if let Some(input) = hpl {
         text +=
@@ -123,6 +133,22 @@ pub fn text(outcomes: &[Outcome], hpl: Option<&HplInput>, ranks: i32, host: &str
     }
     text += &summary(outcomes, ranks, mpi::time_resolution());
     text + RULE + "End of HPC Challenge tests.\n" + &format!("Current time is {now}\n\n") + RULE
+}
+
+/// Minimum, mean and maximum of the ranks under the original's names, and the slowest rank.
+fn spread(spread: &Spread) -> String {
+    let what = match spread.metric.as_str() {
+        "gflops" => "Gflop/s",
+        "gups" => "GUP/s",
+        "copy" => "Copy GB/s",
+        "scale" => "Scale GB/s",
+        "add" => "Add GB/s",
+        "triad" => "Triad GB/s",
+        _ => return String::new(),
+    };
+    let [min, mean, max] = [spread.min, spread.mean, spread.max].map(fixed);
+    let slowest = spread.slowest().map_or_else(String::new, |who| format!("Slowest is {who}\n"));
+    format!("Minimum {what} {min}\nAverage {what} {mean}\nMaximum {what} {max}\n{slowest}")
 }
 
 /// The original's name of a section: `StarDGEMM`, `MPIRandomAccess_LCG`.

@@ -6,6 +6,7 @@ mod plan;
 use std::collections::BTreeMap;
 
 use trimtab_stats::chart::Chart;
+use trimtab_stats::sample;
 
 use crate::error::Result;
 use crate::heat_map;
@@ -22,6 +23,8 @@ const REPETITIONS: usize = 50;
 const REPETITIONS_QUICK: usize = 10;
 /// With more ranks taking part, one pair at a time would take minutes.
 const MOST_ALONE: usize = 32;
+/// Exchanges of which the median is a pair's latency.
+const PINGS: usize = 101;
 const TAG: i32 = 31;
 
 /// The network matrix kernel.
@@ -35,6 +38,7 @@ pub(super) struct NetMatrix {
     repetitions: usize,
     /// All pairs of a round at once.
     together: bool,
+    latency: bool,
     out: Vec<u8>,
     into: Vec<u8>,
     /// The fill byte of the last message received.
@@ -68,7 +72,31 @@ impl NetMatrix {
         self.bytes as f64 * self.repetitions as f64 / took
     }
 
-    /// Runs all rounds. On the first end, returns the two ends and the rate of every pair, in ascending order.
+    /// The median seconds of an exchange of 8 bytes with `other`.
+    fn ping(&mut self, team: &Team, other: usize) -> f64 {
+        let (peer, mut seconds) = (other as i32, [0.0; PINGS]);
+        for (number, seconds) in (1u64..).zip(&mut seconds) {
+            let (mut answer, begin) = ([0], mpi::time());
+            // Two at a time: the ranks take turns in being ahead, so single ones are alternately short and long.
+            for _ in 0..2 {
+                sendrecv(team.comm(), (&[number], peer), (&mut answer, peer), TAG);
+            }
+            *seconds = (mpi::time() - begin) / 2.0;
+            self.wrong += u64::from(answer != [number]);
+        }
+        sample::median(&seconds).unwrap_or(f64::NAN)
+    }
+
+    /// The rate and, if wanted, the latency to `other`.
+    fn pair(&mut self, team: &Team, other: usize) -> [f64; 2] {
+        let mine = [self.exchange(team, other), if self.latency { self.ping(team, other) } else { f64::NAN }];
+        let (mut theirs, peer) = ([0.0; 2], other as i32);
+        sendrecv(team.comm(), (&mine, peer), (&mut theirs, peer), TAG);
+        // Both ranks timed the exchange; the slower one saw all of it.
+        [mine[0].min(theirs[0]), mine[1].max(theirs[1])]
+    }
+
+    /// Runs all rounds. On the first end, returns the two ends, the rate and the latency of every pair, in ascending order.
     fn measure(&mut self, ends: &Team) -> Result<Lap> {
         let (me, mut mine) = (ends.index(), Vec::new());
         let turns = if self.together { 1 } else { self.schedule.turns() };
@@ -77,11 +105,7 @@ impl NetMatrix {
             let meeting = self.schedule.meeting(round, me);
             for turn in 0..turns {
                 if let Some(meeting) = meeting.filter(|meeting| self.together || meeting.turn == turn) {
-                    let (rate, peer) = ([self.exchange(ends, meeting.partner)], meeting.partner as i32);
-                    let mut theirs = [0.0];
-                    sendrecv(ends.comm(), (&rate, peer), (&mut theirs, peer), TAG);
-                    // Both ranks timed the exchange; the slower one saw all of it.
-                    mine.push((me, meeting.partner, rate[0].min(theirs[0]).to_bits()));
+                    mine.push((me, meeting.partner, self.pair(ends, meeting.partner).map(f64::to_bits)));
                 }
                 if !self.together {
                     // Waiting ranks sleep, since they may share a host with the pair.
@@ -92,7 +116,9 @@ impl NetMatrix {
         mine.retain(|(me, partner, _)| me < partner);
         mine.sort_unstable();
         let pairs = ends.gather_on_root(&mine).into_iter().flatten();
-        Ok(Lap(pairs.flat_map(|(a, b, rate)| [a as f64, b as f64, f64::from_bits(rate)]).collect()))
+        let numbers =
+            |(a, b, bits): (usize, usize, [u64; 2])| [[a as f64, b as f64], bits.map(f64::from_bits)];
+        Ok(Lap(pairs.flat_map(numbers).flatten().collect()))
     }
 }
 
@@ -124,7 +150,11 @@ impl Kernel for NetMatrix {
         source: "rank-pair matrix of inter-VM studies",
         variants: &[Variant::Mpi],
         min_ranks: 2,
-        metrics: &[Metric::rate("slowest_pair", "GB/s"), Metric::rate("pair", "GB/s")],
+        metrics: &[
+            Metric::rate("slowest_pair", "GB/s"),
+            Metric::rate("pair", "GB/s"),
+            Metric::cost("pair_latency", "us"),
+        ],
         params: &[
             param("bytes", "message length (default 1MiB)"),
             param("repetitions", "messages each way per pair (default 50, quick 10)"),
@@ -137,6 +167,7 @@ impl Kernel for NetMatrix {
                 "ranks: all; nodes: one rank of each; default: 8 ranks, or one of each node if that is more",
             ),
             param("rounds", "partners of each rank, or all (default 7)"),
+            param("latency", "yes: also time exchanges of 8 bytes (default no)"),
         ],
     };
 
@@ -173,6 +204,7 @@ impl Kernel for NetMatrix {
             bytes,
             repetitions,
             together: together.unwrap_or(count > MOST_ALONE),
+            latency: setup.flag("latency", false)?,
             out: vec![0; bytes],
             into: vec![0; bytes],
             expected: 0,
@@ -202,14 +234,18 @@ impl Kernel for NetMatrix {
     }
 
     fn report(&self, lap: &Lap) -> Vec<Reading> {
-        let reading = |pair: &[f64]| {
+        let reading = |pair: &[f64], metric: &str, value: f64| {
             let [(from, from_host), (to, to_host)] = [pair[0], pair[1]].map(|end| &self.places[end as usize]);
-            let reading = Reading::new("pair", 1e-9 * pair[2]).with("from", *from).with("to", *to);
+            let reading = Reading::new(metric, value).with("from", *from).with("to", *to);
             reading.with("from_host", from_host.as_str()).with("to_host", to_host.as_str())
         };
-        let mut pairs: Vec<Reading> = lap.0.chunks(3).map(reading).collect();
+        let mut pairs: Vec<Reading> =
+            lap.0.chunks(4).map(|pair| reading(pair, "pair", 1e-9 * pair[2])).collect();
         let slowest = pairs.iter().map(|p| p.value).fold(f64::INFINITY, f64::min);
         pairs.insert(0, Reading::new("slowest_pair", slowest));
+        if self.latency {
+            pairs.extend(lap.0.chunks(4).map(|pair| reading(pair, "pair_latency", 1e6 * pair[3])));
+        }
         pairs
     }
 

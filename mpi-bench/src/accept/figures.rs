@@ -1,0 +1,95 @@
+//! The figures that decide, and where a result file has them. Each is a best lap, since disturbances only slow down.
+
+use std::collections::BTreeMap;
+
+use crate::document::Document;
+use crate::result::{Facts, Row};
+
+/// A figure of every node, or of every link.
+#[derive(Debug)]
+pub(super) struct Kind {
+    pub(super) what: &'static str,
+    kernel: &'static str,
+    metric: &'static str,
+    pub(super) is_link: bool,
+    /// Lower is better.
+    pub(super) is_time: bool,
+}
+
+pub(super) static KINDS: [Kind; 4] = [
+    Kind { what: "compute", kernel: "dgemm", metric: "gflops", is_link: false, is_time: false },
+    Kind { what: "memory bandwidth", kernel: "stream", metric: "triad", is_link: false, is_time: false },
+    Kind { what: "link bandwidth", kernel: "net-matrix", metric: "pair", is_link: true, is_time: false },
+    Kind { what: "link latency", kernel: "net-matrix", metric: "pair_latency", is_link: true, is_time: true },
+];
+
+/// The values of one [`Kind`] in one run.
+#[derive(Debug)]
+pub(super) struct Figure<'a> {
+    pub(super) kind: &'static Kind,
+    pub(super) unit: &'a str,
+    /// The parameters that two runs must share.
+    pub(super) params: Facts,
+    /// By a node's name, or by the two of a link in alphabetical order. Never empty.
+    pub(super) values: BTreeMap<Vec<&'a str>, f64>,
+}
+
+impl Kind {
+    /// `None` if the run has no verified value.
+    pub(super) fn of<'a>(&'static self, run: &'a Document) -> Option<Figure<'a>> {
+        let (unit, mut params, values): (_, _, BTreeMap<_, _>) = if self.is_link {
+            let rows =
+                || run.results.iter().filter(|row| row.name == self.kernel && row.metric == self.metric);
+            let first = rows().next()?;
+            (&first.unit, first.params.clone(), rows().filter_map(|row| self.link(row)).collect())
+        } else {
+            let spread = run.spreads.iter().find(|it| it.name == self.kernel && it.metric == self.metric)?;
+            let nodes =
+                spread.nodes.iter().map(|node| (vec![node.node.as_str()], node.slowest_rank_best_lap));
+            (&spread.unit, spread.params.clone(), nodes.collect())
+        };
+        params.retain(|key, _| !matches!(key.as_str(), "from" | "to" | "from_host" | "to_host"));
+        (!values.is_empty()).then_some(Figure { kind: self, unit, params, values })
+    }
+
+    fn link<'a>(&self, row: &'a Row) -> Option<(Vec<&'a str>, f64)> {
+        let host = |key: &str| row.params.get(key)?.as_str();
+        let (from, to) = (host("from_host")?, host("to_host")?);
+        let best = row.samples.iter().copied().reduce(if self.is_time { f64::min } else { f64::max })?;
+        (from != to).then(|| (vec![from.min(to), from.max(to)], best))
+    }
+
+    /// The median, or the better of the two in the middle. `values` is not empty.
+    pub(super) fn typical(&self, values: impl Iterator<Item = f64>) -> f64 {
+        let sorted = self.best_first(values);
+        sorted[(sorted.len() - 1) / 2]
+    }
+
+    pub(super) fn best_first(&self, values: impl Iterator<Item = f64>) -> Vec<f64> {
+        let mut sorted: Vec<f64> = values.collect();
+        sorted.sort_by(|a, b| if self.is_time { a.total_cmp(b) } else { b.total_cmp(a) });
+        sorted
+    }
+}
+
+impl<'a> Figure<'a> {
+    /// What a healthy node or link has.
+    pub(super) fn reference(&self) -> f64 {
+        let values = self.values.values().copied();
+        // One bad node of three has two of the three links.
+        if self.kind.is_link && self.values.len() <= 3 {
+            self.kind.best_first(values)[0]
+        } else {
+            self.kind.typical(values)
+        }
+    }
+
+    /// Each node's value, or the typical one of its links.
+    pub(super) fn by_node(&self) -> BTreeMap<&'a str, f64> {
+        let mut nodes: BTreeMap<&str, Vec<f64>> = BTreeMap::new();
+        for (ends, value) in &self.values {
+            ends.iter().for_each(|end| nodes.entry(end).or_default().push(*value));
+        }
+        nodes.into_iter().map(|(node, values)| (node, self.kind.typical(values.into_iter()))).collect()
+    }
+}

@@ -1,0 +1,73 @@
+//! Finds the values of a figure that are too far from their reference.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use trimtab_stats::text::short;
+
+use super::figures::Figure;
+use crate::verdict::Finding;
+
+/// A latency may be this many times its reference: a further switch on the way is no fault.
+const LATENCY_FACTOR: f64 = 2.0;
+
+pub(super) fn against_peers(figure: &Figure<'_>, tolerance: f64) -> Vec<Finding> {
+    let reference = figure.reference();
+    outliers(figure, tolerance, "its peers", |_| reference)
+}
+
+/// Compares with the stored value of the same node or link, or with the typical one if the stored run lacks it.
+pub(super) fn against_stored(figure: &Figure<'_>, stored: &Figure<'_>, tolerance: f64) -> Vec<Finding> {
+    let what = figure.kind.what;
+    if let Some((key, value)) =
+        figure.params.iter().find(|(key, value)| stored.params.get(*key) != Some(value))
+    {
+        let before = stored.params.get(key).unwrap_or_default();
+        let text = format!("{what} cannot be compared: {key} is {value}, and {before} in the stored run");
+        return vec![Finding::general(what, text)];
+    }
+    let typical = stored.reference();
+    outliers(figure, tolerance, "the stored run", |ends| stored.values.get(ends).copied().unwrap_or(typical))
+}
+
+/// Names a node instead of its links if most of them are bad.
+fn outliers<'a>(
+    figure: &Figure<'a>,
+    tolerance: f64,
+    whose: &str,
+    reference: impl Fn(&[&'a str]) -> f64,
+) -> Vec<Finding> {
+    let Figure { kind, unit, .. } = figure;
+    let is_bad = |(value, reference): &(f64, f64)| match kind.is_time {
+        true => *value > LATENCY_FACTOR * reference,
+        false => *value < (1.0 - tolerance) * reference,
+    };
+    let finding = |ends: &[&str], (value, reference): (f64, f64), more: &str| {
+        let side = if kind.is_time { "above" } else { "below" };
+        let percent = 100.0 * (value / reference - 1.0).abs();
+        let (who, what, value, reference) = (ends.join(" - "), kind.what, short(value), short(reference));
+        Finding {
+            nodes: ends.iter().map(|end| (*end).to_owned()).collect(),
+            what: what.to_owned(),
+            text: format!("{who}: {what} {value} {unit}, {percent:.0} % {side} {whose} ({reference}){more}"),
+        }
+    };
+    let all = || figure.values.iter().map(|(ends, value)| (ends, (*value, reference(ends))));
+    let mut links: BTreeMap<&str, Vec<(f64, f64)>> = BTreeMap::new();
+    for (ends, values) in all().filter(|_| kind.is_link) {
+        ends.iter().for_each(|end| links.entry(end).or_default().push(values));
+    }
+    let (mut findings, mut blamed) = (Vec::new(), BTreeSet::new());
+    for (node, links) in links {
+        let mut bad: Vec<_> = links.iter().copied().filter(is_bad).collect();
+        if bad.len() > 1 && 2 * bad.len() > links.len() {
+            bad.sort_by(|a, b| a.0.total_cmp(&b.0));
+            let more = format!(", on {} of its {} links", bad.len(), links.len());
+            findings.push(finding(&[node], bad[bad.len() / 2], &more));
+            blamed.insert(node);
+        }
+    }
+    let others =
+        all().filter(|(ends, values)| is_bad(values) && !ends.iter().any(|end| blamed.contains(end)));
+    findings.extend(others.map(|(ends, values)| finding(ends, values, "")));
+    findings
+}

@@ -1,0 +1,128 @@
+//! Verdicts on made-up clusters.
+
+use serde_json::json;
+
+use super::{TOLERANCE, charts, judge};
+use crate::document::Document;
+use crate::keys::tests::row;
+use crate::result::Row;
+use crate::spread::{NodeValue, Spread};
+
+/// `nodes` nodes with the speeds that `node` and `link` give, around 1. Each has links to the next 15.
+fn cluster(nodes: usize, node: impl Fn(usize) -> f64, link: impl Fn(usize, usize) -> f64) -> Document {
+    let spread = |name: &str, metric: &str, speed: &dyn Fn(usize) -> f64| Spread {
+        name: name.to_owned(),
+        metric: metric.to_owned(),
+        unit: "GF/s".to_owned(),
+        params: [("n".to_owned(), 8.into())].into(),
+        min: 0.0,
+        mean: 0.0,
+        max: 0.0,
+        slowest_rank: 0,
+        slowest_node: String::new(),
+        nodes: (0..nodes)
+            .map(|n| NodeValue { node: format!("n{n}"), value: 0.0, slowest_rank_best_lap: 50.0 * speed(n) })
+            .collect(),
+    };
+    let mut results = Vec::new();
+    for (a, b) in (0..nodes).flat_map(|a| (a + 1..nodes.min(a + 16)).map(move |b| (a, b))) {
+        // One lap of each link was disturbed.
+        for (metric, samples) in [("pair", [0.1, link(a, b)]), ("pair_latency", [1.0 / link(a, b), 99.0])] {
+            let params =
+                [("from_host", a), ("to_host", b)].map(|(key, n)| (key.to_owned(), format!("n{n}").into()));
+            results.push(Row {
+                name: "net-matrix".to_owned(),
+                params: params.into(),
+                ..row(metric, 0, &samples)
+            });
+        }
+    }
+    let node_meta =
+        |n| json!({"name": format!("n{n}"), "memory_kib": 1_000_000 + n, "cpu_features": ["avx2"]});
+    Document {
+        meta: [("nodes".to_owned(), (0..nodes).map(node_meta).collect())].into(),
+        results,
+        spreads: vec![spread("dgemm", "gflops", &node), spread("stream", "triad", &|_| 1.0)],
+        acceptance: None,
+    }
+}
+
+fn even(nodes: usize) -> Document {
+    cluster(nodes, |_| 1.0, |_, _| 1.0)
+}
+
+fn slow_if(condition: bool) -> f64 {
+    if condition { 0.85 } else { 1.0 }
+}
+
+fn named(run: &Document, stored: Option<&Document>) -> Vec<String> {
+    let verdict = judge(run, stored, TOLERANCE, &[]);
+    assert_eq!(verdict.passed, verdict.findings.is_empty());
+    verdict.findings.iter().map(|finding| format!("{} {}", finding.nodes.join("-"), finding.what)).collect()
+}
+
+#[test]
+fn a_slow_node_is_named_and_a_fast_one_blames_nobody() {
+    for nodes in [2, 3, 4, 16, 2000] {
+        assert_eq!(named(&cluster(nodes, |n| slow_if(n == 1), |_, _| 1.0), None), ["n1 compute"]);
+    }
+    assert!(
+        named(&cluster(16, |n| if n == 3 { 2.0 } else { 1.0 - 0.004 * n as f64 }, |_, _| 1.0), None)
+            .is_empty()
+    );
+    let text = judge(&cluster(3, |n| slow_if(n == 1), |_, _| 1.0), None, TOLERANCE, &[]).text(false);
+    assert_eq!(
+        text,
+        "n1: compute 42.5 GF/s, 15 % below its peers (50)\n\
+         FAIL: 1 of 3 nodes and 0 of 3 links stand out (tolerance 8 %)\n"
+    );
+}
+
+#[test]
+fn a_bad_card_names_its_node_and_a_bad_cable_its_link() {
+    for nodes in [3, 4, 5, 16] {
+        let with = |link: &dyn Fn(usize, usize) -> f64| named(&cluster(nodes, |_| 1.0, link), None);
+        assert_eq!(with(&|a, b| slow_if(a == 2 || b == 2)), ["n2 link bandwidth"], "{nodes} nodes");
+        assert_eq!(with(&|a, b| slow_if((a, b) == (0, 2))), ["n0-n2 link bandwidth"], "{nodes} nodes");
+        assert_eq!(
+            with(&|a, b| if (a, b) == (0, 1) { 0.4 } else { 1.0 }),
+            ["n0-n1 link bandwidth", "n0-n1 link latency"]
+        );
+    }
+}
+
+#[test]
+fn a_stored_run_shows_what_peers_cannot() {
+    let all_slower = cluster(2, |_| 0.85, |_, _| 0.85);
+    assert!(named(&all_slower, None).is_empty());
+    assert_eq!(named(&all_slower, Some(&even(2))), ["n0 compute", "n1 compute", "n0-n1 link bandwidth"]);
+    let was_fast = cluster(3, |n| if n == 2 { 1.2 } else { 1.0 }, |_, _| 1.0);
+    assert_eq!(named(&even(4), Some(&was_fast)), ["n2 compute"], "the new n3 is held to the median");
+    let mut other_size = even(2);
+    other_size.spreads[0].params.insert("n".to_owned(), 9.into());
+    assert_eq!(named(&even(2), Some(&other_size)), [" compute"]);
+}
+
+#[test]
+fn missing_memory_instructions_or_figures_fail() {
+    let mut run = even(3);
+    let nodes = run.meta.get_mut("nodes").unwrap();
+    (nodes[0]["cpu_features"], nodes[2]["memory_kib"]) = (json!([]), json!(940_000));
+    nodes[1]["governor"] = json!("powersave");
+    assert_eq!(named(&run, None), ["n0 cpu_features", "n2 memory_kib"]);
+    assert!(judge(&run, None, TOLERANCE, &[]).notes[0].starts_with("n1: governor"));
+    let no_links = Document { results: Vec::new(), ..even(3) };
+    assert_eq!(named(&no_links, None), [" link bandwidth", " link latency"]);
+    assert!(named(&even(1), None).is_empty() && !judge(&even(1), None, TOLERANCE, &["x".to_owned()]).passed);
+}
+
+#[test]
+fn the_charts_of_many_nodes_stay_small_and_show_the_slow_one() {
+    let mut run = cluster(2000, |n| slow_if(n == 1234), |_, _| 1.0);
+    run.acceptance = Some(judge(&run, None, TOLERANCE, &[]));
+    let drawn: Vec<String> = charts(&run).iter().map(trimtab_stats::svg::file).collect();
+    assert!(drawn.len() == 6 && drawn.iter().all(|svg| svg.len() < 200_000));
+    assert!(
+        drawn[0].contains(">n1234<") && drawn[0].contains("stands out") && !drawn[1].contains("stands out")
+    );
+}

@@ -1,0 +1,78 @@
+//! The result of `suite accept` as plain data, and its text.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+/// Pass or fail, and why.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Verdict {
+    /// There are no findings.
+    pub passed: bool,
+    /// The share by which a rate could be below its reference.
+    pub tolerance: f64,
+    /// Nodes tested.
+    pub nodes: usize,
+    /// Links tested.
+    pub links: usize,
+    /// The reasons to fail.
+    pub findings: Vec<Finding>,
+    /// What is worth knowing, but no reason to fail.
+    pub notes: Vec<String>,
+}
+
+/// One reason to fail.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Finding {
+    /// One node, the two of a link, or none if it concerns the whole run.
+    pub nodes: Vec<String>,
+    /// The figure, such as `compute`, or the key in `meta.nodes`.
+    pub what: String,
+    /// All of it in words, with the numbers.
+    pub text: String,
+}
+
+impl Finding {
+    /// A finding about the whole run.
+    #[must_use]
+    pub fn general(what: &str, text: String) -> Self {
+        Self { nodes: Vec::new(), what: what.to_owned(), text }
+    }
+}
+
+/// The most findings, and notes, on a screen.
+const LINES: usize = 20;
+
+impl Verdict {
+    /// `PASS` or `FAIL`, with what was tested.
+    #[must_use]
+    pub fn headline(&self) -> String {
+        let Self { nodes, links, .. } = self;
+        let named = |len: usize| {
+            let all = self.findings.iter().map(|finding| &finding.nodes);
+            all.filter(|nodes| nodes.len() == len).collect::<BTreeSet<_>>().len()
+        };
+        let word = if self.passed { "PASS" } else { "FAIL" };
+        let percent = (1e3 * self.tolerance).round() / 10.0;
+        format!(
+            "{word}: {} of {nodes} nodes and {} of {links} links stand out (tolerance {percent} %)",
+            named(1),
+            named(2)
+        )
+    }
+
+    /// The notes, the findings and the headline. Unless `all`, long lists are cut short.
+    #[must_use]
+    pub fn text(&self, all: bool) -> String {
+        let list = |mut lines: Vec<String>| {
+            if !all && lines.len() > LINES {
+                let more = lines.split_off(LINES).len();
+                lines.push(format!("... and {more} more, which the JSON file and `show -v` have"));
+            }
+            lines.into_iter().map(|line| line + "\n").collect::<String>()
+        };
+        let notes = list(self.notes.iter().map(|note| format!("note: {note}")).collect());
+        let findings = list(self.findings.iter().map(|finding| finding.text.clone()).collect());
+        format!("{notes}{findings}{}\n", self.headline())
+    }
+}

@@ -1,0 +1,122 @@
+//! A slow rank or node is named. Nodes are namespaces with host names of their own, and one is slowed down for real, by
+//! far more than a busy machine could do to the others.
+
+use std::fs;
+use std::path::Path;
+use std::process::{Command, Output};
+
+use serde_json::{Value, json};
+
+use crate::launch::{PROGRAM, is_feasible, mpirun_on_nodes, run, text};
+
+const SMALL: [&str; 4] = ["--size=1MiB", "--param=bytes=64k", "--param=repetitions=5", "--timeout=120"];
+/// Gives node n1 a tenth of a CPU: its rank is stopped for 9 ms of every 10.
+const THROTTLED: &str = r#"if [ $node = 1 ]; then
+    (set +e; while kill -STOP $$; do sleep 0.009; kill -CONT $$; sleep 0.001; done) >/dev/null 2>&1 &
+fi"#;
+
+fn read(path: &Path) -> Value {
+    serde_json::from_str(&fs::read_to_string(path).expect("written")).expect("JSON")
+}
+
+fn accept(nodes: u32, script: &str, dir: &Path, args: &[&str]) -> Option<Output> {
+    let mut command = mpirun_on_nodes("suite accept", (nodes, 1), script)?;
+    Some(command.args(["suite", "accept"]).args(SMALL).args(args).current_dir(dir).output().expect("starts"))
+}
+
+#[test]
+fn a_slow_node_fails_the_cluster_and_is_named_and_drawn() {
+    let dir = tempfile::tempdir().expect("tempdir");
+    let args = [
+        "--in-turns",
+        "--tolerance=60%",
+        "--param=dgemm.n=1200",
+        "--repeat=2",
+        "--json=a.json",
+        "--html=a.html",
+    ];
+    let Some(output) = accept(3, THROTTLED, dir.path(), &args).filter(|_| is_feasible(3)) else { return };
+    let shown = text(&output);
+    assert_eq!(output.status.code(), Some(1), "{shown}");
+    assert!(shown.contains("\nn1: compute ") && shown.contains("\nFAIL: "), "{shown}");
+    assert!(shown.contains("slowest: rank 1 on n1"), "{shown}");
+    let document = read(&dir.path().join("a.json"));
+    let findings = document["acceptance"]["findings"].as_array().expect("findings").iter();
+    let slow: Vec<&Value> =
+        findings.filter(|found| found["what"] == "compute").map(|found| &found["nodes"]).collect();
+    assert_eq!((slow, &document["acceptance"]["links"]), (vec![&json!(["n1"])], &json!(3)));
+    let page = fs::read_to_string(dir.path().join("a.html")).expect("a page");
+    assert!(page.contains("n1: compute ") && page.contains("stands out") && page.contains("between nodes"));
+    let again = Command::new(PROGRAM).arg("show").arg(dir.path().join("a.json")).output().expect("starts");
+    assert!(text(&again).contains("\nn1: compute "), "{}", text(&again));
+}
+
+#[test]
+fn equal_nodes_pass_until_one_loses_memory_or_the_stored_run_was_faster() {
+    let dir = tempfile::tempdir().expect("tempdir");
+    let at = |name: &str| dir.path().join(name);
+    let Some(output) = accept(2, "", dir.path(), &["--tolerance=90%", "--json=good.json"]) else { return };
+    assert!(
+        output.status.success() && text(&output).contains("PASS: 0 of 2 nodes and 0 of 1 links"),
+        "{}",
+        text(&output)
+    );
+    let mut stored = read(&at("good.json"));
+    let node = &stored["meta"]["nodes"][1];
+    assert!(node["name"] == "n1" && node["cpu_features"].is_array() && node["cpus"].is_u64(), "{node}");
+    assert_eq!(stored["results"][0]["samples"].as_array().map(Vec::len), Some(5));
+    stored["spreads"][0]["nodes"][0]["slowest_rank_best_lap"] = json!(1e6);
+    fs::write(at("good.json"), stored.to_string()).expect("written");
+    fs::write(at("meminfo"), "MemTotal: 900000 kB\nMemAvailable: 800000 kB\n").expect("written");
+    let small = "if [ $node = 1 ]; then mount --bind meminfo /proc/meminfo; fi";
+    let Some(output) = accept(2, small, dir.path(), &["--tolerance=90%", "--against=good.json"]) else {
+        return;
+    };
+    let shown = text(&output);
+    assert_eq!(output.status.code(), Some(1), "{shown}");
+    assert!(shown.contains("n1: memory_kib is 900000; its peers have"), "{shown}");
+    assert!(shown.contains("\nn0: compute ") && shown.contains("below the stored run"), "{shown}");
+}
+
+#[test]
+fn a_wrong_result_names_its_node() {
+    let dir = tempfile::tempdir().expect("tempdir");
+    let damage = "if [ $node = 1 ]; then export TRIMTAB_BENCH_CORRUPT=1; fi";
+    let Some(output) = accept(2, damage, dir.path(), &["--tolerance=90%"]) else { return };
+    assert_eq!(output.status.code(), Some(1), "{}", text(&output));
+    assert!(text(&output).contains("dgemm did not verify: rank 1 on n1: "), "{}", text(&output));
+}
+
+#[test]
+fn hpccoutf_has_minimum_mean_and_maximum() {
+    let dir = tempfile::tempdir().expect("tempdir");
+    let report = dir.path().join("out.txt").display().to_string();
+    let output = run(2, &["suite", "hpcc", "--variant=star", "--size=64k", "--output", &report]);
+    assert!(output.status.success(), "{}", text(&output));
+    let report = fs::read_to_string(report).expect("written");
+    let figure = |start: &str| -> f64 {
+        let line = report.lines().find_map(|line| line.strip_prefix(start));
+        line.and_then(|rest| rest.parse().ok()).unwrap_or_else(|| panic!("{start}: {report}"))
+    };
+    for what in ["Gflop/s", "GUP/s", "Triad GB/s"] {
+        let [min, mean, max] =
+            ["Minimum", "Average", "Maximum"].map(|word| figure(&format!("{word} {what} ")));
+        assert!(0.0 < min && min <= mean && mean <= max, "{report}");
+    }
+    assert!((figure("Average Gflop/s ") - figure("StarDGEMM_Gflops=")).abs() < 1e-4, "{report}");
+}
+
+#[test]
+fn options_of_the_suite_are_checked_before_it_runs() {
+    let dir = tempfile::tempdir().expect("tempdir");
+    fs::write(dir.path().join("old.json"), r#"{"meta": {}, "results": []}"#).expect("written");
+    for (args, said) in [
+        (["accept", "--against=old.json"], "--against old.json: not a finished run of suite accept"),
+        (["accept", "--tolerance=0"], "--tolerance"),
+        (["quick", "--in-turns"], "are for suite accept"),
+    ] {
+        let output =
+            Command::new(PROGRAM).arg("suite").args(args).current_dir(dir.path()).output().expect("starts");
+        assert!(output.status.code() == Some(2) && text(&output).contains(said), "{}", text(&output));
+    }
+}

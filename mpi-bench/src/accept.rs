@@ -33,6 +33,9 @@ pub fn judge(run: &Document, stored: Option<&Document>, tolerance: f64, failures
     if nodes < 2 && stored.is_none() {
         notes.push("one node has no peers: --against compares it with a stored run".to_owned());
     }
+    if nodes == 2 && stored.is_none() {
+        notes.push("one link has no peers: --against compares it with a stored run".to_owned());
+    }
     for kind in KINDS.iter().filter(|kind| nodes > 1 || !kind.is_link) {
         let Some(figure) = kind.of(run) else {
             findings.push(Finding::general(kind.what, format!("{} was not measured", kind.what)));

@@ -41,14 +41,22 @@ impl Kind {
             let rows =
                 || run.results.iter().filter(|row| row.name == self.kernel && row.metric == self.metric);
             let first = rows().next()?;
-            (&first.unit, first.params.clone(), rows().filter_map(|row| self.link(row)).collect())
+            let mut links = BTreeMap::new();
+            // With `between=ranks` two nodes have several pairs, of which the worst counts.
+            for (ends, value) in rows().filter_map(|row| self.link(row)) {
+                let worst: &mut f64 = links.entry(ends).or_insert(value);
+                *worst = if self.is_time { worst.max(value) } else { worst.min(value) };
+            }
+            (&first.unit, first.params.clone(), links)
         } else {
             let spread = run.spreads.iter().find(|it| it.name == self.kernel && it.metric == self.metric)?;
             let nodes =
                 spread.nodes.iter().map(|node| (vec![node.node.as_str()], node.slowest_rank_best_lap));
             (&spread.unit, spread.params.clone(), nodes.collect())
         };
-        params.retain(|key, _| !matches!(key.as_str(), "from" | "to" | "from_host" | "to_host"));
+        params.retain(|key, _| {
+            !matches!(key.as_str(), "from" | "to" | "from_host" | "to_host" | "ends" | "rounds")
+        });
         (!values.is_empty()).then_some(Figure { kind: self, unit, params, values })
     }
 
@@ -61,27 +69,16 @@ impl Kind {
 
     /// The median, or the better of the two in the middle. `values` is not empty.
     pub(super) fn typical(&self, values: impl Iterator<Item = f64>) -> f64 {
-        let sorted = self.best_first(values);
-        sorted[(sorted.len() - 1) / 2]
-    }
-
-    pub(super) fn best_first(&self, values: impl Iterator<Item = f64>) -> Vec<f64> {
         let mut sorted: Vec<f64> = values.collect();
         sorted.sort_by(|a, b| if self.is_time { a.total_cmp(b) } else { b.total_cmp(a) });
-        sorted
+        sorted[(sorted.len() - 1) / 2]
     }
 }
 
 impl<'a> Figure<'a> {
-    /// What a healthy node or link has.
+    /// What a healthy node or link has. Not the median of all links: a third of the nodes have most of those.
     pub(super) fn reference(&self) -> f64 {
-        let values = self.values.values().copied();
-        // One bad node of three has two of the three links.
-        if self.kind.is_link && self.values.len() <= 3 {
-            self.kind.best_first(values)[0]
-        } else {
-            self.kind.typical(values)
-        }
+        self.kind.typical(self.by_node().into_values())
     }
 
     /// Each node's value, or the typical one of its links.

@@ -92,6 +92,22 @@ fn a_bad_card_names_its_node_and_a_bad_cable_its_link() {
 }
 
 #[test]
+fn several_bad_cards_are_named_although_they_have_most_of_the_links() {
+    for (nodes, bad) in [(5, 2), (6, 2), (7, 3), (16, 5), (16, 7)] {
+        let run = cluster(nodes, |_| 1.0, |a, b| slow_if(a < bad || b < bad));
+        let expected: Vec<_> = (0..bad).map(|n| format!("n{n} link bandwidth")).collect();
+        assert_eq!(named(&run, None), expected, "{bad} of {nodes}");
+    }
+}
+
+#[test]
+fn a_link_is_as_good_as_its_worst_pair_of_ranks() {
+    let mut run = cluster(4, |_| 1.0, |a, b| slow_if((a, b) == (0, 2)));
+    run.results.extend(even(4).results);
+    assert_eq!(named(&run, None), ["n0-n2 link bandwidth"]);
+}
+
+#[test]
 fn a_stored_run_shows_what_peers_cannot() {
     let all_slower = cluster(2, |_| 0.85, |_, _| 0.85);
     assert!(named(&all_slower, None).is_empty());

@@ -34,6 +34,8 @@ pub(super) struct NetMatrix {
     /// On rank 0, each end's rank and host.
     places: Vec<(usize, String)>,
     schedule: Schedule,
+    /// The number of ranks that take part, unless every pair of all ranks is measured.
+    sampled: Option<usize>,
     bytes: usize,
     repetitions: usize,
     /// All pairs of a round at once.
@@ -197,10 +199,13 @@ impl Kernel for NetMatrix {
         }
         let ends = Some(team.split(i32::from(!is_end))).filter(|_| is_end);
         let ranks = ends.as_ref().map(|ends| ends.gather_on_root(&team.index())).unwrap_or_default();
+        let schedule = Schedule::new(count, rounds);
+        let is_whole = count == team.len() && schedule.rounds == Schedule::new(count, usize::MAX).rounds;
         Ok(Self {
             ends,
             places: ranks.into_iter().map(|rank| (rank, nodes.name_of(rank).to_owned())).collect(),
-            schedule: Schedule::new(count, rounds),
+            schedule,
+            sampled: (!is_whole).then_some(count),
             bytes,
             repetitions,
             together: together.unwrap_or(count > MOST_ALONE),
@@ -213,11 +218,16 @@ impl Kernel for NetMatrix {
     }
 
     fn params(&self) -> Facts {
-        facts! {
+        let mut params = facts! {
             "bytes": self.bytes,
             "repetitions": self.repetitions,
             "mode": if self.together { "together" } else { "alone" },
+        };
+        // So that `compare` does not take a sample for the whole matrix.
+        if let Some(ends) = self.sampled {
+            params.extend(facts! { "ends": ends, "rounds": self.schedule.rounds });
         }
+        params
     }
 
     fn run(&mut self, team: &Team) -> Result<Lap> {

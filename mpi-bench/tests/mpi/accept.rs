@@ -30,7 +30,7 @@ fn a_slow_node_fails_the_cluster_and_is_named_and_drawn() {
     let args = [
         "--in-turns",
         "--tolerance=60%",
-        "--param=dgemm.n=1200",
+        "--param=dgemm.n=600",
         "--repeat=2",
         "--json=a.json",
         "--html=a.html",

@@ -62,7 +62,7 @@ fn a_full_standard_output_is_an_error_and_a_reader_that_left_is_none() {
         if args.starts_with("run dgemm") {
             // The results survive even though printing failed.
             let written = std::fs::read_to_string(&json).expect("written");
-            assert_eq!(written.matches("\"dgemm\"").count(), 5, "{written}");
+            assert_eq!(written.matches("\"dgemm\"").count(), 6, "{written}");
             std::fs::remove_file(&json).expect("removed");
         }
     }

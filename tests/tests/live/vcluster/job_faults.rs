@@ -202,7 +202,8 @@ fn reboot(site: &mut Site, round: usize) -> Result<()> {
 
 /// With `park.at_shutdown` the job is parked, and comes back by itself.
 fn shut_down(site: &mut Site, round: usize) -> Result<()> {
-    let host = round % 2;
+    // A host that has declined its node has nothing to park.
+    let host = if site.guests()[round % 2] > 0 { round % 2 } else { busier(site) };
     site.services[host].process_mut().stop()?;
     if site.guests() != [0, 0] {
         return failed(format!("guests after the shutdown: {:?}", site.guests()));

@@ -128,12 +128,9 @@ impl Host {
             }
             // A save has finished without us, or a reboot has cut it short. In doubt the node counts as saved.
             (NodeState::Paused, false, _) if file.as_ref().is_ok_and(|file| files.exists(file)) => {
-                let file = file?;
-                if !self.libvirt.is_incomplete(&file).await.unwrap_or(false) {
-                    return Ok(NodeState::Saved);
-                }
-                self.delete_memory(&file);
-                Ok(NodeState::Down)
+                // The file stays until its cluster ends: after a power cut, libvirt's mark may be all that it lacks.
+                let is_lost = self.libvirt.is_incomplete(&file?).await.unwrap_or(false);
+                Ok(if is_lost { NodeState::Down } else { NodeState::Saved })
             }
             (NodeState::Paused, false, _) => Ok(NodeState::Down),
             // So has a restore, or it is still under way: then this call waits for it.

@@ -31,6 +31,21 @@ fn live_a_node_is_refused_an_image_damaged_the_disk_full_or_the_last_room_wanted
 }
 
 #[test]
+fn live_a_job_whose_mpi_daemon_is_killed_has_failed() {
+    let site = live!(Site::of(2).vcd(Nodes::Containers, ""));
+    let job = start_job(&site, 1000).unwrap();
+    wait_until_running(&site, 1000).unwrap();
+    for pid in ["prted", "orted"].into_iter().flat_map(|name| site.host(1).processes(name)) {
+        proc::signal(pid, Signal::KILL).unwrap();
+    }
+    let output = wait_for_job(job).unwrap();
+    let is_told = String::from_utf8_lossy(&output.stderr).contains("lost communication with a remote daemon");
+    assert!(is_told && !output.status.success(), "{output:?}");
+    site.clean(CLEAN).unwrap();
+    site.down().unwrap();
+}
+
+#[test]
 fn live_a_node_never_boots() {
     play(Nodes::Containers, &[never_boot]);
 }
@@ -110,7 +125,7 @@ fn wait_for_job(job: Child) -> Result<Output> {
 /// Waits until that job is running on the second host.
 fn wait_until_running(site: &Site, seconds: u32) -> Result<()> {
     let line = format!("sleep {seconds}");
-    Ok(wait_for("the job", Duration::from_secs(30), || {
+    Ok(wait_for("the job", Duration::from_secs(120), || {
         let found = site.host(1).exec(&["pgrep", "-fx", &line]);
         found.map(drop).map_err(|_| "it does not run".to_owned())
     })?)

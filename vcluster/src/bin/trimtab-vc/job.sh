@@ -7,9 +7,14 @@
 # Output waits in the files STREAM.CHUNK until it has been received. If they fill an eighth of the node's memory, the job waits.
 cd "${0%/*}" || exit
 
+# When a node's daemon dies, mpirun of Open MPI 5.0 kills the job and exits with 0: PRRTE's errmgr_dvm.c sets no exit status. Only this
+# message of help-errmgr-base.txt tells.
+LOST='PRTE has lost communication with a remote daemon'
+
 spool() {
   n=0 limit=$(awk '/^MemTotal/ { print int($2 / 8) }' /proc/meminfo)
   while dd bs=16384 count=128 >> "$1.$n" 2>/dev/null; [ -s "$1.$n" ]; do
+    [ "$1" = out ] || ! grep -q "^$LOST" "$1.$n" || ln -sf 1 lost
     n=$((n + 1)); : > "$1.$n"
     while [ "$(du -sk . | cut -f1)" -gt "$limit" ]; do sleep 1; done
   done
@@ -44,7 +49,8 @@ case $1 in
     dir=$2; shift 4
     spool out < out.pipe & spool err < err.pipe &
     (cd "$dir" && exec "$@") < in.pipe > out.pipe 2> err.pipe
-    status=$?; wait; ln -s $status status;;                # works on a full file system
+    status=$?; wait; [ $status -ne 0 ] || [ ! -L lost ] || status=1
+    ln -s $status status;;                                 # works on a full file system
   input)
     exec > in.pipe; kill "$(cat holder)" 2>/dev/null; exec cat;;
   follow)

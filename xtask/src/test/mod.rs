@@ -106,8 +106,11 @@ fn passes(args: &Args) -> Result<bool> {
         totals.require();
     }
     totals.skipped.iter().for_each(|(name, why)| println!("skipped {name}: {why}"));
-    totals.flaky.iter().for_each(|name| println!("FLAKY  {name}: it has failed, and then passed alone"));
-    totals.failed.iter().for_each(|name| println!("FAILED {name}"));
+    let cause = |name| totals.causes.get(name).map_or("", String::as_str);
+    for name in &totals.flaky {
+        print!("FLAKY  {name}: it has failed, and then passed alone\n{}", cause(name));
+    }
+    totals.failed.iter().for_each(|name| print!("FAILED {name}\n{}", cause(name)));
     println!("{totals}");
     Ok(totals.failed.is_empty())
 }

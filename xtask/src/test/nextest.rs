@@ -50,13 +50,9 @@ impl Lane {
             Err(_) if !output.ok => Vec::new(),
             Err(error) => return Err(error).with_context(|| format!("cannot read {}", report.display())),
         };
-        let is_explained = output.ok || cases.iter().any(has_failed);
+        let is_explained = output.ok || cases.iter().any(Case::has_failed);
         Ok((cases, (!is_explained).then(|| output.out + &output.err)))
     }
-}
-
-fn has_failed(case: &Case) -> bool {
-    matches!(case.outcome, Outcome::Failed | Outcome::Broken)
 }
 
 /// Runs a lane's command as the step `name`. Returns its count, and what there is to tell of it.
@@ -76,7 +72,7 @@ pub(super) fn run(name: &str, lane: Lane, command: &mut Command) -> Result<(Tota
     }
     for case in &cases {
         // The testbed restarts a guest that hangs while it boots.
-        if has_failed(case) || case.output.contains("RESTARTED: ") {
+        if case.has_failed() || case.output.contains("RESTARTED: ") {
             text += &format!("--- {} ({:.1} s)\n{}\n", case.name, case.seconds, case.output);
         }
         totals.test(case, || if lane == Lane::Default { Ok(false) } else { again(case, &mut text) })?;

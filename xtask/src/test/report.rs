@@ -3,10 +3,13 @@
 //! No test runner can skip a test at run time. A test that cannot run writes `SKIPPED NAME: WHY` to stderr and returns.
 
 use anyhow::{Context, Result};
+use std::collections::BTreeMap;
 use std::fmt;
 
 /// What a test prints if Trimtab has lost data, doubled a guest or left a knob turned (`trimtab_tests::Error::Broken`).
 const BROKEN: &str = "BROKEN PROMISE";
+/// How much of a failure the summary repeats.
+const CAUSE_LINES: usize = 5;
 
 /// One test of a run.
 #[derive(Clone, Debug, PartialEq)]
@@ -16,6 +19,23 @@ pub(super) struct Case {
     pub(super) outcome: Outcome,
     /// Its standard output and standard error.
     pub(super) output: String,
+}
+
+impl Case {
+    pub(super) fn has_failed(&self) -> bool {
+        matches!(self.outcome, Outcome::Failed | Outcome::Broken)
+    }
+
+    /// The beginning of its first panic, or else the end of its output, in a few short lines.
+    fn cause(&self) -> String {
+        let lines = Vec::from_iter(self.output.lines().filter(|line| !line.trim().is_empty()));
+        let from = lines.iter().position(|line| line.contains(" panicked at "));
+        let lines = lines[from.unwrap_or(lines.len().saturating_sub(CAUSE_LINES))..].iter().take(CAUSE_LINES);
+        lines
+            .take_while(|line| **line != "stack backtrace:")
+            .map(|line| format!("       {line:.600}\n"))
+            .collect()
+    }
 }
 
 /// How a test has ended.
@@ -68,6 +88,8 @@ pub(super) struct Totals {
     pub(super) skipped: Vec<(String, String)>,
     /// The names of those that have passed only at the second try.
     pub(super) flaky: Vec<String>,
+    /// Why each failed or flaky test has failed, by name. The whole output is far up in a long log.
+    pub(super) causes: BTreeMap<String, String>,
 }
 
 impl fmt::Display for Totals {
@@ -85,6 +107,9 @@ impl Totals {
 
     /// Counts a test. If it has failed without breaking a promise, `again` may give it a second try, and tell whether that has passed.
     pub(super) fn test(&mut self, case: &Case, again: impl FnOnce() -> Result<bool>) -> Result<()> {
+        if case.has_failed() {
+            self.causes.insert(case.name.clone(), case.cause());
+        }
         match &case.outcome {
             Outcome::Skipped(why) => self.skipped.push((case.name.clone(), why.clone())),
             Outcome::Failed if again()? => {
@@ -109,6 +134,7 @@ impl Totals {
         self.failed.extend(other.failed);
         self.skipped.extend(other.skipped);
         self.flaky.extend(other.flaky);
+        self.causes.extend(other.causes);
     }
 }
 
@@ -119,7 +145,11 @@ mod tests {
     const REPORT: &str = r#"<testsuites><testsuite name="live">
         <testcase name="good" time="1.5"><system-out>ok</system-out></testcase>
         <testcase name="late" time="60"><failure/><system-err>did not happen within 60 s</system-err></testcase>
-        <testcase name="lost" time="2"><failure/><system-err>BROKEN PROMISE: 4096 bytes</system-err></testcase>
+        <testcase name="lost" time="2"><failure/><system-err>round 1
+thread 'lost' panicked at a.rs:7:
+BROKEN PROMISE: 4096 bytes
+stack backtrace:
+0: main</system-err></testcase>
         <testcase name="bare" time="0"><system-err>SKIPPED bare: no root</system-err></testcase>
         <testcase name="old" time="0"><system-err>SKIPPED old: only with cgroup v1</system-err></testcase>
         <testcase name="ignored" time="0"><skipped/></testcase>
@@ -141,6 +171,13 @@ mod tests {
         assert_eq!(totals.to_string(), "2 passed, 1 failed, 2 skipped, 1 flaky");
         assert_eq!(counted(false).to_string(), "1 passed, 2 failed, 2 skipped");
         assert_eq!(cases(REPORT).unwrap()[0].seconds, 1.5);
+    }
+
+    #[test]
+    fn the_cause_is_the_panic_or_else_the_last_words() {
+        let causes = Vec::from_iter(counted(true).causes.into_values().map(|it| it.replace("       ", "")));
+        let panic = "thread 'lost' panicked at a.rs:7:\nBROKEN PROMISE: 4096 bytes\n";
+        assert_eq!(causes, ["did not happen within 60 s\n", panic]);
     }
 
     #[test]

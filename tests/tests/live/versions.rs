@@ -5,7 +5,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::path::Path;
 use std::time::Duration;
-use trimtab_tests::outcome::{can_migrate, skip};
+use trimtab_tests::outcome::{can_migrate, only_with};
 use trimtab_tests::scenario::moves::{SHARED, moving};
 use trimtab_tests::testbed::wait_for;
 use trimtab_tests::trimtab::{Start, install, program, turn_and_leave};
@@ -171,7 +171,7 @@ fn live_two_releases_form_a_cluster_until_the_older_is_upgraded() {
         return;
     }
     let Some(release) = released::programs().unwrap() else {
-        return skip(&format_args!("needs git, and a clone with the commit {}", released::COMMIT));
+        return only_with(&format!("a clone that has the commit {}", released::COMMIT));
     };
     let mut site = Site::of(2).calm().start().unwrap();
     install(site.host(OLD), &release).unwrap();

@@ -29,10 +29,12 @@ fn live_the_page_shows_guests_and_undoes_decisions() {
     // Keep the daemon from retrying the undone decision during the test.
     let config = endless_trial().config.replace("after_command_ms = 0", "after_command_ms = 600000");
     let trimtab = stage.daemon(&Start { config, ..Start::mode("enforce") });
-    let open = trimtab.open_trial();
-
+    // A browser that starts can stall the daemon, which then gives up its trial.
     let mut browser = Browser::open(&stage.host, "root").unwrap();
-    browser.reads(&["writer", "burner1", "burner2", "on trial", &open.why]).unwrap();
+    browser.reads(&["writer", "burner1", "burner2"]).unwrap();
+    trimtab.ticks(4);
+    let open = trimtab.open_trial();
+    browser.reads(&["on trial", &open.why]).unwrap();
     browser.click(&format!("[aria-label='Undo decision {}']", open.id)).unwrap();
     browser.reads(&[&format!("Decision {} is undone", open.id), "taken back"]).unwrap();
     promise_eq!(stage.unlike(&untouched), NONE);

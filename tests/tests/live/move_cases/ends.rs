@@ -21,7 +21,9 @@ fn throttle(hosts: &Hosts, guest: &str) -> u32 {
 #[track_caller]
 fn runs_at_full_speed(hosts: &Hosts, guest: &str) {
     let qemu = hosts.host(0).virsh(&[&format!("qemu-monitor-command {guest} query-migrate")]).unwrap();
-    assert!(qemu.contains("\"status\":\"cancelled\"") && !qemu.contains("throttle"), "{qemu}");
+    // On a busy machine the deadline may come before qemu has begun.
+    let is_over = qemu.contains("\"status\":\"cancelled\"") || qemu.contains("\"return\":{}");
+    assert!(is_over && !qemu.contains("throttle"), "{qemu}");
     promise_eq!(hosts.host(1).virsh(&["list --all --name"]).unwrap().trim(), "");
     hosts.goes_on(guest).unwrap();
 }

@@ -116,7 +116,8 @@ fn pass(mut caller: TcpStream, target: &str, order: &Path) -> io::Result<()> {
 fn answer(mut answers: TcpStream, mut back: TcpStream, deaf: &AtomicBool) -> io::Result<()> {
     let mut buffer = [0; 1 << 16];
     loop {
-        let length = answers.read(&mut buffer)?;
+        // A libvirtd that is killed with unread data resets the connection.
+        let length = answers.read(&mut buffer).unwrap_or(0);
         if deaf.load(Ordering::Relaxed) {
             return Ok(());
         }

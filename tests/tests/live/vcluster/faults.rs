@@ -33,11 +33,9 @@ fn live_a_node_is_refused_an_image_damaged_the_disk_full_or_the_last_room_wanted
 #[test]
 fn live_a_job_whose_mpi_daemon_is_killed_has_failed() {
     let site = live!(Site::of(2).vcd(Nodes::Containers, ""));
-    let job = start_job(&site, 1000).unwrap();
-    wait_until_running(&site, 1000).unwrap();
-    for pid in ["prted", "orted"].into_iter().flat_map(|name| site.host(1).processes(name)) {
-        proc::signal(pid, Signal::KILL).unwrap();
-    }
+    let job = start_job(&site, 100).unwrap();
+    wait_until_running(&site, 100).unwrap();
+    site.host(1).exec(&["pkill", "-KILL", "-x", "prted|orted"]).unwrap();
     let output = wait_for_job(job).unwrap();
     let is_told = String::from_utf8_lossy(&output.stderr).contains("lost communication with a remote daemon");
     assert!(is_told && !output.status.success(), "{output:?}");

@@ -10,9 +10,10 @@ use serde_json::{Value, json};
 use crate::launch::{PROGRAM, is_feasible, mpirun_on_nodes, run, text};
 
 const SMALL: [&str; 4] = ["--size=1MiB", "--param=bytes=64k", "--param=repetitions=5", "--timeout=120"];
-/// Gives node n1 a tenth of a CPU: its rank is stopped for 9 ms of every 10.
+/// Gives node n1 a tenth of a CPU: its rank is stopped for 9 ms of every 10. The loop must end when the rank is a zombie,
+/// since MPICH's launcher may not reap it while the loop holds its descriptors.
 const THROTTLED: &str = r#"if [ $node = 1 ]; then
-    (set +e; while kill -STOP $$; do sleep 0.009; kill -CONT $$; sleep 0.001; done) >/dev/null 2>&1 &
+    (set +e; while [ -e /proc/$$/exe ] && kill -STOP $$; do sleep 0.009; kill -CONT $$; sleep 0.001; done) >/dev/null 2>&1 &
 fi"#;
 
 fn read(path: &Path) -> Value {

@@ -110,7 +110,9 @@ fn stop(site: &Site) {
 
 /// What an upgrade must keep: the held knobs of `bare`, the journal's first note of its rule, the moves, and the host's place in the cluster.
 fn state(site: &Site) -> Value {
-    let guest = until(site, OLD, &["guest", "bare"], |guest| guest["originals"][0]["knob"] == "cpu.quota");
+    // A knob is on record before it is turned, and shows its original value until libvirt has answered.
+    let is_capped = |held: &Value| held["knob"] == "cpu.quota" && held["set"] != held["original"];
+    let guest = until(site, OLD, &["guest", "bare"], |guest| is_capped(&guest["originals"][0]));
     // The rule takes the shares back.
     let originals = guest["originals"].as_array().unwrap().iter().filter(|it| it["knob"] != "cpu.shares");
     let knobs = Vec::from_iter(originals.map(|it| json!([it["knob"], it["original"], it["set"]])));

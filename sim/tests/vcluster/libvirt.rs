@@ -9,6 +9,7 @@ use async_trait::async_trait;
 use rand::RngExt;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 use trimtab_vc::error::{Context as _, Result};
@@ -44,6 +45,8 @@ struct Job {
     uuid: String,
     call: Call,
     is_broken: bool,
+    /// libvirtd has died during a restore, and the next one waits for that qemu until it is destroyed.
+    hangs: bool,
 }
 
 impl Job {
@@ -57,6 +60,9 @@ impl Job {
         let _turn = if matches!(self.call, Call::Destroy) { None } else { Some(turn.lock().await) };
         self.begin(&mut self.world.lock())?;
         sleep(time).await;
+        while self.hangs && domain(&mut self.world.lock(), self.host, &self.uuid).is_ok() {
+            sleep(Duration::from_secs(1)).await;
+        }
         let state = &mut *self.world.lock();
         state.step();
         let done = if self.is_broken { Err(failure("the job has failed")) } else { self.finish(state) };
@@ -92,7 +98,12 @@ impl Job {
                 self.world.spawn(Box::pin(qemu::boot(self.world.clone(), host, uuid.clone())));
                 return qemu::run(state, host, uuid);
             }
-            Call::Destroy => return qemu::end(state, host, uuid),
+            Call::Destroy => {
+                if state.memories().any(|it| it.uuid == *uuid) {
+                    state.parked.insert(uuid.clone(), (node, Parked::Saved));
+                }
+                return qemu::end(state, host, uuid);
+            }
             Call::Resume => return qemu::run(state, host, uuid),
             Call::Suspend => {
                 it.is_running = false;
@@ -136,7 +147,9 @@ impl Process {
         let (mishap, (answer, answered)) = (self.mishap()?, oneshot::channel());
         if mishap != Some(Mishap::Refused) {
             let (world, is_broken) = (self.world.clone(), mishap == Some(Mishap::Broken));
-            let job = Job { world, host: self.host, uuid: uuid.to_owned(), call, is_broken };
+            let hangs = matches!((&call, mishap), (Call::Restore(_), Some(Mishap::Unanswered)))
+                && world.lock().random.random_bool(0.5);
+            let job = Job { world, host: self.host, uuid: uuid.to_owned(), call, is_broken, hangs };
             let task = self.world.spawn(Box::pin(async move { drop(answer.send(job.run().await)) }));
             self.world.lock().hosts[self.host].libvirt_tasks.push(task.abort_handle());
         }

@@ -133,14 +133,26 @@ impl Host {
                 Ok(if is_lost { NodeState::Down } else { NodeState::Saved })
             }
             (NodeState::Paused, false, _) => Ok(NodeState::Down),
-            // So has a restore, or it is still under way: then this call waits for it.
-            (NodeState::Saved, true, _) => self.libvirt.suspend(uuid).await.map(|()| NodeState::Paused),
+            (NodeState::Saved, true, _) => self.take_over_restore(uuid, file.ok()).await,
             (NodeState::Saved, false, Goal::Paused | Goal::Running) if can_start => {
                 self.listen(entry, index)?;
                 self.libvirt.restore(&file?).await.map(|()| NodeState::Paused)
             }
             _ => Ok(state),
         }
+    }
+
+    /// Waits for a restore that has gone on without us. If libvirtd has died during it, the next one may wait for that qemu for ever.
+    /// Such a guest has not run, and its memory is still in `file`, so it is destroyed and the next step restores it again.
+    async fn take_over_restore(&self, uuid: &str, file: Option<PathBuf>) -> Result<NodeState> {
+        let Err(why) = self.libvirt.suspend(uuid).await else { return Ok(NodeState::Paused) };
+        if file.is_some_and(|file| self.machine.files.exists(&file)) && !self.libvirt.is_running(uuid).await?
+        {
+            tracing::warn!(uuid, %why, "a node's restore has not finished, and begins again");
+            // Until it is gone: a guest that is still dying must not count as restored.
+            self.destroy(uuid).await;
+        }
+        Err(why)
     }
 
     fn delete_memory(&self, file: &Path) {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use trimtab_tests::outcome::{can_migrate, can_run_with};
 use trimtab_tests::scenario::vcluster::survive::{self, JOB, Job, SOON, busier, evacuate, until};
 use trimtab_tests::scenario::{Result, ScenarioError};
-use trimtab_tests::testbed::wait_for;
+use trimtab_tests::testbed::{proc, wait_for};
 use trimtab_tests::{Daemon, Error, Site, live};
 use trimtab_vc::record::Stage;
 
@@ -25,6 +25,16 @@ fn live_a_job_survives_each_fault_of_parking() {
 #[test]
 fn long_a_job_survives_each_fault_of_parking_at_three_moments() {
     parking(0..3);
+}
+
+#[test]
+fn long_a_job_survives_libvirtd_dying_at_any_moment_of_a_restore() {
+    play(&[("libvirtd is killed", kill_during_restore)], &(0..30));
+}
+
+#[test]
+fn long_a_node_that_hangs_after_a_broken_restore_is_restored_again() {
+    play(&[("qemu hangs, and libvirtd is killed", hang_during_restore)], &(0..1));
 }
 
 #[test]
@@ -150,6 +160,37 @@ fn while_parking(site: &mut Site, round: usize, fault: impl Fn(&mut Site) -> Res
         insist(site, command)?;
     }
     Ok(())
+}
+
+/// Parks and unparks the job. libvirtd is killed once a qemu has appeared on the first host and `first` has been done with it.
+fn break_restore(site: &Site, first: impl FnOnce(i32) -> Result<()>) -> Result<()> {
+    insist(site, "park")?;
+    std::thread::scope(|scope| {
+        let unparking = scope.spawn(|| insist(site, "unpark"));
+        // `wait_for` would look too seldom.
+        let qemu = loop {
+            match site.host(0).processes("qemu-system-x86").first() {
+                Some(pid) => break *pid,
+                None if unparking.is_finished() => return failed(format!("no qemu\n{}", site.logs())),
+                None => sleep(Duration::from_millis(2)),
+            }
+        };
+        first(qemu)?;
+        kill(site, 0, Daemon::Libvirtd).and(unparking.join().unwrap())
+    })
+}
+
+/// Each round strikes a little later.
+fn kill_during_restore(site: &mut Site, round: usize) -> Result<()> {
+    break_restore(site, |_| {
+        sleep(Duration::from_millis(10 * round as u64));
+        Ok(())
+    })
+}
+
+/// The next libvirtd waits for that qemu's monitor for ever.
+fn hang_during_restore(site: &mut Site, _: usize) -> Result<()> {
+    break_restore(site, |qemu| Ok(proc::signal(qemu, Signal::STOP)?))
 }
 
 /// In round 0 the disk is too small from the start. Otherwise it shrinks once its room has been checked.

@@ -49,6 +49,10 @@ impl Job {
         run(Command::new("mpicc.openmpi").args(["-O2", source, "-o", &program]))?;
         let run = ["run", "-n", "2", "--mem", "128M", "--name", JOB, "--may-park", "--", &program];
         let job = Self::follow(site, 0, &run, Lines::default())?;
+        // Beside other tests, booting and starting MPI take minutes.
+        let has_begun = || job.steps().first().map(drop).ok_or_else(|| format!("{:?}", told(site)));
+        wait_for("the job's first step", 2 * SOON, has_begun)
+            .or_else(|error| failed(format!("{error}\n{}", site.logs())))?;
         job.goes_on(site).map(|()| job)
     }
 
@@ -83,11 +87,9 @@ impl Job {
             all @ [.., (_, _, clock)] if all.len() > before + 10 && clock.abs_diff(now_s()) <= 4 => Ok(()),
             all => Err(format!("{:?} at {}", all.last(), now_s())),
         };
-        wait_for("further steps of the job", SOON, look).or_else(|error| {
-            let what = format!("{error}\n{}", site.logs());
-            // A job that has run must not be lost.
-            if before > 0 { Err(Error::Broken(what).into()) } else { failed(what) }
-        })
+        // A job that has run must not be lost.
+        wait_for("further steps of the job", SOON, look)
+            .map_err(|error| Error::Broken(format!("{error}\n{}", site.logs())).into())
     }
 
     /// Lets the job end, checks its result and that nothing is left, and returns the seconds that its longest step took.

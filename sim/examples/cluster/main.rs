@@ -10,10 +10,9 @@ use trimtab_stats::row::Row;
 
 type Part = fn() -> Vec<Row>;
 
-const PARTS: [(&str, Part); 6] = [
+const PARTS: [(&str, Part); 5] = [
     ("plan", times::plan),
     ("places", || places::each_for_itself(10_000)),
-    ("three", || (1..=3).flat_map(|seed| bench::three(10, seed)).collect()),
     ("many", || bench::many(1000)),
     ("week", || [0, 5].into_iter().flat_map(bench::week).collect()),
     ("waves", || bench::waves(1000, 6)),

@@ -19,7 +19,7 @@ pub fn many(hosts: usize) -> Vec<Row> {
         site.start_guest(host, Guest::new(format!("g{host}"), 20.0, 64 << 10), false).expect("libvirt runs");
     }
     site.run_for(300_000);
-    let missing = site.hosts.iter().map(|host| (hosts - 1 - host.peers()) as f64).reduce(f64::max);
+    assert!(site.hosts.iter().all(|host| host.peers() == hosts - 1), "a host is unknown after 5 min");
     let sent = |site: &Site| site.hosts.iter().map(|host| host.tally.sent_bytes).sum::<u64>();
     let before = sent(&site);
     site.run_for(120_000);
@@ -29,7 +29,6 @@ pub fn many(hosts: usize) -> Vec<Row> {
     let known = gone.get((gone.len() * 99).div_ceil(100).saturating_sub(1)).copied();
     let name = format!("{hosts} hosts, 5 % loss");
     vec![
-        Row::new(format!("{name}: others that a host does not know after 5 min"), missing, AtMost(0.0), "1"),
         Row::new(format!("{name}: traffic a host"), Some(traffic), AtMost(25.0), "KB/s")
             .figure("cluster.traffic"),
         Row::new(format!("{name}: death known to 99 %"), known, AtMost(20.0), "s"),
@@ -50,18 +49,4 @@ fn kill_one(site: &mut Site) -> Vec<f64> {
     });
     seconds.extend(unaware.iter().map(|_| f64::INFINITY));
     seconds
-}
-
-/// Runs three hosts for hours and counts false failure detections.
-pub fn three(hours: u64, seed: u64) -> Vec<Row> {
-    let mut site = Site::new(3, seed);
-    site.network.loss = 0.05;
-    site.run_for(hours * 3_600_000);
-    let gone: u32 = site.hosts.iter().map(|host| host.tally.peers_lost).sum();
-    let back: u32 = site.hosts.iter().filter_map(node).map(|node| u32::from(node.own().rejoins)).sum();
-    let name = format!("3 hosts, {hours} h, 5 % loss, seed {seed}");
-    vec![
-        Row::new(format!("{name}: false removals"), Some(f64::from(gone)), AtMost(0.0), "1"),
-        Row::new(format!("{name}: needless rejoins"), Some(f64::from(back)), AtMost(0.0), "1"),
-    ]
 }

@@ -6,7 +6,7 @@ mod sites;
 mod waves;
 mod week;
 
-pub use members::{many, three};
+pub use members::many;
 pub use sites::enforcing;
 pub use waves::waves;
 pub use week::{Office, office, week};

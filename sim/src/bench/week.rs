@@ -130,15 +130,15 @@ pub fn office(Office { hosts, minutes, broken }: Office, length: &str) -> Vec<Ro
             "",
         ),
     ];
-    rows.push(if broken == 0 {
+    if broken == 0 {
         let (name, share) =
             (name("hours off, of those with foresight"), 100.0 * totals.off / totals.could_be_off);
-        Row::new(name, share, AtLeast(70.0), "%").figure("power.off")
+        rows.push(Row::new(name, share, AtLeast(70.0), "%").figure("power.off"));
     } else {
         let is_reported =
             |host: &&Host| site.hosts.iter().any(|it| it.has_noted(&format!("{} does not wake", host.name)));
         let reported = site.hosts.iter().filter(|host| host.wake_ms.is_none()).filter(is_reported).count();
-        Row::new(name("not reported"), Some((broken - reported) as f64), AtMost(0.0), "")
-    });
+        assert_eq!(reported, broken, "hosts that are reported not to wake");
+    }
     rows
 }

@@ -3,7 +3,7 @@
 use crate::common::met;
 use trimtab_policy::cluster::node::Node;
 use trimtab_sim::Site;
-use trimtab_sim::bench::{many, three};
+use trimtab_sim::bench::many;
 
 fn node(site: &Site, host: usize) -> &Node {
     site.hosts[host].controller().and_then(|it| it.node()).expect("it takes part")
@@ -25,7 +25,15 @@ fn a_hundred_hosts_hear_of_a_death() {
 
 #[test]
 fn three_hosts_lose_nobody() {
-    met(&(1..=4).flat_map(|seed| three(1, seed)).collect::<Vec<_>>());
+    for seed in 1..=3 {
+        let mut site = Site::new(3, seed);
+        site.network.loss = 0.05;
+        site.run_for(10 * 3_600_000);
+        for host in &site.hosts {
+            let rejoins = host.controller().unwrap().node().unwrap().own().rejoins;
+            assert_eq!((host.tally.peers_lost, rejoins), (0, 0), "{}, seed {seed}", host.name);
+        }
+    }
 }
 
 faults! {

@@ -3,7 +3,6 @@
 use super::host::{COMMAND_S, Host};
 use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
-use trimtab_stats::row::Bound;
 
 /// A recording that is being made.
 pub(super) struct Recording<'a> {
@@ -49,8 +48,12 @@ impl<'a> Recording<'a> {
         let said = host.run(&format!("trimtabctl --json replay --ticks {name}.rec"))?;
         let ticks = said.lines().map(|line| serde_json::from_str(line).with_context(|| line.to_owned()));
         let ticks: Vec<Tick> = ticks.collect::<Result<_>>()?;
-        let differing = share_pct(ticks.iter(), |tick| tick.differs);
-        host.figure(&format!("{name}: replayed findings that differ"), differing, Bound::AtMost(0.0), "%");
+        let differing = ticks.iter().filter(|tick| tick.differs).count();
+        ensure!(
+            !ticks.is_empty() && differing == 0,
+            "{name}: {differing} of {} replayed ticks differ",
+            ticks.len()
+        );
         let refusal = host.run(&format!(
             "head -c $(($(stat -c %s {name}.rec) / 2)) {name}.rec > cut.rec; trimtabctl replay cut.rec 2>&1 || echo $?"
         ))?;

@@ -35,7 +35,7 @@ pub(crate) struct Args {
     /// Fail instead of installing missing system packages
     #[arg(long)]
     no_install: bool,
-    /// Only this part of a group. cluster: plan, places, three, many, week, waves, live, moves, disks, balance, health
+    /// Only this part of a group. cluster: plan, places, many, week, waves, live, moves, disks, balance, health
     /// or health-cost; lab: small, agents, lines, store, verdicts, equal, tune, agent or first;
     /// node: gang, disk, memory, named, job, rules or simulated; vcluster: spread, guests,
     /// crowd, thousand, slurm or survive;

@@ -3,7 +3,9 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::launch::{PROGRAM, is_feasible, is_mpich, mpirun, run, run_json, signal_one_rank, text};
+use crate::launch::{
+    PROGRAM, is_feasible, is_mpich, mpirun, only_with_open_mpi, run, run_json, signal_one_rank, text,
+};
 
 const SMALL: [&str; 4] = ["--size", "64k", "--timeout", "60"];
 
@@ -156,7 +158,7 @@ fn wrong_input_is_named_once_and_every_rank_ends() {
 #[test]
 fn a_suite_leaves_out_what_does_not_fit_the_ranks_and_a_run_keeps_what_is_finished() {
     if !is_feasible(7) {
-        return;
+        return only_with_open_mpi();
     }
     let dir = tempfile::tempdir().expect("tempdir");
     let json = dir.path().join("out.json");

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::launch::{is_feasible, mpirun_on_nodes, run_json, text};
+use crate::launch::{is_feasible, mpirun_on_nodes, only_with_open_mpi, run_json, text};
 
 const MATRIX: [&str; 4] = ["run", "net-matrix", "--param=bytes=64", "--param=repetitions=1"];
 
@@ -16,7 +16,7 @@ fn pairs(document: &Value) -> Vec<&Value> {
 #[test]
 fn of_many_ranks_a_sample_is_measured_unless_all_are_asked_for() {
     if !is_feasible(11) {
-        return;
+        return only_with_open_mpi();
     }
     let dir = tempfile::tempdir().expect("tempdir");
     let sample = run_json(11, &MATRIX, dir.path(), 0);

@@ -18,6 +18,12 @@ pub(crate) fn is_mpich() -> bool {
     OWN.contains("mpich")
 }
 
+/// Tells `cargo xtask test` that the test is skipped with this library.
+pub(crate) fn only_with_open_mpi() {
+    let test = std::thread::current().name().unwrap_or_default().to_owned();
+    let _ = writeln!(std::io::stderr(), "SKIPPED {test}: only with Open MPI");
+}
+
 /// Whether this many ranks finish in reasonable time; if not, prints a note past libtest's capture. MPICH spins without
 /// yielding, so with over two ranks per core each message costs several time slices. `driver` runs eight ranks
 /// regardless.
@@ -26,7 +32,7 @@ pub(crate) fn is_feasible(ranks: u32) -> bool {
     let is_feasible = !is_mpich() || ranks as usize <= 2 * cores;
     if !is_feasible {
         let test = std::thread::current().name().unwrap_or_default().to_owned();
-        // Not a skip: the test still runs on fewer ranks.
+        // Not a skip: the test may still run on fewer ranks.
         let _ = writeln!(std::io::stderr(), "note: {test}: {ranks} ranks of MPICH left out on {cores} cores");
     }
     is_feasible

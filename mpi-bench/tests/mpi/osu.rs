@@ -1,6 +1,6 @@
 //! The OSU kernels as users of the original meet them: its text, its sizes, any number of ranks, wrong parameters.
 
-use crate::launch::{is_feasible, is_mpich, mpirun, run, run_json, text};
+use crate::launch::{is_feasible, is_mpich, mpirun, only_with_open_mpi, run, run_json, text};
 
 /// Minimal iterations per message size.
 const BRIEF: [&str; 6] = ["--param", "iterations=2", "--param", "skip=0", "--timeout", "100"];
@@ -110,7 +110,7 @@ fn wrong_parameters_and_too_few_ranks_are_named() {
 fn a_library_without_one_sided_access_is_told_what_it_lacks() {
     // Only Open MPI can be made to do without.
     if is_mpich() {
-        return;
+        return only_with_open_mpi();
     }
     for kernel in ["osu-barrier", "osu-get-latency"] {
         let mut launcher = mpirun(2);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::launch::{is_mpich, mpirun, text};
+use crate::launch::{is_mpich, mpirun, only_with_open_mpi, text};
 use trimtab_bench::registry;
 
 /// Checks that the output fits on one screen.
@@ -20,7 +20,7 @@ fn screen(output: &std::process::Output) {
 fn suite_quick_runs_every_kernel_and_verifies_all() {
     // One library is enough: the other one runs the same kernels in the other tests.
     if is_mpich() {
-        return;
+        return only_with_open_mpi();
     }
     let dir = tempfile::tempdir().expect("tempdir");
     let at = dir.path().display().to_string();

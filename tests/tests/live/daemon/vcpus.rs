@@ -4,7 +4,7 @@ use super::counters::Counters;
 use super::stage::{Ask, CPUS, SOON, endless_trial};
 use trimtab_tests::testbed::wait_for;
 use trimtab_tests::trimtab::Trimtab;
-use trimtab_tests::{GuestSpec, Site, live};
+use trimtab_tests::{Error, GuestSpec, Site, live};
 
 #[test]
 fn live_a_busy_guest_gets_a_vcpu_and_does_no_more_once_that_is_undone() {
@@ -41,6 +41,12 @@ fn live_a_busy_guest_gets_a_vcpu_and_does_no_more_once_that_is_undone() {
     // Without KVM the vCPU cannot be unplugged.
     knobs([["2", "100000"], ["1", "-1"]]);
     trimtab.ctl(&["restore", "narrow"]).unwrap();
+    wait_for("the quota's end", SOON, || match trimtab.shown_one("narrow").knobs.get("cpu.quota") {
+        Some(quota) if quota == "-1" => Ok(()),
+        other => Err(format!("{other:?}")),
+    })
+    .map_err(Error::broken)
+    .unwrap();
     knobs([["2", "-1"], ["1", "-1"]]);
     trimtab.ticks(4);
     knobs([["2", "-1"], ["1", "-1"]]);

@@ -43,7 +43,12 @@ async fn nice_is_set_read_back_and_undone_on_a_real_process() {
     let process = Process::start(dir.path());
     let nice = Nice::new("/proc".into(), dir.path().into());
     // An unprivileged run on a kernel without autogroups: then there is no such knob, which is the promise.
-    let Ok(was) = nice.read("g0") else { return };
+    let was = match nice.read("g0") {
+        Err(NiceError::NotUndoable(_)) => {
+            return eprintln!("SKIPPED nice: only with autogroups or CAP_SYS_NICE");
+        }
+        read => read.unwrap(),
+    };
     assert_eq!(was, process.nice());
     nice.write("g0", 7).await.unwrap();
     let autogroup = process.file("autogroup");

@@ -11,7 +11,7 @@ mod steps;
 
 use crate::setup::{self, Consent, Purpose};
 use crate::{cmd, workspace};
-use anyhow::Result;
+use anyhow::{Result, bail};
 use report::Totals;
 use resume::PassedSteps;
 use std::io::IsTerminal;
@@ -22,7 +22,7 @@ use steps::{Kind, Step};
 /// Arguments of `cargo xtask test`.
 #[derive(Default, clap::Args)]
 pub(crate) struct Args {
-    /// Run the tests in the full suite whose name contains this (skips format, lint and licence checks)
+    /// Run the tests in the full suite whose name contains this (skips doc tests, and format, lint and licence checks)
     filter: Option<String>,
     /// Every live test but the long ones, and trimtab-bench with both MPI libraries (an hour on two cores)
     #[arg(long)]
@@ -63,17 +63,21 @@ impl Args {
 
 /// Runs the steps that `args` selects and prints the totals.
 pub(crate) fn run(args: &Args) -> Result<ExitCode> {
-    Ok(if passes(args)? { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    let totals = run_steps(args)?;
+    if let Some(filter) = args.filter.as_ref().filter(|_| totals.tests == 0 && totals.failed.is_empty()) {
+        bail!("no test has '{filter}' in its name (long ones need --long, doc tests `cargo test --doc`)");
+    }
+    Ok(if totals.failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// Runs the live tests of every lane whose name contains `filter`. Returns whether all have passed.
 pub(crate) fn live(filter: &str, no_install: bool) -> Result<bool> {
     let filter = Some(filter.to_owned());
     let args = Args { filter, live: true, require_live: true, no_install, ..Args::default() };
-    Ok(passes(&args)? & passes(&Args { long: true, ..args })?)
+    Ok(run_steps(&args)?.failed.is_empty() & run_steps(&Args { long: true, ..args })?.failed.is_empty())
 }
 
-fn passes(args: &Args) -> Result<bool> {
+fn run_steps(args: &Args) -> Result<Totals> {
     // Compile while packages are installed. These programs need none of them.
     let build =
         cmd::Beside::start(workspace::build_as_for_tests(&["trimtabd", "trimtab-lab"]).arg("--quiet"))?;
@@ -112,7 +116,7 @@ fn passes(args: &Args) -> Result<bool> {
     }
     totals.failed.iter().for_each(|name| print!("FAILED {name}\n{}", cause(name)));
     println!("{totals}");
-    Ok(totals.failed.is_empty())
+    Ok(totals)
 }
 
 /// Installs missing packages if allowed. Otherwise the tests that need them are skipped.
@@ -150,7 +154,8 @@ fn run_step(step: Step, resume: bool, passed: &PassedSteps) -> Result<Totals> {
     };
     if let Some(count) = passed.get(&command).filter(|_| resume && kind != Kind::Build) {
         println!("ok     {name} (passed earlier)");
-        return Ok(Totals { passed: count, ..Totals::default() });
+        let tests = if kind == Kind::Check { 0 } else { count };
+        return Ok(Totals { passed: count, tests, ..Totals::default() });
     }
     let started = Instant::now();
     let terminal = std::io::stderr().is_terminal();

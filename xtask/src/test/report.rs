@@ -80,6 +80,8 @@ pub(super) fn cases(xml: &str) -> Result<Vec<Case>> {
 /// Tests and checks counted so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Totals {
+    /// Tests with any outcome, without checks.
+    pub(super) tests: usize,
     /// Ran and succeeded, be it at the second try.
     pub(super) passed: usize,
     /// The names of what has failed, or could not be built.
@@ -107,6 +109,7 @@ impl Totals {
 
     /// Counts a test. If it has failed without breaking a promise, `again` may give it a second try, and tell whether that has passed.
     pub(super) fn test(&mut self, case: &Case, again: impl FnOnce() -> Result<bool>) -> Result<()> {
+        self.tests += 1;
         if case.has_failed() {
             self.causes.insert(case.name.clone(), case.cause());
         }
@@ -130,6 +133,7 @@ impl Totals {
 
     /// Adds another count to this one.
     pub(super) fn add(&mut self, other: Totals) {
+        self.tests += other.tests;
         self.passed += other.passed;
         self.failed.extend(other.failed);
         self.skipped.extend(other.skipped);
@@ -169,6 +173,7 @@ stack backtrace:
             (&["late".to_owned()][..], &["lost".to_owned()][..])
         );
         assert_eq!(totals.to_string(), "2 passed, 1 failed, 2 skipped, 1 flaky");
+        assert_eq!(totals.tests, 5);
         assert_eq!(counted(false).to_string(), "1 passed, 2 failed, 2 skipped");
         assert_eq!(cases(REPORT).unwrap()[0].seconds, 1.5);
     }

@@ -141,9 +141,11 @@ fn unit(steps: &mut Vec<Step>, args: &Args) {
     let mut all = Lane::Default.command(&workspace::ALL_CRATES);
     all.args(&args.filter);
     steps.push(plain_tests("unit, property and rule tests", all));
-    let mut doc = workspace::all_crates("test");
-    doc.args(["--doc", "--"]).args(&args.filter);
-    steps.push(check("doc tests", doc));
+    if args.filter.is_none() {
+        let mut doc = workspace::all_crates("test");
+        doc.arg("--doc");
+        steps.push(check("doc tests", doc));
+    }
 }
 
 /// Slow tests that do not depend on the MPI library: detection of corrupted results, NPB reference values, the original

@@ -207,6 +207,18 @@ fn an_answer_is_waited_for_as_long_as_it_can_come() {
 }
 
 #[test]
+fn a_guest_that_has_missed_the_last_sample_gets_its_knobs_back_at_a_stop() {
+    let mut w = on_trial();
+    w.host.guests.values_mut().for_each(|guest| guest.unresponsive = true);
+    w.tick();
+    assert!(!w.at_originals());
+    w.host.guests.values_mut().for_each(|guest| guest.unresponsive = false);
+    w.stop(false);
+    assert!(w.at_originals(), "{}", w.differences());
+    w.assert_clean();
+}
+
+#[test]
 fn a_hung_guest_gets_its_knobs_back_when_it_answers() {
     let mut w = on_trial();
     let (&burner, _) = w.host.guests.iter().find(|(_, g)| g.name == "burner-b").unwrap();

@@ -88,10 +88,10 @@ impl Process {
         })
     }
 
-    /// Sends SIGTERM and waits up to 10 s for it to exit.
+    /// Sends SIGTERM and waits for it to exit, as long as systemd waits for trimtabd.
     pub fn stop(&mut self) -> Result<ExitStatus> {
         self.signal(Signal::TERM)?;
-        self.wait(Duration::from_secs(10))
+        self.wait(Duration::from_secs(20))
     }
 
     /// Sends SIGKILL and waits for it to exit.

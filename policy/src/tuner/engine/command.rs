@@ -136,6 +136,8 @@ impl Engine {
         self.end_service_cores("trimtabd exits");
         self.ledger.restore_on_exit(&mut self.host, self.families, !keep);
         if !keep {
+            // No further sample will tell that a slow guest answers again.
+            self.host.guests.values_mut().for_each(|guest| guest.unresponsive_since = None);
             self.close_kept(|_| true, "reverted: trimtabd was stopped", false);
         }
         self.flush()

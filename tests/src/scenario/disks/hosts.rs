@@ -219,6 +219,10 @@ impl Hosts {
         let output = command.output().map_err(Error::io("run trimtabctl"))?;
         self.ctl(host, &["uncordon"])?;
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        // A guest may still be on its way, and be seen on both hosts.
+        if output.status.code() == Some(124) {
+            return Err(ScenarioError::Failed(format!("evacuate --wait has timed out: {text}")));
+        }
         Ok(Evacuation { status: output.status.code(), text })
     }
 

@@ -88,6 +88,7 @@ fn live_the_admins_change_wins_over_a_kept_one() {
     trimtab.leaves_to_admin(&knob.guest, knob.family);
     // Trimtab keeps tuning other knobs. A restore undoes its own changes but not the admin's.
     trimtab.ticks(8);
+    trimtab.quiet();
     trimtab.restore().unwrap();
     promise_eq!(stage.host.virsh(&[&knob.get]).unwrap(), value);
     pulse.beats();

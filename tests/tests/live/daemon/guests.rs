@@ -121,6 +121,7 @@ fn live_guests_come_go_and_are_renamed() {
             .all(|c| !c.contains(new.uuid()))
     );
     pulse.beats();
+    trimtab.quiet();
     trimtab.restore().unwrap();
     trimtab.stop().unwrap();
 }

@@ -61,8 +61,11 @@ fn live_a_full_disk_stops_nobody() {
     let full = trimtab.until("word of the full disk", |status| status.store.starts_with("not writing"));
     assert!(full.store.contains("disk is full"), "{full:?}");
     // Decisions are still made, reported and reversible. Restore first, so that there is something to tune.
+    trimtab.quiet();
     trimtab.restore().unwrap();
-    let blind = acts(&trimtab, trimtab.decisions().unwrap()[0].id.max(first));
+    let newest = trimtab.decisions().unwrap()[0].id.max(first);
+    trimtab.ctl(&["resume"]).unwrap();
+    let blind = acts(&trimtab, newest);
     trimtab.quiet();
     trimtab.restore().unwrap();
     promise_eq!(stage.unlike(&untouched), NONE);

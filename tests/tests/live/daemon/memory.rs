@@ -28,8 +28,15 @@ fn lends_until_it_needs(before: fn(&Guest), after: fn(&Guest)) {
     let spec = GuestSpec { mem_mib: MIB, max_mem_mib: MIB, lends: true, ..GuestSpec::new("lender").vcpus(1) };
     let guest = site.host(0).guests(&[spec]).unwrap().remove(0);
     let config = format!("{QUICK}[policy.memory]\nreclaim = true\ntake_below_pct = 100.0\n");
-    let trimtab = Trimtab::start(site.host(0), &Start { config, ..Start::mode("enforce") }).unwrap();
+    let trimtab =
+        Trimtab::start(site.host(0), &Start { config: config.clone(), ..Start::mode("enforce") }).unwrap();
     until(&guest, "memory that the guest lends", |mib| mib <= SQUEEZED_MIB).unwrap();
+    // Otherwise the guest would rightly lend again, 10 s after it has its memory back.
+    let patient = config
+        .replace("backoff_first_ms = 1000", "backoff_first_ms = 600000")
+        .replace("backoff_max_ms = 2000", "backoff_max_ms = 600000");
+    std::fs::write(site.host(0).dir().join("trimtab/trimtab.toml"), patient).unwrap();
+    trimtab.ctl(&["reload"]).unwrap();
     before(&guest);
     promise_eq!(guest.shell(BURST).unwrap(), "0\n", "a process did not get its memory");
     after(&guest);

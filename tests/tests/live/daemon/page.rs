@@ -37,7 +37,13 @@ fn live_the_page_shows_guests_and_undoes_decisions() {
     browser.reads(&["on trial", &open.why]).unwrap();
     browser.click(&format!("[aria-label='Undo decision {}']", open.id)).unwrap();
     browser.reads(&[&format!("Decision {} is undone", open.id), "taken back"]).unwrap();
+    trimtab.decision("its end by the click", |it| {
+        it.id == open.id && it.outcome.starts_with("reverted: by command")
+    });
+    // A guest that the trial has left out may be on trial by now.
+    trimtab.quiet();
     promise_eq!(stage.unlike(&untouched), NONE);
+    trimtab.ctl(&["resume"]).unwrap();
 
     browser.click(".guests li:last-child summary").unwrap();
     browser.reads(&["CPU time, in CPUs", "in I/O threads", "waiting"]).unwrap();

@@ -119,6 +119,7 @@ fn live_restore_names_what_cannot_go_back_yet() {
     hung.stop().unwrap();
     let error = trimtab.refused(&["restore", "--all"]);
     assert!(error.contains("of burner1 (") && error.contains("exit status: 6"), "{error}");
+    assert!(!error.contains("of writer (") && !error.contains("of burner2 ("), "{error}");
     let mut of_others = untouched.clone();
     of_others.retain(|what, _| !what.starts_with("burner1"));
     promise_eq!(stage.knobs_of(&others), of_others);

@@ -9,7 +9,6 @@ mod output;
 mod power;
 mod site;
 mod slurm;
-mod spool;
 mod ssh;
 
 use cli::{Cli, Command};

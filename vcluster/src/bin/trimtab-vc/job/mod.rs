@@ -1,12 +1,14 @@
 //! `trimtab-vc run` and `attach`: a job on a cluster of its own, which is removed when the job has ended and its output has been shown.
 
+mod spool;
+
 use crate::cli::RunArgs;
 use crate::client::Client;
 use crate::output::{Failure, Output};
-use crate::spool::{self, End, Shown};
 use crate::ssh::{Ssh, quoted};
 use futures_util::future::try_join_all;
 use rustix::event::{PollFd, PollFlags, Timespec};
+use spool::{End, Shown};
 use std::ffi::OsString;
 use std::fs::File;
 use std::net::Ipv4Addr;

@@ -1,17 +1,17 @@
 #!/bin/bash
 # shellcheck disable=SC2010,SC2046 # names of packages and libraries have no spaces
-# Builds a node image in OUT: vmlinuz, initrd, root.squashfs, and `packages` with one "name version" per line.
+# Builds a node image in OUT: vmlinuz, initrd, the directory root, and `packages` with one "name version" per line.
 #   build.sh OUT small                 slurmd, munged, Open MPI over TCP and shared memory, PMIx, dropbear, busybox: about 28 MB
 #   build.sh OUT debian PACKAGE...     a whole Debian with these packages, configured, and the same programs
-#   build.sh OUT tree DIRECTORY|TAR    an existing root file system
+#   build.sh OUT kit                   what any root needs to boot as a node. An imported root is never seen here: its links may lead anywhere
 # ADD: programs to put into /usr/bin with their libraries, separated by colons. Packages come from the machine's apt sources; nothing is
 # installed. An image contains nothing specific to a cluster or node: rc reads that at boot.
-set -eu; shopt -s nullglob
+set -eu; shopt -s nullglob; umask 022
 out=$(realpath "$1") kind=$2; shift 2
 here=$(cd "$(dirname "$0")" && pwd)
 machine=$(uname -m) lib=usr/lib/$(uname -m)-linux-gnu
 [ "$machine" = x86_64 ] || { echo "nodes are x86-64 machines, this is $machine" >&2; exit 1; }
-P=$out/work/packages R=$out/work/root I=$out/work/initrd
+P=$out/work/packages R=$out/root I=$out/work/initrd
 mkdir -p "$out"/work/{deb,files}; trap 'rm -rf "$out/work"' EXIT
 
 say() { echo "$*" >&2; }
@@ -71,15 +71,16 @@ case $kind in
     fetch busybox-static kmod
     dpkg-query --admindir="$R/var/lib/dpkg" -W -f '${Package} ${Version}\n' > "$out/work/list"
     rm -rf "$R"/var/{cache/apt,lib/apt/lists}/* "$R"/etc/hostname;;
-  tree)
-    fetch busybox-static kmod dropbear-bin; mkdir -p "$R"
-    if [ -d "$1" ]; then cp -a "$1/." "$R"; else tar -x -C "$R" -f "$1"; fi
-    [ -e "$R/bin" ] || usr_tree "$R"
-    put usr/bin/{busybox,dbclient,dropbearconvert} usr/sbin/dropbear
-    [ -e "$R/lib64/ld-linux-x86-64.so.2" ] || install -D "$P/$lib/ld-linux-x86-64.so.2" "$R/lib64/ld-linux-x86-64.so.2"
-    said=$(chroot "$R" /usr/sbin/dropbear -V 2>&1) || { say "dropbear does not run in $1: $said"; exit 1; }
-    rm -f "$out/work/list"; touch "$out/work/list"
-    [ ! -d "$R/var/lib/dpkg" ] || dpkg-query --admindir="$R/var/lib/dpkg" -W -f '${Package} ${Version}\n' > "$out/work/list";;
+  kit)
+    fetch busybox-static kmod dropbear-bin; usr_tree "$R"; put usr/bin/busybox; : > "$out/work/list"
+    # dropbear brings its own loader and libraries, so it runs whatever C library the root has. For each connection it would start the
+    # file argv[0] anew, with the root's loader; if it cannot open that, it only forks (svr-main.c).
+    own=/usr/lib/trimtab-vc
+    for f in usr/bin/{dbclient,dropbearconvert} usr/sbin/dropbear; do
+      install -D -t "$R$own" "$P/$f" $(loader --list "$P/$f" | grep -o "$P/[^ ]*" | sort -u)
+      printf '%s\n' '#!/usr/bin/busybox sh' "exec $own/ld-linux-x86-64.so.2 --library-path $own --argv0 /dev/null/${f##*/} $own/${f##*/} \"\$@\"" > "$R/$f"
+      chmod 755 "$R/$f"
+    done;;
   *) say "unknown kind of image: $kind"; exit 2;;
 esac
 mv "$out/work/list" "$out/packages"
@@ -111,9 +112,6 @@ done
 for a in $("$P/usr/bin/busybox" --list); do
   for d in usr/bin usr/sbin bin sbin; do [ ! -e "$R/$d/$a" ] || continue 2; done; ln -sf busybox "$R/usr/bin/$a"
 done
-say "packing $(du -sm "$R" | cut -f1) MB"
-rm -f "$out/root.squashfs"
-mksquashfs "$R" "$out/root.squashfs" -comp zstd -Xcompression-level "${LEVEL:-19}" -b 256K -all-root -noappend -quiet -no-progress >&2
 
 # The kernel, and the modules that the initramfs loads.
 (cd "$out/work/deb" && apt-get download -q -o APT::Sandbox::User=root "$kernel" $modules >/dev/null

@@ -1,5 +1,8 @@
-//! Runs image/build.sh and adds the result to a store.
+//! Runs image/build.sh, packs the root and adds the result to a store.
 
+pub use super::import::Private;
+
+use super::import::Root;
 use super::{Image, Store, Tag};
 use crate::error::{Context as _, Result};
 use std::collections::BTreeMap;
@@ -24,7 +27,7 @@ pub enum Source {
     /// A full Debian system with these additional packages.
     Packages(Vec<String>),
     /// An existing root file system: a directory or tar archive.
-    Root(PathBuf),
+    Root(PathBuf, Private),
 }
 
 /// Builds a new version of an image. The programs in `add` are copied to its /usr/bin, with their libraries.
@@ -34,7 +37,7 @@ pub enum Source {
 pub fn build(store: &Store, name: &str, source: &Source, add: &[PathBuf]) -> Result<Tag> {
     super::name(name)?;
     let given = add.iter().chain(match source {
-        Source::Root(root) => Some(root),
+        Source::Root(root, _) => Some(root),
         _ => None,
     });
     // Fail before downloading anything.
@@ -48,27 +51,25 @@ pub fn build(store: &Store, name: &str, source: &Source, add: &[PathBuf]) -> Res
         fs::write(&path, text).context(failed)?;
         fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).context(failed)?;
     }
+    let imported = match source {
+        Source::Root(path, private) => Some(unpack(path, work.path(), *private)?),
+        _ => None,
+    };
     let out = work.path().join("out");
     let mut script = Command::new(work.path().join("build.sh"));
     script.arg(&out);
     match source {
         Source::Small => script.arg("small"),
         Source::Packages(packages) => script.arg("debian").args(packages),
-        Source::Root(path) => script.arg("tree").arg(path),
+        Source::Root(..) => script.arg("kit"),
     };
     let add = std::env::join_paths(add).map_err(io::Error::other).context("--add")?;
-    if !script.env("ADD", add).status().context(failed)?.success() {
-        return Err(io::Error::other("see the messages above")).context(failed);
-    }
-    import(store, name, &out)
-}
-
-/// Adds the output of build.sh to the store.
-fn import(store: &Store, name: &str, out: &Path) -> Result<Tag> {
-    let list = out.join("packages");
-    let list = fs::read_to_string(&list).context(list.display())?;
-    let pair = |line: &str| line.split_once(' ').map(|(name, version)| (name.to_owned(), version.to_owned()));
-    let packages: BTreeMap<String, String> = list.lines().filter_map(pair).collect();
+    run(script.env("ADD", add)).context(failed)?;
+    let (root, packages) = match &imported {
+        Some(root) => root.add_kit(&out.join("root")).map(|()| (root.dir(), root.packages()))?,
+        None => (out.join("root"), packages(&out.join("packages"))?),
+    };
+    pack(&root, &out.join("root.squashfs")).context(failed)?;
     let image = Image {
         kernel: store.add(&out.join("vmlinuz"))?,
         initrd: store.add(&out.join("initrd"))?,
@@ -77,6 +78,37 @@ fn import(store: &Store, name: &str, out: &Path) -> Result<Tag> {
         packages,
     };
     store.publish(name, &image)
+}
+
+/// Unpacks a root, and tells the admin what the image will lack.
+fn unpack(source: &Path, work: &Path, private: Private) -> Result<Root> {
+    let (root, changes) = Root::unpack(source, work, private)?;
+    for path in changes.private {
+        eprintln!("left out, since not every user may read it: {:?}", Path::new("/").join(path));
+    }
+    for path in changes.setuid {
+        eprintln!("no longer setuid or setgid: {:?}", Path::new("/").join(path));
+    }
+    Ok(root)
+}
+
+/// Reads the list of packages that build.sh has written.
+fn packages(list: &Path) -> Result<BTreeMap<String, String>> {
+    let pair = |line: &str| line.split_once(' ').map(|(name, version)| (name.to_owned(), version.to_owned()));
+    Ok(fs::read_to_string(list).context(list.display())?.lines().filter_map(pair).collect())
+}
+
+/// Makes a squashfs in which everything is root's. `LEVEL` in the environment is zstd's level of compression.
+fn pack(root: &Path, file: &Path) -> io::Result<()> {
+    eprintln!("packing the image");
+    let level = std::env::var_os("LEVEL").unwrap_or_else(|| "19".into());
+    let mut pack = Command::new("mksquashfs");
+    pack.arg(root).arg(file).args(["-comp", "zstd", "-Xcompression-level"]).arg(level);
+    run(pack.args(["-b", "256K", "-all-root", "-noappend", "-quiet", "-no-progress"]).stdout(io::stderr()))
+}
+
+fn run(command: &mut Command) -> io::Result<()> {
+    if command.status()?.success() { Ok(()) } else { Err(io::Error::other("see the messages above")) }
 }
 
 /// A temporary directory with room for several hundred megabytes; /tmp is often a tmpfs.

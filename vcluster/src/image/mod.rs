@@ -9,6 +9,7 @@
 
 pub mod build;
 mod digest;
+mod import;
 mod selector;
 
 pub use digest::{Blob, Digest};

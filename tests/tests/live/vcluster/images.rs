@@ -55,3 +55,35 @@ fn long_images_of_four_kinds_boot_are_found_and_stay_while_in_use() {
     image(&["rm", "tree@1"]).unwrap();
     site.down().unwrap();
 }
+
+#[test]
+fn long_an_exported_container_becomes_an_image_and_nothing_of_it_runs_on_the_host() {
+    if !can_run_with("mmdebstrap") {
+        return;
+    }
+    // A Debian as its container image has it, and a root whose loader and shells leave a mark, also in a chroot.
+    let script = r#"vc() { "$0" image --store store "$@" 2>&1; }; . /etc/os-release
+        mmdebstrap -q --variant=minbase --include=openmpi-bin --dpkgopt='path-exclude=/usr/share/doc/*' \
+            --customize-hook='touch $1/.dockerenv; ln -sf /proc/mounts $1/etc/mtab; echo secret > $1/root/.netrc' \
+            $VERSION_CODENAME export.tar $(ls /etc/apt/sources.list /etc/apt/sources.list.d/*.sources 2>/dev/null)
+        mkdir -p trap/bin trap/lib64
+        printf '#include <fcntl.h>\nint main() { if (creat("%s/ran", 0644) < 0) creat("/ran", 0644); }' "$PWD" | cc -static -xc -o trap/bin/sh -
+        for copy in bin/bash lib64/ld-linux-x86-64.so.2; do cp trap/bin/sh trap/$copy; done; tar -C trap -czf trap.tar.gz .
+        vc import export export.tar; vc import trap trap.tar.gz; echo found:
+        for blob in store/blobs/*; do unsquashfs -lln $blob 2>/dev/null || :; done | grep -E '^(.{3}|.{6})[sS]|^[bc]|/(ran|etc/shadow|.netrc)$' || :
+        ls ran 2>/dev/null || :"#;
+    let work = tempfile::tempdir().unwrap();
+    let mut sh = Command::new("sh");
+    sh.args(["-ec", script]).arg(program("trimtab-vc").unwrap()).env("LEVEL", "1");
+    let said = run(sh.current_dir(&work)).unwrap();
+    assert!(
+        said.contains("may read it: \"/etc/shadow\"") && said.contains("setgid: \"/usr/bin/passwd\""),
+        "{said}"
+    );
+    assert!(said.trim_end().ends_with("found:"), "{said}");
+    let site = Site::of(2).vcd(Nodes::Containers, "").images(&work.path().join("store")).start().unwrap();
+    let names =
+        site.vc(0, &["run", "-n", "2", "--name", "x", "--needs", "openmpi>=4", "--", "hostname"]).unwrap();
+    assert!(names.contains("x-1") && names.contains("x-2"), "{names}");
+    site.down().unwrap();
+}

@@ -253,6 +253,9 @@ pub(crate) enum ImageCommand {
         name: String,
         /// Directory or tar archive
         root: PathBuf,
+        /// Also take the files that not every user of that root may read; anybody can read them in the image
+        #[arg(long)]
+        publish_private: bool,
     },
     /// List the images
     Ls,

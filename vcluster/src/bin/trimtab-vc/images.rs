@@ -10,7 +10,7 @@ use std::process::Stdio;
 use trimtab_cli::table::table;
 use trimtab_client::bus::Bus;
 use trimtab_vc::error::Context as _;
-use trimtab_vc::image::build::{Source, build};
+use trimtab_vc::image::build::{Private, Source, build};
 use trimtab_vc::image::{Image, Store, Tag};
 use trimtab_vc::record::{Record, Request, Shape};
 
@@ -26,9 +26,10 @@ pub(crate) async fn run(
             let source = if packages.is_empty() { Source::Small } else { Source::Packages(packages.clone()) };
             print_built(output, &open()?, &build(&open()?, name, &source, add)?)?;
         }
-        ImageCommand::Import { name, root } => {
+        ImageCommand::Import { name, root, publish_private } => {
             let root = std::path::absolute(root).map_err(|error| error.to_string())?;
-            print_built(output, &open()?, &build(&open()?, name, &Source::Root(root), &[])?)?;
+            let private = if *publish_private { Private::Published } else { Private::LeftOut };
+            print_built(output, &open()?, &build(&open()?, name, &Source::Root(root, private), &[])?)?;
         }
         ImageCommand::Ls => {
             let all = open()?.images()?;

@@ -10,6 +10,7 @@
 
 pub mod address;
 pub mod api;
+pub mod archive;
 mod clock;
 pub mod config;
 pub mod error;

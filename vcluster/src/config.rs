@@ -39,7 +39,7 @@ pub struct Config {
     pub threads: bool,
     /// Boot timeout.
     pub boot_s: u64,
-    /// How long a job outlives a lost `trimtab-vc run`.
+    /// How long a job outlives a lost `trimtab-vc run`, and how long its nodes stay for its files to be fetched.
     pub grace_s: u64,
     /// TCP port for serving images to other hosts.
     pub port: u16,

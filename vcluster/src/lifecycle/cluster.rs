@@ -250,6 +250,11 @@ impl Cluster {
         if is_unwatched { UNWATCHED_RETENTION } else { RECORD_RETENTION }
     }
 
+    /// Whether its nodes run, and hold the files of a job: `run --out` names no directory.
+    pub(crate) fn has_results(&self) -> bool {
+        self.intent.has_job && self.request.dir.is_none() && self.record.parked.is_none()
+    }
+
     /// Whether a host would keep saved memory or addresses for days, unless it hears of the end.
     pub(crate) fn has_long_lease(&self) -> bool {
         self.record.parked.is_some() || self.places.iter().any(|place| !self.is_on(&place.host))

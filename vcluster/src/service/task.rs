@@ -35,6 +35,7 @@ async fn manage(own: Arc<Coordinator>, handle: Handle) {
     tracing::info!(cluster = handle.name(), why = cause.to_string(), "ends");
     let retention = handle.change(|cluster| cluster.begin_ending(&cause));
     if own.coordinates(&handle) {
+        wait_for_fetch(&own, &handle).await;
         tear_down(&own, &handle).await;
     }
     handle.read(|cluster| own.saved.delete(cluster));
@@ -74,6 +75,23 @@ async fn wait_until_abandoned(own: &Coordinator, handle: &Handle) -> Cause {
         } else if handle.read(|cluster| cluster.is_abandoned(own.config.grace_s, own.now())) {
             return Cause::ClientGone;
         }
+    }
+}
+
+/// Leaves the nodes that hold a job's results for `grace_s`, or until somebody asks for the end, as `trimtab-vc` does once it has them.
+async fn wait_for_fetch(own: &Coordinator, handle: &Handle) {
+    let (id, places) = (handle.id(), handle.read(|cluster| cluster.places().to_vec()));
+    let renew_leases = async {
+        loop {
+            own.hosts.poll(&id, &places).await;
+            sleep(Duration::from_secs(1)).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = handle.until(|cluster| (cluster.stop.is_some() || !cluster.has_results()).then_some(())) => {}
+        () = sleep(Duration::from_secs(own.config.grace_s)) => {}
+        () = renew_leases => {}
     }
 }
 

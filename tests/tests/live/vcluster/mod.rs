@@ -3,6 +3,7 @@
 mod faults;
 mod images;
 mod job_faults;
+mod jobs;
 mod networks;
 
 use rustix::process::{Pid, Signal, kill_process};

@@ -48,6 +48,9 @@ pub(crate) enum Command {
         #[arg(long, value_name = "DIR")]
         out: Option<PathBuf>,
     },
+    /// Fetch the files of a job that nobody follows; started by `run --out`
+    #[command(hide = true)]
+    Keep { name: String, started: u64, out: PathBuf },
     /// Start a cluster and leave it running
     Up(UpArgs),
     /// List the clusters that were started on this host, or have been handed to it
@@ -211,10 +214,19 @@ pub(crate) struct RunArgs {
     /// Time limit, such as 30m, 8h or 2d; until then the job also outlives this command [default with --detach: 8h]
     #[arg(long = "for", value_name = "TIME", value_parser = seconds)]
     pub(crate) lifetime_s: Option<u64>,
-    /// Run the job in a node-local directory, then copy the files it created to DIR/NODE
+    /// Signal that the ranks get before the time limit, and at Ctrl-C
+    #[arg(long, default_value = "TERM", value_parser = ["TERM", "INT", "HUP", "USR1", "USR2"])]
+    pub(crate) signal: String,
+    /// Time between that signal and the end of the job [default: 30s, at most a quarter of --for]
+    #[arg(long = "grace", value_name = "TIME", value_parser = grace)]
+    pub(crate) grace_s: Option<u64>,
+    /// Give the job a variable: NAME, NAME=VALUE or 'PREFIX*'; may be repeated. It always gets OMP_* and MPI's settings
+    #[arg(long, value_name = "VARIABLE")]
+    pub(crate) env: Vec<OsString>,
+    /// Run the job in a node-local directory, and copy the files there to DIR/NODE, however it ends
     #[arg(long, value_name = "DIR")]
     pub(crate) out: Option<PathBuf>,
-    /// Copy this file to the job's directory on each node, unless that is shared; may be repeated
+    /// Copy this file or directory to the job's directory on each node, unless that is shared; may be repeated
     #[arg(long = "in", value_name = "FILE")]
     pub(crate) input: Vec<PathBuf>,
     /// Program and arguments. A path is copied to every node; a bare name is looked up in the image, then in your PATH
@@ -290,6 +302,13 @@ fn seconds(text: &str) -> Result<u64, ParseError> {
         &[('s', 1), ('m', 60), ('h', 3600), ('d', 86_400)],
         "a time with a unit, such as 30m or 8h",
     )
+}
+
+fn grace(text: &str) -> Result<u64, ParseError> {
+    seconds(text)
+        .ok()
+        .filter(|seconds| *seconds <= 86_400)
+        .ok_or_else(|| ParseError::new(text, "a time of up to 1d, such as 30s or 5m"))
 }
 
 #[cfg(test)]

@@ -148,8 +148,9 @@ impl Client {
             }
             tokio::select! {
                 done = work() => return done,
-                parking = self.wait_for(name, |record| record.parked) => parking?,
-            };
+                // The nodes of a cluster that is ending may stay for this work.
+                Ok(_) = self.wait_for(name, |record| record.parked) => {}
+            }
         }
     }
 

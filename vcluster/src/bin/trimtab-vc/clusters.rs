@@ -32,6 +32,7 @@ pub(crate) async fn up(bus: &Bus, output: &Output, args: &UpArgs) -> Result<u8, 
         format!("{}\nLog in: trimtab-vc ssh {name}    End it: trimtab-vc down {name}", nodes(&record))
     })?;
     job::note_local_locks(output, &record);
+    job::note_unusable_dir(&client, output, &request, &record).await;
     Ok(0)
 }
 

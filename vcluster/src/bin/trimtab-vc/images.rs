@@ -48,9 +48,7 @@ pub(crate) async fn run(
             let shape = Shape { vcpus: 1, memory_mib: 256 };
             let request = Request::new(2, shape, image.clone());
             let client = Client::connect(bus).await?;
-            let check = async |record: &Record, ssh: &Ssh| {
-                check_mpirun(output, record, ssh).await.map(job::Outcome::Ended)
-            };
+            let check = async |record: &Record, ssh: &Ssh| check_mpirun(output, record, ssh).await;
             job::with_cluster(&client, output, &request, check).await?;
         }
     }

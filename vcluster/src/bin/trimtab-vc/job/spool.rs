@@ -1,13 +1,11 @@
-//! Starts a job on a cluster's first node, and follows its output over as many connections as it takes. `job.sh` is the other end.
+//! Follows a job's output over as many connections as it takes. `job.sh` is the other end.
 
-use crate::cli::RunArgs;
 use crate::output::Failure;
-use crate::ssh::{AS_ROOT, quoted};
 use std::io::{self, Write as _};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 /// Where the script and the job's output are kept on the node: not in /tmp, which the job may fill.
-const DIR: &str = "/dev/shm/trimtab-job";
+pub(crate) const DIR: &str = "/dev/shm/trimtab-job";
 /// More than the script ever sends at once.
 const MAX_BYTES: u64 = 4 << 20;
 
@@ -21,25 +19,28 @@ pub(crate) fn follow() -> String {
     format!("[ -d {DIR}/started ] && echo && exec {}", script("follow"))
 }
 
-/// The shell command that starts `program` in `dir` with one rank per vCPU.
-pub(crate) fn start(dir: &str, args: &RunArgs, program: &str, arguments: &[String]) -> String {
-    // Pass the command as one argument; otherwise mpirun would take a lone `:` for the start of a second program.
-    let command =
-        format!("exec {}", quoted(std::iter::once(program).chain(arguments.iter().map(String::as_str))));
-    let (fetch, wait_s) = (if args.out.is_some() { "1" } else { "0" }, if args.detach { "0" } else { "60" });
-    let arguments = quoted([dir, fetch, wait_s, "mpirun", "sh", "-c", &command]);
-    let install = format!("printf %s {} > {DIR}/job.sh", quoted([include_str!("job.sh")]));
-    format!(
-        "mkdir -p {DIR} && {{ [ -d {DIR}/started ] || {install}; }} && {AS_ROOT} {} {arguments}",
-        script("start")
-    )
+/// The shell command that succeeds once the job has ended.
+pub(crate) fn has_ended() -> String {
+    format!("[ -L {DIR}/status ]")
+}
+
+/// How a job has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Exit {
+    pub(crate) status: u8,
+    /// It was started with `--out`.
+    pub(crate) has_files: bool,
+    /// Its time limit has ended it.
+    pub(crate) is_late: bool,
 }
 
 /// Why following a job has stopped.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum End {
-    /// The job has ended with this status, and all its output has been shown. The flag says whether it was started with `--out`.
-    Exit(u8, bool),
+    /// The job has ended, and all its output has been shown.
+    Exit(Exit),
+    /// We have received this signal.
+    Signal(i32),
     /// Another `trimtab-vc` follows it now.
     Replaced,
     /// Nobody reads our standard output any more.
@@ -72,8 +73,13 @@ impl Shown {
             let number = |text: &str| text.parse::<u64>().map_err(|_| bad());
             let (stream, chunk, offset, length) = match line.split(' ').collect::<Vec<_>>()[..] {
                 ["replaced"] => return Ok(End::Replaced),
-                ["exit", status, fetch] => {
-                    return Ok(End::Exit(status.parse().map_err(|_| bad())?, fetch == "1"));
+                ["exit", status, fetch, ref rest @ ..] => {
+                    let status = status.parse().map_err(|_| bad())?;
+                    return Ok(End::Exit(Exit {
+                        status,
+                        has_files: fetch == "1",
+                        is_late: rest == ["late"],
+                    }));
                 }
                 [name @ ("out" | "err"), chunk, offset, length] => {
                     (usize::from(name == "err"), number(chunk)?, number(offset)?, number(length)?)
@@ -135,7 +141,8 @@ mod tests {
             b"out 1 0 3\nhijexit 25",
             b"exit 255 1\n",
         ]);
-        assert_eq!((streams, end), ([b"abcdefghij".to_vec(), b"!".to_vec()], Some(End::Exit(255, true))));
+        let exit = End::Exit(Exit { status: 255, has_files: true, is_late: false });
+        assert_eq!((streams, end), ([b"abcdefghij".to_vec(), b"!".to_vec()], Some(exit)));
     }
 
     proptest! {

@@ -1,0 +1,300 @@
+//! Stays with a job that runs: shows its output, and fetches its files however it ends.
+
+use super::nodes::{NodeError, Nodes, SSH_FAILED, address};
+use super::results::{Copies, Results};
+use super::signals::Signals;
+use super::spool::{self, End, Exit, Shown};
+use crate::client::Client;
+use crate::output::{FAILED, Failure, Output};
+use futures_util::future::{join_all, try_join_all};
+use rustix::event::{PollFd, PollFlags, Timespec};
+use rustix::process::Signal;
+use std::future::pending;
+use std::io;
+use std::path::Path;
+use std::pin::pin;
+use std::process::Stdio;
+use std::time::Duration;
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::time::{sleep, timeout};
+use trimtab_vc::error::Context as _;
+use trimtab_vc::record::Stage;
+
+/// The longest grace of a job whose cluster is ending; the rest of the time is needed for its files.
+pub(super) const LAST_GRACE_S: u64 = 10;
+/// How long mpirun may take to end after its ranks.
+const MPIRUN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A job on a cluster.
+#[derive(Clone, Copy)]
+pub(super) struct Job<'a> {
+    pub(super) client: &'a Client,
+    pub(super) output: &'a Output,
+    pub(super) nodes: Nodes<'a>,
+    /// Where its files go.
+    pub(super) out: Option<&'a Path>,
+}
+
+/// The part that this program has in a job.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    /// It has started the job, which lasts only as long as somebody follows it.
+    Tied,
+    /// It has started the job with a time limit.
+    Timed,
+    /// Somebody else has started it.
+    Attached,
+}
+
+/// The exit status or failure, and what becomes of the cluster.
+enum Verdict {
+    Remove(Result<u8, Failure>),
+    Leave(Result<u8, Failure>),
+}
+
+impl Job<'_> {
+    fn name(&self) -> &str {
+        &self.nodes.record.name
+    }
+
+    /// Follows the job, and returns its exit status. Only the job's end and Ctrl-C remove the cluster; after other signals and errors
+    /// its user can attach again.
+    pub(super) async fn attend(self, signals: &mut Signals, role: Role) -> Result<u8, Failure> {
+        let Self { client, output, .. } = self;
+        match self.conclude(signals, role).await {
+            Verdict::Remove(done) => super::remove(client, output, self.name(), done).await,
+            Verdict::Leave(done) => {
+                if done.is_err() && client.is_attached() && client.is_alive(self.name()).await {
+                    output.note(&format!(
+                        "the job goes on for now; to follow it: trimtab-vc attach {}",
+                        self.name()
+                    ));
+                }
+                done
+            }
+        }
+    }
+
+    async fn conclude(self, signals: &mut Signals, role: Role) -> Verdict {
+        let (Self { client, output, .. }, mut shown) = (self, Shown::default());
+        let end = tokio::select! {
+            biased;
+            signal = signals.next() => Ok(End::Signal(signal)),
+            why = client.wait_for_end(self.name()) => Err(why),
+            end = self.follow_to_end(&mut shown) => end,
+            Err(why) = self.pass_input(), if role != Role::Attached => Err(why),
+            never = self.copy_files(), if role != Role::Attached => never,
+        };
+        let unread = Ok(128 + Signal::PIPE.as_raw() as u8);
+        let (done, exit) = match end {
+            Ok(End::Exit(exit)) if exit.is_late => {
+                (Err(format!("{} has ended: its time is up", self.name()).into()), Some(exit))
+            }
+            Ok(End::Exit(exit)) => (Ok(exit.status), Some(exit)),
+            Ok(End::Signal(signal)) if signal != Signal::INT.as_raw() || !client.is_attached() => {
+                return Verdict::Leave(Err(Failure::interrupted(signal)));
+            }
+            Ok(End::Signal(signal)) if self.out.is_some() && self.is_parked().await => {
+                output.note(&format!(
+                    "its files cannot be fetched while it is parked; to give them up: trimtab-vc down {}",
+                    self.name()
+                ));
+                return Verdict::Leave(Err(Failure::interrupted(signal)));
+            }
+            Ok(End::Signal(signal)) => {
+                (Err(Failure::interrupted(signal)), self.wind_down(&mut shown, signals, None).await)
+            }
+            Ok(End::Unread) if role == Role::Tied => {
+                (unread, self.wind_down(&mut shown, signals, Some(LAST_GRACE_S)).await)
+            }
+            Ok(End::Unread) => return Verdict::Leave(unread),
+            Ok(End::Replaced | End::Lost) => {
+                output.note("another trimtab-vc has attached to the job");
+                return Verdict::Leave(Ok(FAILED));
+            }
+            Err(why) if self.out.is_some() && self.is_ending().await => {
+                (Err(why), self.wind_down(&mut shown, signals, Some(LAST_GRACE_S)).await)
+            }
+            Err(why) => return Verdict::Leave(Err(why)),
+        };
+        if self.out.is_none() && exit.is_some_and(|exit| exit.has_files) {
+            output.note(&format!(
+                "the job has ended; fetch its files with: trimtab-vc attach {} --out DIR",
+                self.name()
+            ));
+            return Verdict::Leave(done);
+        }
+        tokio::select! {
+            verdict = self.collect(done) => verdict,
+            signal = signals.next() => Verdict::Leave(Err(Failure::interrupted(signal))),
+        }
+    }
+
+    /// Fetches the files of a job that has ended with `done`.
+    async fn collect(self, done: Result<u8, Failure>) -> Verdict {
+        let Self { client, output, nodes, out } = self;
+        let collect = async || match out {
+            Some(dir) => {
+                output.progress(nodes.record, &format!("{}: fetching files", self.name()));
+                Results { nodes, dir }.fetch(output).await
+            }
+            // mpirun reports a lost node only as a vague network error. Probe the nodes to name it.
+            None if done.as_ref().is_ok_and(|status| *status != 0) => {
+                let probe = |node| nodes.pipe(node, "true", Stdio::null(), |_| Ok(()));
+                try_join_all(nodes.record.nodes.iter().map(probe)).await.err().into_iter().collect()
+            }
+            None => Vec::new(),
+        };
+        let errors: Vec<NodeError> =
+            match client.despite_parking(output, self.name(), async || Ok(collect().await)).await {
+                Ok(errors) => errors,
+                // The nodes of a cluster that is ending stay for this.
+                Err(_) => collect().await,
+            };
+        let Some(first) = errors.first() else { return Verdict::Remove(done) };
+        let more =
+            if errors.len() > 1 { format!(" (and {} more nodes)", errors.len() - 1) } else { String::new() };
+        let what = if out.is_some() { "files could not be fetched from " } else { "" };
+        let text = format!("{what}{}{more}", first.text);
+        let is_ending = self.is_ending().await;
+        let why = if is_ending || done.is_err() {
+            output.note(&text);
+            if is_ending { Err(client.wait_for_end(self.name()).await) } else { done }
+        } else {
+            Err(text.into())
+        };
+        if is_ending && errors.iter().all(|error| error.is_lost) {
+            Verdict::Remove(why)
+        } else {
+            Verdict::Leave(why)
+        }
+    }
+
+    /// Signals the ranks, and shows the job's output until they have ended. Another signal to us ends their grace.
+    async fn wind_down(self, shown: &mut Shown, signals: &mut Signals, grace_s: Option<u64>) -> Option<Exit> {
+        if self.is_parked().await {
+            return None;
+        }
+        if grace_s.is_none() {
+            self.output.note("the job is told to end; press Ctrl-C again to kill it");
+        }
+        let mut stop = pin!(async {
+            tokio::select! {
+                () = self.stop(grace_s.unwrap_or(u32::MAX.into())) => {}
+                _ = signals.next() => self.stop(0).await,
+            }
+        });
+        let mut follow = pin!(self.follow(shown, false, spool::show));
+        let end = tokio::select! {
+            () = &mut stop => timeout(MPIRUN_TIMEOUT, follow).await.ok()?,
+            end = &mut follow => (end, stop.await).0,
+        };
+        if let Ok(End::Exit(exit)) = end { Some(exit) } else { None }
+    }
+
+    /// Ends the ranks on every node that answers, after the job's grace or `grace_s`, whichever is shorter.
+    pub(super) async fn stop(self, grace_s: u64) {
+        let line = spool::script(&format!("stop {grace_s}"));
+        join_all(self.nodes.record.nodes.iter().map(|node| self.nodes.tell(node, &line))).await;
+    }
+
+    /// The cluster's stage, if trimtab-vcd tells.
+    async fn stage(self) -> Option<Stage> {
+        Some(self.client.status(self.name()).await.ok()?.stage)
+    }
+
+    pub(super) async fn is_ready(self) -> bool {
+        self.stage().await == Some(Stage::Ready)
+    }
+
+    async fn is_parked(self) -> bool {
+        self.stage().await.is_some_and(|stage| (Stage::Parking..Stage::Ending).contains(&stage))
+    }
+
+    pub(super) async fn is_ending(self) -> bool {
+        self.stage().await >= Some(Stage::Ending)
+    }
+
+    /// Keeps the copies of the job's files up to date, for ever.
+    async fn copy_files<T>(self) -> T {
+        let Some(dir) = self.out else { return pending().await };
+        let mut copies = Copies::new(Results { nodes: self.nodes, dir });
+        loop {
+            copies.rest().await;
+            if self.is_ready().await {
+                copies.update().await;
+            }
+        }
+    }
+
+    /// Passes our standard input to the job. The connection has no keep-alive, so that it outlasts parking.
+    async fn pass_input(self) -> Result<(), Failure> {
+        let mut ssh = self.nodes.ssh.patient_command(address(self.nodes.first()?)?);
+        let status = ssh.arg(spool::script("input")).stdout(Stdio::null()).stderr(Stdio::null()).status();
+        if status.await.context("ssh")?.code() == Some(SSH_FAILED) {
+            self.output.note("the connection for the job's standard input was lost");
+        }
+        Ok(())
+    }
+
+    /// Shows the job's output over as many connections as it takes.
+    async fn follow_to_end(self, shown: &mut Shown) -> Result<End, Failure> {
+        loop {
+            let follow = async || self.follow(shown, true, spool::show).await;
+            match self.client.despite_parking(self.output, self.name(), follow).await? {
+                End::Lost => self.output.note("the connection to the first node was lost; trying again"),
+                end => return Ok(end),
+            }
+            sleep(Duration::from_secs(1)).await;
+        }
+    }
+
+    /// Gives the job's output to `show` for as long as one connection lasts.
+    pub(super) async fn follow(
+        self,
+        shown: &mut Shown,
+        attaches: bool,
+        show: impl AsyncFn(usize, Vec<u8>) -> io::Result<()>,
+    ) -> Result<End, Failure> {
+        let mut ssh = self.nodes.command(self.nodes.first()?, &spool::follow())?;
+        let mut ssh = ssh.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().context("ssh")?;
+        let (from, answers) =
+            ssh.stdout.take().zip(ssh.stdin.take()).ok_or_else(|| "ssh has no pipes".to_owned())?;
+        let mut from = BufReader::new(from);
+        let follow = async {
+            // Only a cluster with a job may be marked as having one.
+            if from.fill_buf().await.is_ok_and(|hello| hello.starts_with(b"\n")) {
+                from.consume(1);
+                if attaches {
+                    self.client.attach(self.name()).await?;
+                }
+            }
+            shown.follow(from, answers, show).await
+        };
+        let end = tokio::select! {
+            end = follow => end?,
+            // The remote job gets no SIGPIPE, so it is ended from here.
+            () = stdout_closed() => End::Unread,
+        };
+        if end == End::Lost && ssh.wait().await.context("ssh")?.code() == Some(1) {
+            return Err(format!("{} has no job; log in with trimtab-vc ssh", self.name()).into());
+        }
+        Ok(end)
+    }
+}
+
+/// Resolves when the reader of standard output has exited, as `head` does.
+async fn stdout_closed() {
+    loop {
+        sleep(Duration::from_millis(200)).await;
+        let out = io::stdout();
+        let mut seen = [PollFd::new(&out, PollFlags::empty())];
+        // If poll fails, assume that the pipe is still open.
+        if rustix::event::poll(&mut seen, Some(&Timespec::default())).is_ok()
+            // A terminal that has been hung up also reports HUP.
+            && seen[0].revents() == PollFlags::ERR
+        {
+            return;
+        }
+    }
+}

@@ -2,8 +2,9 @@
 //!
 //! * System bus or explicit address: polkit decides, with one action per operation (systemd/org.trimtab1.policy). It may prompt for
 //!   a password if the call sets ALLOW_INTERACTIVE_AUTHORIZATION. Root is always allowed.
-//! * If polkit is neither running nor activatable: root, the group `trimtab` and the daemon's own user are allowed.
+//! * If polkit is neither running nor activatable: root, the daemon's own user and the groups of the packaged polkit rules are allowed.
 //! * If polkit fails or times out: only root is allowed.
+//! * The user `trimtab-vc` may give orders without polkit being asked: running clusters depend on them, and any user can keep polkit busy.
 //! * Session bus: only the daemon's own user is allowed.
 //!
 //! The caller's identity comes from the bus (GetConnectionCredentials), never from the message. Results are never cached.
@@ -13,7 +14,10 @@ use crate::proxy::Error;
 use nix::unistd::{Gid, Group, Uid, User, getgrouplist};
 use std::collections::HashMap;
 use std::ffi::CString;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
 use zbus::Connection;
 use zbus::fdo::{ConnectionCredentials, DBusProxy};
 use zbus::message::{Flags, Header};
@@ -26,6 +30,12 @@ const LOG_TARGET: &str = "trimtabd::dbus::auth";
 const POLKIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for a polkit check that may prompt for a password.
 const POLKIT_INTERACTIVE_TIMEOUT: Duration = Duration::from_secs(240);
+/// The user of trimtab-vcd.
+pub const VCLUSTER_USER: &str = "trimtab-vc";
+/// Checks, and password prompts, under way at once. dbus-daemon lets a connection wait for 128 replies (`max_replies_per_connection`).
+const MAX_CHECKS: usize = 32;
+/// Of these, one user may have so many.
+const MAX_CHECKS_PER_USER: usize = 2;
 
 /// How mutating calls are authorized.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,8 +82,8 @@ pub enum Action {
     Adopt,
     /// Send orders to services on other hosts, and reserve capacity.
     Orders,
-    /// An action of another Trimtab service, by its polkit ID.
-    Other(&'static str),
+    /// An action of another Trimtab service, by its polkit ID, and the group that may do it where polkit does not run.
+    Other(&'static str, &'static str),
 }
 
 impl Action {
@@ -90,7 +100,7 @@ impl Action {
             Self::Evacuate => "org.trimtab1.evacuate",
             Self::Adopt => "org.trimtab1.adopt",
             Self::Orders => "org.trimtab1.orders",
-            Self::Other(id) => id,
+            Self::Other(id, _) => id,
         }
     }
 }
@@ -99,6 +109,8 @@ impl Action {
 enum Polkit {
     Yes,
     No(String),
+    /// Only with a password.
+    Challenge,
     /// polkit is neither running nor activatable.
     Absent,
 }
@@ -107,12 +119,17 @@ enum Polkit {
 #[derive(Debug)]
 pub struct Authorizer {
     config: AuthConfig,
+    /// Each user's turns at polkit.
+    turns: Mutex<HashMap<u32, Arc<Semaphore>>>,
+    checks: Semaphore,
+    prompts: Semaphore,
 }
 
 impl Authorizer {
     /// Creates an authorizer that applies `config`.
     pub fn new(config: AuthConfig) -> Self {
-        Self { config }
+        let [checks, prompts] = [MAX_CHECKS; 2].map(Semaphore::new);
+        Self { config, turns: Mutex::default(), checks, prompts }
     }
 
     /// Whether the sender of `header` may do `action`.
@@ -157,16 +174,77 @@ impl Authorizer {
                 Err("on a session bus only the user who runs trimtabd may do that".to_owned())
             }
             AuthConfig::Polkit { .. } if uid == 0 => Ok(()),
-            AuthConfig::Polkit { group } => match ask_polkit(connection, header, action).await {
+            AuthConfig::Polkit { .. } if action == Action::Orders && uid_of(VCLUSTER_USER) == Some(uid) => {
+                Ok(())
+            }
+            AuthConfig::Polkit { group } => match self.ask_in_turn(connection, header, action, uid).await {
                 Polkit::Yes => Ok(()),
                 Polkit::No(why) => Err(why),
-                Polkit::Absent if uid == Uid::effective().as_raw() || in_group(uid, caller, group) => Ok(()),
-                Polkit::Absent => {
-                    Err(format!("polkit does not run, and uid {uid} is neither root nor in group {group}"))
+                Polkit::Challenge => {
+                    Err("polkit wants a password, and there is no agent to ask for one".to_owned())
                 }
+                Polkit::Absent => without_polkit(action, uid, caller, group),
             },
         }
     }
+
+    /// Asks polkit, so that neither a user's many calls nor her open password prompts hold up another user.
+    async fn ask_in_turn(
+        &self,
+        connection: &Connection,
+        header: &Header<'_>,
+        action: Action,
+        uid: u32,
+    ) -> Polkit {
+        let turns = {
+            let mut all = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
+            all.entry(uid).or_insert_with(|| Semaphore::new(MAX_CHECKS_PER_USER).into()).clone()
+        };
+        let late =
+            |limit: Duration| Polkit::No(format!("polkit did not answer within {} s", limit.as_secs()));
+        let check = async {
+            let (turn, _check) = (turns.acquire().await, self.checks.acquire().await);
+            (turn, ask_polkit(connection, header, action, CheckAuthorizationFlags::empty()).await)
+        };
+        let Ok((_turn, answer)) = timeout(POLKIT_TIMEOUT, check).await else { return late(POLKIT_TIMEOUT) };
+        if !matches!(answer, Polkit::Challenge) {
+            return answer;
+        }
+        if !header.primary().flags().contains(Flags::ALLOW_INTERACTIVE_AUTH) {
+            return Polkit::No(
+                "polkit wants a password, and the call does not allow asking for one".to_owned(),
+            );
+        }
+        let Ok(_prompt) = self.prompts.try_acquire() else {
+            return Polkit::No("polkit wants a password, and too many prompts are open".to_owned());
+        };
+        let prompt = ask_polkit(connection, header, action, CheckAuthorizationFlags::ALLOW_USER_INTERACTION);
+        timeout(POLKIT_INTERACTIVE_TIMEOUT, prompt).await.unwrap_or_else(|_| late(POLKIT_INTERACTIVE_TIMEOUT))
+    }
+}
+
+/// The uid of the user with this name, if there is one.
+pub fn uid_of(user: &str) -> Option<u32> {
+    Some(User::from_name(user).ok()??.uid.as_raw())
+}
+
+/// What the packaged polkit rules would say. `admins` may do all but give orders.
+fn without_polkit(
+    action: Action,
+    uid: u32,
+    caller: &ConnectionCredentials,
+    admins: &str,
+) -> Result<(), String> {
+    let group = match action {
+        _ if uid == Uid::effective().as_raw() => return Ok(()),
+        Action::Orders => return Err(format!("polkit does not run, and uid {uid} is not {VCLUSTER_USER}")),
+        Action::Other(_, group) => group,
+        _ => admins,
+    };
+    if in_group(uid, caller, group) || in_group(uid, caller, admins) {
+        return Ok(());
+    }
+    Err(format!("polkit does not run, and uid {uid} is neither root nor in group {group}"))
 }
 
 /// Asks the bus for the sender's credentials.
@@ -177,29 +255,23 @@ async fn caller(connection: &Connection, header: &Header<'_>) -> Result<Connecti
     credentials.map_err(|error| Error::NotAuthorized(format!("the caller is unknown to the bus: {error}")))
 }
 
-async fn ask_polkit(connection: &Connection, header: &Header<'_>, action: Action) -> Polkit {
-    let interactive = header.primary().flags().contains(Flags::ALLOW_INTERACTIVE_AUTH);
-    let (flags, limit) = if interactive {
-        (CheckAuthorizationFlags::ALLOW_USER_INTERACTION, POLKIT_INTERACTIVE_TIMEOUT)
-    } else {
-        (CheckAuthorizationFlags::empty(), POLKIT_TIMEOUT)
-    };
+async fn ask_polkit(
+    connection: &Connection,
+    header: &Header<'_>,
+    action: Action,
+    flags: CheckAuthorizationFlags,
+) -> Polkit {
     let check = async {
         let subject = Subject::new_for_message_header(header)
             .map_err(|error| zbus::Error::Failure(format!("no polkit subject: {error}")))?;
         let polkit = AuthorityProxy::new(connection).await?;
         polkit.check_authorization(&subject, action.id(), &HashMap::new(), flags, "").await
     };
-    match tokio::time::timeout(limit, check).await {
-        Ok(Ok(answer)) if answer.is_authorized => Polkit::Yes,
-        Ok(Ok(answer)) if answer.is_challenge && !interactive => {
-            Polkit::No("polkit wants a password, and the call does not allow asking for one".to_owned())
-        }
-        Ok(Ok(answer)) if answer.is_challenge => {
-            Polkit::No("polkit wants a password, and there is no agent to ask for one".to_owned())
-        }
-        Ok(Ok(_)) => Polkit::No("polkit says no".to_owned()),
-        Ok(Err(zbus::Error::FDO(error)))
+    match check.await {
+        Ok(answer) if answer.is_authorized => Polkit::Yes,
+        Ok(answer) if answer.is_challenge => Polkit::Challenge,
+        Ok(_) => Polkit::No("polkit says no".to_owned()),
+        Err(zbus::Error::FDO(error))
             if matches!(
                 *error,
                 zbus::fdo::Error::ServiceUnknown(_) | zbus::fdo::Error::NameHasNoOwner(_)
@@ -207,8 +279,7 @@ async fn ask_polkit(connection: &Connection, header: &Header<'_>, action: Action
         {
             Polkit::Absent
         }
-        Ok(Err(error)) => Polkit::No(format!("polkit failed: {error}")),
-        Err(_) => Polkit::No(format!("polkit did not answer within {} s", limit.as_secs())),
+        Err(error) => Polkit::No(format!("polkit failed: {error}")),
     }
 }
 

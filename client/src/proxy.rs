@@ -7,13 +7,16 @@ pub use trimtab_policy::cluster::migration::{MOVED, NO_CERTIFICATE, expand_uri};
 pub use trimtab_policy::decision::BEFORE_THAT;
 
 use crate::records::{
-    CpuLoadRecord, DecisionRecord, EvacuationRecord, MigrationRecord, NoteRecord, PlanRecord, SpeedRecord,
+    CpuLoadRecord, DecisionRecord, EvacuationRecord, MigrationRecord, NoteRecord, PeerRecord, PlanRecord,
+    SpeedRecord,
 };
 use std::collections::{BTreeMap, HashMap};
 use zbus::{OwnedObjectPath, Variant};
 
 /// Well-known bus name of the daemon.
 pub const NAME: &str = "org.trimtab1";
+/// The daemon's second name, for trimtab-vcd alone. It has a connection of its own, so orders never wait behind users' calls.
+pub const ORDERS_NAME: &str = "org.trimtab1.orders";
 /// Path of the manager and of the object manager.
 pub const PATH: &str = "/org/trimtab1";
 /// Path below which the guests are, one object each, named by UUID with `_` for `-`.
@@ -212,6 +215,10 @@ pub trait Cluster {
     /// Whether this host takes guests: open, cordoned or evacuating.
     #[zbus(property)]
     fn admission(&self) -> zbus::Result<String>;
+
+    /// `alone`, `ok`, or why the other hosts cannot be reached.
+    #[zbus(property)]
+    fn state(&self) -> zbus::Result<String>;
 }
 
 /// `org.trimtab1.Orders` at [`CLUSTER_PATH`], for other Trimtab services.
@@ -223,6 +230,9 @@ pub trait Cluster {
 pub trait Orders {
     /// Give the service on that host (identity of the peer) an order, and get its answer.
     fn send(&self, host: &str, order: &[u8]) -> Result<Vec<u8>, Error>;
+
+    /// This host's address in the cluster (empty if it is alone), and the other hosts.
+    fn members(&self) -> Result<(String, Vec<PeerRecord>), Error>;
 
     /// Wait for an order from another host: its number, and what it says.
     fn next(&self) -> Result<(u32, Vec<u8>), Error>;

@@ -210,12 +210,13 @@ async fn next<H: Hypervisor>(
         _ = signals.interrupt.recv() => Event::Stop,
         _ = signals.hangup.recv() => Event::Hangup,
         Some(event) = inbox.recv() => event,
-        Some(request) = parts.requests.recv() => Event::Request(request),
         event = parts.hypervisor.next_event() => Event::Libvirt(event),
         event = next_link_event(&mut parts.cluster.link) => Event::Link(event),
         Some(event) = parts.moves.events.recv() => Event::Move(event),
         Some(event) = parts.machine.events.recv() => Event::Machine(event),
         () = sleep_until(timeout) => Event::Timeout,
+        // Last, since any user can make them.
+        Some(request) = parts.requests.recv() => Event::Request(request),
     }
 }
 

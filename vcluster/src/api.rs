@@ -8,6 +8,10 @@ pub const NAME: &str = "org.trimtab1.vcluster";
 pub const URGENT: &str = "org.trimtab1.vcluster.urgent";
 /// The service's object path.
 pub const PATH: &str = "/org/trimtab1/vcluster";
+/// The bus name of the connection on which the service calls trimtabd. The bus's policy keeps users away from it.
+pub const ORDERS_NAME: &str = "org.trimtab1.vcluster.orders";
+/// The largest call that the service accepts: room for a path of `PATH_MAX` and a long list of packages.
+pub const MAX_CALL_BYTES: usize = 16 << 10;
 
 /// `org.trimtab1.VCluster` at [`PATH`].
 #[zbus::proxy(

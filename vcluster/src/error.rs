@@ -78,6 +78,9 @@ pub enum Error {
     /// A refusal or failure reported by trimtabd or another trimtab-vcd, in its own words.
     #[error("{0}")]
     Remote(String),
+    /// An order has not left this host, which says nothing about the other one.
+    #[error("trimtabd on this host passes on no orders: {0}")]
+    NoRelay(String),
     #[error("incompatible version of trimtab-vcd: {0}")]
     Protocol(serde_json::Error),
     #[error("{0}: {1}")]
@@ -97,6 +100,11 @@ impl Error {
 
     pub(crate) fn on(self, host: &str) -> Self {
         Self::OnHost(host.to_owned(), Box::new(self))
+    }
+
+    /// The error for an order that `host` has not answered.
+    pub(crate) fn unanswered_by(self, host: &str) -> Self {
+        if matches!(self, Self::NoRelay(_)) { self } else { Self::HostLost(host.to_owned(), Box::new(self)) }
     }
 }
 

@@ -66,21 +66,26 @@ impl Peers {
             free.memory_mib = free.memory_mib.min(estimate.free.memory_mib);
             Room { free, total, ..estimate }
         };
-        let estimates: Vec<Room> =
-            self.refresh().await.iter().filter_map(|peer| estimate(peer, config)).collect();
+        let estimates: Vec<Room> = self
+            .refresh()
+            .await
+            .unwrap_or_default()
+            .iter()
+            .filter_map(|peer| estimate(peer, config))
+            .collect();
         join_all(estimates.into_iter().map(refine)).await
     }
 
     /// Reloads the list of peers from trimtabd. Peers that share a name are ignored.
-    async fn refresh(&self) -> Vec<Peer> {
-        let Some(Members { address: own, mut peers }) = self.trimtabd.members().await else {
-            return Vec::new();
-        };
+    async fn refresh(&self) -> Result<Vec<Peer>> {
+        let members = self.trimtabd.members().await;
+        let Members { address: own, mut peers } =
+            members.ok_or_else(|| Error::NoRelay("it does not answer".to_owned()))?;
         let names: Vec<String> = peers.iter().map(|peer| peer.name.clone()).collect();
         peers.retain(|peer| names.iter().filter(|name| **name == peer.name).count() == 1);
         let entry = |peer: &Peer| Some((peer.name.clone(), (peer.id.clone(), peer.address?)));
         *locked(&self.directory) = Directory { own, others: peers.iter().filter_map(entry).collect() };
-        peers
+        Ok(peers)
     }
 
     /// Image sources for a host that follows `before` in the download chain: those peers, last first, and finally this host.
@@ -93,12 +98,12 @@ impl Peers {
     /// Sends an order to another host's trimtab-vcd.
     ///
     /// # Errors
-    /// The host is unknown or did not answer.
+    /// The host is unknown or did not answer; or [`Error::NoRelay`].
     pub async fn send(&self, host: &str, order: &Order) -> Result<Answer> {
         let id = || locked(&self.directory).others.get(host).map(|(id, _)| id.clone());
         if id().is_none() {
             // The directory is empty after a restart.
-            self.refresh().await;
+            self.refresh().await?;
         }
         let id = id().ok_or_else(|| Error::Remote(format!("trimtabd knows no host {host}")))?;
         Answer::parse(&self.trimtabd.send(&id, &order.to_json()).await?)

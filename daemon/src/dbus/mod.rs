@@ -4,6 +4,8 @@
 //! serve ─> connecting ──> serving ──(bus lost)──> waiting (0.1 s, doubled up to 5 s) ─> connecting
 //!                            └──(Server::close)──> name released, connection closed
 //! ```
+//! There are two connections: one for users, behind `trimtab_client::gate`, and one for the orders of trimtab-vcd.
+//!
 //! The control loop never waits for the bus: it publishes views and answers requests, and this task follows at its own pace.
 
 mod cluster;
@@ -26,8 +28,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
-use trimtab_client::proxy::{CLUSTER_PATH, NAME, PATH};
+use trimtab_client::gate::{self, Limits};
+use trimtab_client::proxy::{CLUSTER_PATH, NAME, ORDERS_NAME, PATH};
 use zbus::Connection;
+use zbus::connection::Builder;
 use zbus::fdo::RequestNameFlags;
 
 /// Initial delay before reconnecting to the bus.
@@ -40,6 +44,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const FIRST_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long `close` waits for the bus name to be released.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The largest call that is accepted: four times the largest order.
+const MAX_CALL_BYTES: usize = 64 << 10;
 
 /// A fatal error at startup. An unreachable bus is not fatal: the server retries indefinitely.
 #[derive(Debug, thiserror::Error)]
@@ -91,8 +97,12 @@ impl Drop for Server {
     }
 }
 
-/// A connection that owns the name, and the view whose guests and peers are exported on it.
-type Exported = (Connection, Arc<View>);
+/// The connections that own the names, and the view whose guests and peers are exported on the first.
+struct Exported {
+    connection: Connection,
+    orders: Connection,
+    view: Arc<View>,
+}
 
 /// State shared by all interfaces.
 #[derive(Clone, Debug)]
@@ -134,20 +144,22 @@ async fn run(
     let _ = first.send(attempt.as_ref().map(|_| ()).map_err(Clone::clone));
     loop {
         match attempt {
-            Ok((connection, view)) => {
+            Ok(Exported { connection, orders, view }) => {
                 tracing::info!(%bus, "serving {}", NAME);
                 report.send_replace(BusState::Serving);
                 backoff = BACKOFF_FIRST;
                 tokio::select! {
                     () = connection.closed() => {}
+                    () = orders.closed() => {}
                     error = publish::follow(&connection, &shared, view) => tracing::debug!(%error, "cannot publish"),
                     () = stop_asked(&mut stopped) => {
-                        release(connection).await;
+                        release(orders, ORDERS_NAME).await;
+                        release(connection, NAME).await;
                         return;
                     }
                 }
                 // Disconnect even if only publishing failed, so that clients never see stale data.
-                let _ = connection.close().await;
+                let _ = tokio::join!(connection.close(), orders.close());
                 tracing::warn!(%bus, "the bus is lost; the control loop goes on without it");
                 report.send_replace(BusState::Away("connection lost".to_owned()));
             }
@@ -171,17 +183,20 @@ async fn run(
 /// Connects and exports all objects. Acquires the bus name last, so that clients never see an incomplete tree.
 async fn connect(bus: &Bus, shared: &Shared) -> zbus::Result<Exported> {
     let connecting = async {
-        let connection = bus
-            .builder()
+        let orders = serve_cluster(bus.builder(), shared).build().await?;
+        let limits = Limits { max_bytes: MAX_CALL_BYTES, unlimited: Vec::new() };
+        let connection = serve_cluster(gate::builder(bus, orders.clone(), limits).await?, shared)
             .serve_at(PATH, zbus::fdo::ObjectManager)
             .serve_at(PATH, doc::Documented(manager::Manager::new(shared.clone())))
-            .serve_at(CLUSTER_PATH, doc::Documented(cluster::Cluster::new(shared.clone())))
-            .serve_at(CLUSTER_PATH, doc::Documented(orders::Orders::new(shared.clone())))
             .build()
             .await?;
         let view = publish::export(&connection, shared).await?;
         connection.request_name_with_flags(NAME, RequestNameFlags::DO_NOT_QUEUE).await?;
-        Ok((connection, view))
+        if let Err(error) = orders.request_name_with_flags(ORDERS_NAME, RequestNameFlags::DO_NOT_QUEUE).await
+        {
+            tracing::warn!(%error, "cannot own {ORDERS_NAME}, so trimtab-vcd reaches no other host");
+        }
+        Ok(Exported { connection, orders, view })
     };
     tokio::time::timeout(CONNECT_TIMEOUT, connecting).await.unwrap_or_else(|_| {
         let text = format!("no answer within {} s", CONNECT_TIMEOUT.as_secs());
@@ -189,13 +204,19 @@ async fn connect(bus: &Bus, shared: &Shared) -> zbus::Result<Exported> {
     })
 }
 
+fn serve_cluster(builder: Builder<'static>, shared: &Shared) -> Builder<'static> {
+    builder
+        .serve_at(CLUSTER_PATH, doc::Documented(cluster::Cluster::new(shared.clone())))
+        .serve_at(CLUSTER_PATH, doc::Documented(orders::Orders::new(shared.clone())))
+}
+
 /// Waits until the server is closed or dropped.
 async fn stop_asked(stopped: &mut watch::Receiver<bool>) {
     let _ = stopped.wait_for(|stop| *stop).await;
 }
 
-async fn release(connection: Connection) {
-    if let Err(error) = connection.release_name(NAME).await {
+async fn release(connection: Connection, name: &str) {
+    if let Err(error) = connection.release_name(name).await {
         tracing::debug!(%error, "name not released");
     }
     let _ = connection.close().await;

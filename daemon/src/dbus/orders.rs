@@ -4,11 +4,13 @@
 
 use super::Shared;
 use super::doc::ExportedInterface;
+use super::peer::Peer;
 use super::request::{LONG, QUICK, ask, ask_host};
 use crate::handle::{Handle, OrderRequest, Request};
 use tokio::sync::oneshot;
 use trimtab_client::auth::Action;
 use trimtab_client::proxy::Error;
+use trimtab_client::records::PeerRecord;
 use trimtab_policy::cluster::peer::HostId;
 use trimtab_policy::cluster::plan::Guest;
 use trimtab_policy::cluster::promise::Answer;
@@ -67,7 +69,7 @@ pub(super) async fn make_room(
 
 impl ExportedInterface for Orders {
     const DOC: &'static str = "For other services of Trimtab, which give each other orders between hosts and need room for guests of \
-        theirs. All methods need org.trimtab1.orders.";
+        theirs. All methods need org.trimtab1.orders. This object is also on the bus name org.trimtab1.orders, where no user's call comes between.";
 }
 
 #[interface(name = "org.trimtab1.Orders")]
@@ -91,6 +93,21 @@ impl Orders {
             Message::Order(answer) => Ok(answer),
             _ => Err(Error::Failed("the answer was to something else".to_owned())),
         }
+    }
+
+    /// Where the others reach this host (empty if it is alone), and the other hosts, with the properties of org.trimtab1.Peer that say
+    /// where they are and what room they have.
+    /// Errors: NotAuthorized.
+    #[zbus(out_args("address", "peers"))]
+    async fn members(
+        &self,
+        #[zbus(connection)] connection: &Connection,
+        #[zbus(header)] header: Header<'_>,
+    ) -> Result<(String, Vec<PeerRecord>), Error> {
+        self.allow(connection, &header).await?;
+        let view = self.shared.handle.view.borrow().clone();
+        let peers = view.cluster.peers.keys().map(|id| Peer::new(self.shared.handle.clone(), *id).record());
+        Ok((view.cluster.address.map(|address| address.to_string()).unwrap_or_default(), peers.collect()))
     }
 
     /// Wait for an order from another host: its number, and what it says.

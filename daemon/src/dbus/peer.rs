@@ -4,6 +4,7 @@ use super::doc::ExportedInterface;
 use super::request::ask_host;
 use crate::handle::{Handle, PeerView};
 use trimtab_client::proxy::Error;
+use trimtab_client::records::PeerRecord;
 use trimtab_client::records::round::cpus;
 use trimtab_policy::cluster::peer::HostId;
 use trimtab_policy::cluster::summary::Summary;
@@ -20,6 +21,21 @@ pub(super) struct Peer {
 impl Peer {
     pub(super) fn new(handle: Handle, id: HostId) -> Self {
         Self { handle, id }
+    }
+
+    /// Where it is, and what room it has.
+    pub(super) fn record(&self) -> PeerRecord {
+        PeerRecord {
+            name: self.name().ok(),
+            id: self.id(),
+            address: self.address().unwrap_or_default(),
+            cpus: self.cpus().ok(),
+            cpus_wanted: self.cpus_wanted().ok(),
+            memory_mib: self.memory_mib().ok(),
+            memory_free_mib: self.memory_free_mib().ok(),
+            admission: self.admission().ok(),
+            ..PeerRecord::default()
+        }
     }
 
     fn view_field<T>(&self, take: impl FnOnce(&PeerView) -> Option<T>) -> Result<T, Error> {

@@ -5,6 +5,11 @@
       <arg name="answer" type="ay" direction="out"/>
       <annotation name="org.gtk.GDBus.DocString" value="Give the service on another host an order, and get its answer. host: identity of the peer. Errors: InvalidArgs, Failed (it is not there, or did not answer), NotAuthorized."/>
     </method>
+    <method name="Members">
+      <arg name="address" type="s" direction="out"/>
+      <arg name="peers" type="aa{sv}" direction="out"/>
+      <annotation name="org.gtk.GDBus.DocString" value="Where the others reach this host (empty if it is alone), and the other hosts, with the properties of org.trimtab1.Peer that say where they are and what room they have. Errors: NotAuthorized."/>
+    </method>
     <method name="Next">
       <arg name="number" type="u" direction="out"/>
       <arg name="order" type="ay" direction="out"/>
@@ -32,5 +37,5 @@
       <arg name="name" type="s" direction="in"/>
       <annotation name="org.gtk.GDBus.DocString" value="The room is not needed any more, or the guests are there. Errors: NotAuthorized."/>
     </method>
-    <annotation name="org.gtk.GDBus.DocString" value="For other services of Trimtab, which give each other orders between hosts and need room for guests of theirs. All methods need org.trimtab1.orders."/>
+    <annotation name="org.gtk.GDBus.DocString" value="For other services of Trimtab, which give each other orders between hosts and need room for guests of theirs. All methods need org.trimtab1.orders. This object is also on the bus name org.trimtab1.orders, where no user's call comes between."/>
   </interface>

@@ -77,12 +77,8 @@ impl Builder {
     }
 
     /// Starts the hosts and their services, and waits until they are ready for guests.
-    pub fn start(mut self) -> Result<Site> {
+    pub fn start(self) -> Result<Site> {
         let has_containers = self.vcd.as_ref().is_some_and(|(nodes, _)| *nodes != Nodes::Guests);
-        if has_containers || self.hosts.iter().any(|host| !host.polkit) {
-            // Where polkit cannot be asked, trimtabd takes orders only from its own group.
-            self = self.users("m trimtab-vc trimtab");
-        }
         let testbed = Testbed::new(self.hosts.clone())?;
         let mut site = Site { daemons: Vec::new(), services: Vec::new(), helpers: Vec::new(), testbed };
         for host in site.testbed.hosts() {

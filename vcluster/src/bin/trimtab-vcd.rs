@@ -7,20 +7,23 @@ use std::process::ExitCode;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
-use trimtab_client::auth::{AuthConfig, Authorizer};
+use trimtab_client::auth::{AuthConfig, Authorizer, uid_of};
 use trimtab_client::bus::Bus;
+use trimtab_client::gate::{self, Limits};
 use trimtab_client::systemd::is_restarting;
+use trimtab_vc::api::{MAX_CALL_BYTES, ORDERS_NAME};
 use trimtab_vc::config::{self, Config};
 use trimtab_vc::host::{Hardware, Host, LibvirtClient};
 use trimtab_vc::image::{self, Store};
 use trimtab_vc::machine::{Dirs, Machine};
 use trimtab_vc::peers::TrimtabdClient;
 use trimtab_vc::service::{Service, serve};
+use zbus::fdo::{DBusProxy, RequestNameFlags};
 
 /// The service's systemd unit.
 const UNIT: &str = "trimtab-vcd.service";
-/// The group allowed to start clusters on hosts without polkit.
-const GROUP: &str = "trimtab-vc";
+/// Trimtab's admins, who may start any cluster.
+const GROUP: &str = "trimtab";
 /// How long a stop may take at most, if it has to park clusters.
 const MAX_PARKING_TIME: Duration = Duration::from_secs(3600);
 /// Longer than any call to trimtabd or polkit takes.
@@ -92,19 +95,29 @@ async fn run(cli: Cli, config: Config, name: String) -> anyhow::Result<()> {
     let (mut term, mut int) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     let store = Store::open(&cli.images)?;
     let bus = cli.bus.builder().method_timeout(CALL_TIMEOUT).build().await.context(cli.bus.described())?;
-    let trimtabd = TrimtabdClient::new(cli.bus.clone(), bus.clone());
+    let trimtabd = TrimtabdClient::new(bus.clone());
+    let unlimited = uid_of(&config.slurm.user).into_iter().collect();
+    let users = async {
+        let builder = gate::builder(&cli.bus, bus.clone(), Limits { max_bytes: MAX_CALL_BYTES, unlimited });
+        builder.await?.method_timeout(CALL_TIMEOUT).build().await
+    };
+    let users = users.await.context(cli.bus.described())?;
     let libvirt = LibvirtClient::new(cli.bus.builder().build().await.context(cli.bus.described())?);
     let machine = Machine::local(name, Dirs { run: cli.run_dir, state: cli.state_dir }, store, bus.clone())?;
     let (hardware, parks_at_shutdown) = (Hardware::read(&config)?, config.park.at_shutdown);
     let service = Service::launch(config, hardware, machine, Box::new(trimtabd), Box::new(libvirt))?;
     let auth = Authorizer::new(AuthConfig::for_bus(&cli.bus, GROUP));
-    serve(service.clone(), &bus, auth).await.context("cannot offer org.trimtab1.vcluster")?;
+    serve(service.clone(), &users, auth).await.context("cannot offer org.trimtab1.vcluster")?;
+    // Not through `Connection::request_name`, which warns if nothing is served.
+    let names = DBusProxy::new(&bus).await?;
+    names.request_name(ORDERS_NAME.try_into()?, RequestNameFlags::DO_NOT_QUEUE).await.context(ORDERS_NAME)?;
     // Does nothing when not started by systemd.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
     tokio::select! {
         _ = term.recv() => {}
         _ = int.recv() => {}
         () = bus.closed() => anyhow::bail!("the bus is lost"),
+        () = users.closed() => anyhow::bail!("the bus is lost"),
     }
     let is_restarting = is_restarting(UNIT).await;
     if parks_at_shutdown && !is_restarting {

@@ -45,6 +45,8 @@ const RENEW_INTERVAL: Duration = Duration::from_secs(3);
 const LOCKING_VIRTIOFSD: &str = "/usr/lib/qemu/virtiofsd";
 /// How often to look for orphaned guests and trim the image cache.
 const CLEANUP_INTERVAL_S: u64 = 30;
+/// How long a service that stops waits for its nodes to be removed.
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Executes orders on this host.
 pub struct Host {
@@ -132,7 +134,8 @@ impl Host {
         *locked(&self.state)
     }
 
-    /// Executes an order and answers promptly. Slow work continues in the background.
+    /// Executes an order and answers promptly: trimtab-link takes only four at a time, for all clusters. Slow work continues in the
+    /// background.
     pub async fn execute(self: &Arc<Self>, order: Order) -> Answer {
         match order {
             Order::Room => Answer::Room(self.room()),
@@ -145,7 +148,7 @@ impl Host {
                 self.status(&cluster)
             }
             Order::Status(cluster) => self.status(&cluster),
-            Order::End(cluster) => self.end(&cluster).await,
+            Order::End(cluster) => self.end(&cluster),
             Order::CheckPark(cluster) => self.check_park(&cluster).into(),
             Order::Set(cluster, directive) => self.direct(&cluster, directive).await.into(),
             Order::Receive(allocation, arrival) => self.receive(&allocation, &arrival).await.into(),
@@ -227,18 +230,15 @@ impl Host {
         self.peers.release(&cluster).await;
     }
 
-    async fn end(self: &Arc<Self>, cluster: &str) -> Answer {
+    fn end(self: &Arc<Self>, cluster: &str) -> Answer {
         let uuids = locked(&self.allocations).begin_teardown(cluster);
         if let Some(uuids) = uuids {
             self.machine.spawn(self.clone().tear_down(cluster.to_owned(), uuids));
         }
-        for _ in 0..40 {
-            if !locked(&self.allocations).contains(cluster) {
-                return Answer::Ended;
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
+        if locked(&self.allocations).contains(cluster) {
+            return Answer::Refused("its nodes are still being removed".to_owned());
         }
-        Answer::Refused("its nodes are still being removed".to_owned())
+        Answer::Ended
     }
 
     /// Ends all running nodes, waiting only briefly. What must outlive a reboot stays.
@@ -247,7 +247,12 @@ impl Host {
             locked(&self.allocations).entries().filter(|it| !it.is_dormant()).cloned().collect();
         let stop = async |entry: &Entry| {
             if !entry.is_durable() {
-                return drop(self.end(&entry.allocation.cluster).await);
+                let removed = async {
+                    while self.end(&entry.allocation.cluster) != Answer::Ended {
+                        tokio::time::sleep(STOP_TIMEOUT / 40).await;
+                    }
+                };
+                return drop(tokio::time::timeout(STOP_TIMEOUT, removed).await);
             }
             let running =
                 entry.uuids.iter().zip(&entry.status.nodes).filter(|(_, (state, _))| *state == NodeState::Up);
@@ -295,7 +300,7 @@ impl Host {
             let late = locked(&self.allocations).expired(self.now_ms());
             for cluster in late {
                 tracing::warn!(cluster, "its lease has expired");
-                self.end(&cluster).await;
+                self.end(&cluster);
             }
             if second % CLEANUP_INTERVAL_S == 0 {
                 self.delete_unused_keys();

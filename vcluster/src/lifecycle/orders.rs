@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 
 /// Hosts drop an allocation that has not been polled for this long.
-const LEASE_S: u64 = 60;
+pub(super) const LEASE_S: u64 = 60;
 
 /// One host's share of a cluster. It fetches the image from `sources`.
 pub(crate) fn allocation(

@@ -1,6 +1,7 @@
 //! Turns a round of the hosts' answers into the cluster's record, and notices what ends it: a lost host, a dead node, a late boot.
 
 use super::cluster::{Cluster, Placement};
+use super::orders::LEASE_S;
 use super::time::{HOST_TIMEOUT, Now, Timer};
 use crate::error::{Error, Result};
 use crate::order::{Answer, HostState, Status};
@@ -36,6 +37,8 @@ impl Reports {
 #[derive(Default)]
 pub(crate) struct Polling {
     silent_since: BTreeMap<String, Duration>,
+    /// No order leaves this host.
+    cut_off: Timer,
     booting: Timer,
 }
 
@@ -62,17 +65,18 @@ impl Polling {
     }
 
     fn collect(&mut self, cluster: &Cluster, answers: Vec<Result<Answer>>, now: Now) -> Result<Reports> {
-        let mut statuses = BTreeMap::new();
+        let (mut statuses, mut own_fault) = (BTreeMap::new(), None);
         for (Placement { host, .. }, answer) in cluster.places.iter().zip(answers) {
             // Hosts without nodes, or with parked ones, may be rebooting.
             let may_be_silent = !cluster.is_on(host) || cluster.record().parked.is_some();
-            if answer.is_ok() || may_be_silent {
+            if answer.is_ok() || may_be_silent || matches!(answer, Err(Error::NoRelay(_))) {
                 self.silent_since.remove(host);
             }
             match answer {
                 Ok(Answer::Status(status)) => drop(statuses.insert(host.clone(), status)),
                 Ok(other) if cluster.is_on(host) => return Err(other.into_error().on(host)),
                 Ok(_) => {}
+                Err(why @ Error::NoRelay(_)) => own_fault = own_fault.or((!may_be_silent).then_some(why)),
                 Err(why) => {
                     if now.since(*self.silent_since.entry(host.clone()).or_insert(now.uptime)) > HOST_TIMEOUT
                     {
@@ -81,7 +85,10 @@ impl Polling {
                 }
             }
         }
-        Ok(Reports { places: cluster.places.clone(), statuses })
+        // By then the other hosts have removed their nodes.
+        let is_over =
+            self.cut_off.has_lasted(now, own_fault.is_some(), Duration::from_secs(LEASE_S) + HOST_TIMEOUT);
+        own_fault.filter(|_| is_over).map_or(Ok(Reports { places: cluster.places.clone(), statuses }), Err)
     }
 }
 
@@ -137,7 +144,34 @@ fn boot_timeout(record: &Record, seconds: u64) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lifecycle::tests::{record, reports};
+    use crate::lifecycle::tests::{cluster, record, reports};
+
+    /// The second at which a cluster ends, and why, if its hosts give these answers at each second.
+    fn end(mut cluster: Cluster, answers: impl Fn(u64) -> [Result<Answer>; 2]) -> Option<(u64, String)> {
+        let mut polling = Polling::default();
+        (0..4000).find_map(|second| {
+            let now = Now { uptime: Duration::from_secs(second), unix_s: second };
+            Some((second, polling.observe(&mut cluster, answers(second).into(), 100, now).err()?.to_string()))
+        })
+    }
+
+    fn says(image_percent: u8, state: NodeState) -> Result<Answer> {
+        Ok(Answer::Status(Status { image_percent, nodes: vec![(state, "hi".into())], ..Status::default() }))
+    }
+
+    #[test]
+    fn a_failure_of_this_host_is_not_the_loss_of_another() {
+        let during = |seconds: u64, error: fn(String) -> Error| {
+            let up = || says(100, NodeState::Up);
+            end(cluster(), |at| {
+                [up(), if (5..5 + seconds).contains(&at) { Err(error("x".into())) } else { up() }]
+            })
+        };
+        assert_eq!(during(50, Error::Remote), Some((21, "b is lost: x".to_owned())));
+        assert_eq!(during(50, Error::NoRelay), None);
+        let why = "trimtabd on this host passes on no orders: x";
+        assert_eq!(during(99, Error::NoRelay), Some((80, why.to_owned())));
+    }
 
     #[test]
     fn a_cluster_is_ready_when_all_nodes_are_up() {

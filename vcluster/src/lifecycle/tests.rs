@@ -38,7 +38,7 @@ fn admit(request: &Request, owner: u32, others: &[&Cluster]) -> Result<Record> {
 }
 
 /// A cluster that has just been placed: x-1 on host a, and x-2 on b.
-fn cluster() -> Cluster {
+pub(super) fn cluster() -> Cluster {
     let blob = Blob { sha256: Digest([0; 32]), size: 0 };
     let image = Image { kernel: blob, initrd: blob, root: blob, made: 0, packages: BTreeMap::new() };
     let record = admit(&request(), 0, &[]).unwrap();

@@ -4,12 +4,15 @@ use crate::error::{Error, Result};
 use crate::order::HostState;
 use async_trait::async_trait;
 use std::net::{IpAddr, SocketAddr};
-use trimtab_client::Client;
-use trimtab_client::bus::Bus;
-use trimtab_client::proxy::{ClusterProxy, Error as BusError, OrdersProxy};
+use tokio::sync::Semaphore;
+use trimtab_client::proxy::{ClusterProxy, Error as BusError, ORDERS_NAME, OrdersProxy};
 use trimtab_client::records::PeerRecord;
+use trimtab_client::records::states::ClusterState;
 use zbus::Connection;
 use zbus::proxy::CacheProperties;
+
+/// Orders under way at once. dbus-daemon refuses a connection's calls beyond 128 (`max_replies_per_connection`).
+const MAX_ORDERS: usize = 96;
 
 /// The members of the Trimtab cluster.
 #[derive(Clone, Debug, Default)]
@@ -53,7 +56,8 @@ pub trait Trimtabd: Send + Sync {
     async fn host_state(&self) -> Option<HostState>;
     /// `None` if trimtabd is not running.
     async fn members(&self) -> Option<Members>;
-    /// Gives an order to the service on the peer with this id, and returns its answer.
+    /// Gives an order to the service on the peer with this id, and returns its answer. A failure on this host is an
+    /// [`Error::NoRelay`].
     async fn send(&self, peer: &str, order: &[u8]) -> Result<Vec<u8>>;
     /// Waits for an order from another host, and returns it with its number; `None` if trimtabd is not running.
     async fn next_order(&self) -> Option<(u32, Vec<u8>)>;
@@ -72,18 +76,32 @@ pub trait Trimtabd: Send + Sync {
 
 /// A client of trimtabd's D-Bus API.
 pub struct TrimtabdClient {
-    bus: Bus,
     connection: Connection,
+    turns: Semaphore,
 }
 
 impl TrimtabdClient {
-    /// Uses the trimtabd on this bus.
-    pub fn new(bus: Bus, connection: Connection) -> Self {
-        Self { bus, connection }
+    /// `connection` must not be the one that users call.
+    pub fn new(connection: Connection) -> Self {
+        Self { connection, turns: Semaphore::new(MAX_ORDERS) }
     }
 
     async fn orders(&self) -> Result<OrdersProxy<'static>, BusError> {
-        Ok(OrdersProxy::builder(&self.connection).cache_properties(CacheProperties::No).build().await?)
+        let builder = OrdersProxy::builder(&self.connection).destination(ORDERS_NAME);
+        Ok(builder.cache_properties(CacheProperties::No).build().await?)
+    }
+
+    async fn cluster(&self) -> Result<ClusterProxy<'static>, BusError> {
+        let builder = ClusterProxy::builder(&self.connection).destination(ORDERS_NAME);
+        Ok(builder.cache_properties(CacheProperties::No).build().await?)
+    }
+
+    /// Why trimtabd reaches no host at all, if that is so.
+    async fn own_fault(&self) -> Option<String> {
+        match async { Ok::<_, BusError>(self.cluster().await?.state().await?) }.await {
+            Ok(state) => (ClusterState::from(state.as_str()) != ClusterState::Ok).then_some(state),
+            Err(why) => Some(why.to_string()),
+        }
     }
 }
 
@@ -116,23 +134,24 @@ fn peer(record: PeerRecord) -> Option<Peer> {
 #[async_trait]
 impl Trimtabd for TrimtabdClient {
     async fn host_state(&self) -> Option<HostState> {
-        let proxy = ClusterProxy::builder(&self.connection).cache_properties(CacheProperties::No);
-        Some(host_state(&proxy.build().await.ok()?.admission().await.ok()?))
+        Some(host_state(&self.cluster().await.ok()?.admission().await.ok()?))
     }
 
     async fn members(&self) -> Option<Members> {
-        let objects = Client::connect(&self.bus).await.ok()?.objects().await.ok()?;
-        let address = objects.cluster.address.as_deref().and_then(address);
-        Some(Members { address, peers: objects.peers.into_iter().filter_map(peer).collect() })
+        let (own, peers) = self.orders().await.ok()?.members().await.ok()?;
+        Some(Members { address: address(&own), peers: peers.into_iter().filter_map(peer).collect() })
     }
 
     async fn send(&self, peer: &str, order: &[u8]) -> Result<Vec<u8>> {
-        async { self.orders().await?.send(peer, order).await }.await.map_err(|error| match error {
-            BusError::Failed(why) | BusError::NotAuthorized(why) | BusError::InvalidArgs(why) => {
-                Error::Remote(why)
+        let _turn = self.turns.acquire().await;
+        match async { self.orders().await?.send(peer, order).await }.await {
+            Ok(answer) => Ok(answer),
+            Err(BusError::Failed(why)) => {
+                Err(self.own_fault().await.map_or(Error::Remote(why), Error::NoRelay))
             }
-            other => Error::Remote(other.to_string()),
-        })
+            Err(BusError::InvalidArgs(why)) => Err(Error::Remote(why)),
+            Err(other) => Err(Error::NoRelay(other.to_string())),
+        }
     }
 
     async fn next_order(&self) -> Option<(u32, Vec<u8>)> {
@@ -165,8 +184,6 @@ impl Trimtabd for TrimtabdClient {
     }
 
     async fn wake_for(&self, cores: f64, memory_mib: u64, count: u32) -> bool {
-        async { ClusterProxy::new(&self.connection).await?.wake_for(cores, memory_mib, count).await }
-            .await
-            .is_ok()
+        async { self.cluster().await?.wake_for(cores, memory_mib, count).await }.await.is_ok()
     }
 }

@@ -61,7 +61,7 @@ impl Coordinator {
             return Ok(self.answer(order));
         }
         let answer = self.hosts.peers.send(host, &Order::Coordinator(order)).await;
-        answer.map_err(|why| Error::HostLost(host.to_owned(), why.into()))
+        answer.map_err(|why| why.unanswered_by(host))
     }
 
     /// Answers any order but a handover.

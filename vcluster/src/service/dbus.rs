@@ -81,10 +81,10 @@ impl VCluster {
                 return Err(Error::NotAuthorized("only SlurmUser may start nodes for Slurm".to_owned()));
             }
         } else {
-            self.auth.allow(bus, &header, Action::Other(NAME)).await?;
+            self.auth.allow(bus, &header, Action::Other(NAME, "trimtab-vc")).await?;
         }
         if request.urgent {
-            self.auth.allow(bus, &header, Action::Other(URGENT)).await?;
+            self.auth.allow(bus, &header, Action::Other(URGENT, "trimtab-urgent")).await?;
         }
         let caller = header.sender().map(ToString::to_string).unwrap_or_default();
         Ok(self.service.start(request, uid, caller).await?)

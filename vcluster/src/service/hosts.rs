@@ -14,6 +14,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
+/// The longest pause before a host is asked again whether it has removed a cluster.
+const END_POLL: Duration = Duration::from_millis(400);
+
 /// This host and its peers.
 pub(super) struct Hosts {
     pub own: Arc<Host>,
@@ -34,7 +37,7 @@ impl Hosts {
         match self.send(host, order).await {
             Ok(Answer::Done) => Ok(()),
             Ok(other) => Err(other.into_error().on(host)),
-            Err(why) => Err(Error::HostLost(host.to_owned(), why.into())),
+            Err(why) => Err(why.unanswered_by(host)),
         }
     }
 
@@ -49,7 +52,7 @@ impl Hosts {
     }
 
     async fn end(&self, id: &str, host: &str) -> bool {
-        let mut wait = Duration::from_millis(100);
+        let mut wait = END_POLL / 8;
         // Do not wait forever for a lost host: its lease expires anyway.
         let end = Instant::now() + HOST_TIMEOUT;
         loop {
@@ -62,7 +65,7 @@ impl Hosts {
                 _ => {}
             }
             sleep(wait).await;
-            wait = (wait * 2).min(Duration::from_secs(5));
+            wait = (wait * 2).min(END_POLL);
         }
     }
 
@@ -97,7 +100,17 @@ impl Hosts {
         request: &Request,
         full: &[String],
     ) -> Result<Vec<(String, u32)>> {
-        let mut rooms = self.rooms(config).await;
+        self.distribute(self.rooms(config).await, config, request, full)
+    }
+
+    /// [`Self::plan`], for rooms that are known.
+    pub(super) fn distribute(
+        &self,
+        mut rooms: Vec<Room>,
+        config: &Config,
+        request: &Request,
+        full: &[String],
+    ) -> Result<Vec<(String, u32)>> {
         rooms.retain(|room| !full.contains(&room.host));
         let mut counts = place(&rooms, request.nodes, request.shape, request.pack);
         if let Err(Error::NoRoom { is_final, .. }) = &mut counts {

@@ -11,6 +11,7 @@ mod persist;
 mod preempt;
 mod registry;
 mod start;
+mod survey;
 mod task;
 
 pub use dbus::serve;
@@ -35,6 +36,7 @@ use persist::Saved;
 use registry::Registry;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use survey::Survey;
 
 /// How long shutdown waits for clusters to be torn down.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
@@ -43,6 +45,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 pub struct Service {
     own: Arc<Coordinator>,
     pieces: Mutex<Pieces>,
+    survey: Survey,
 }
 
 impl Service {
@@ -70,7 +73,8 @@ impl Service {
                 task::spawn(&own, cluster);
             }
         }
-        let service = Arc::new(Self { own: own.clone(), pieces: Mutex::default() });
+        let service =
+            Arc::new(Self { own: own.clone(), pieces: Mutex::default(), survey: Survey::default() });
         machine.spawn(async move { own.saved.remind(&own.hosts, 2 * own.config.park.limit_s()).await });
         let executor = service.clone();
         machine.spawn(peers.serve_orders(machine.clone(), move |order| executor.clone().execute(order)));
@@ -103,8 +107,9 @@ impl Service {
     /// The request is invalid, or there is no room.
     pub async fn plan(&self, request: &Request) -> Result<Vec<(String, u32)>> {
         admission::check(request)?;
-        self.own.machine.images.find(&request.image)?;
-        self.own.hosts.plan(&self.own.config, request, &[]).await
+        let Coordinator { config, machine, hosts, .. } = &*self.own;
+        machine.images.find(&request.image)?;
+        hosts.distribute(self.survey.rooms(hosts.rooms(config)).await, config, request, &[])
     }
 
     /// A cluster that was started from this host or is coordinated by it.
@@ -145,7 +150,7 @@ impl Service {
         // A mirror keeps passing this on.
         handle.change(|cluster| cluster.stop = Some(Cause::User));
         match self.call(handle, Call::End(Cause::User.to_string())).await {
-            Err(why @ Error::HostLost(..)) => Err(why),
+            Err(why @ (Error::HostLost(..) | Error::NoRelay(_))) => Err(why),
             _ => Ok(()),
         }
     }

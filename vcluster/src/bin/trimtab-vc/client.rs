@@ -6,6 +6,7 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use trimtab_client::bus::Bus;
+use trimtab_client::gate::is_busy;
 use trimtab_client::proxy::Error;
 use trimtab_vc::api::VClusterProxy;
 use trimtab_vc::order::now_s;
@@ -33,7 +34,7 @@ impl Client {
         Ok(Self { vcd, has_answered: Cell::default(), is_attached: Cell::default() })
     }
 
-    /// Makes a call, retrying while the service restarts: running clusters survive a restart.
+    /// Makes a call, retrying while the service restarts, which running clusters survive, or the user makes too many calls.
     async fn retry_on_restart<T>(&self, ask: impl AsyncFn() -> Result<T, Error>) -> Result<T, Error> {
         let begin = Instant::now();
         loop {
@@ -42,6 +43,10 @@ impl Client {
                     if is_away(&error) && self.has_answered.get() && begin.elapsed() < RESTART_TIMEOUT =>
                 {
                     sleep(RESTART_TIMEOUT / 60).await;
+                }
+                // Giving up would end the job that this program follows.
+                Err(Error::ZBus(error)) if is_busy(&error) && self.has_answered.get() => {
+                    sleep(RESTART_TIMEOUT / 30).await;
                 }
                 answer => {
                     self.has_answered.set(true);
@@ -57,7 +62,9 @@ impl Client {
     }
 
     pub(crate) async fn start(&self, request: &Request) -> Result<String, Failure> {
-        Ok(self.vcd.start(&to_json(request)?).await?)
+        let name = self.vcd.start(&to_json(request)?).await?;
+        self.has_answered.set(true);
+        Ok(name)
     }
 
     pub(crate) async fn list(&self) -> Result<Vec<Record>, Failure> {
@@ -112,6 +119,7 @@ impl Client {
     pub(crate) async fn is_alive(&self, name: &str) -> bool {
         match self.vcd.watch(name, u64::MAX).await {
             Ok(record) => from_json(&record).is_ok_and(|record: Record| record.stage < Stage::Ending),
+            Err(Error::ZBus(error)) if is_busy(&error) => true,
             Err(error) => is_away(&error),
         }
     }

@@ -90,7 +90,7 @@ pub struct Mpi {
     pub addresses: String,
 }
 
-/// Limits on the sum of one user's clusters.
+/// Limits on the sum of one user's clusters, on all hosts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Quota {
@@ -102,6 +102,10 @@ pub struct Quota {
     pub memory_gib: u64,
     /// Number of nodes in urgent clusters.
     pub urgent_nodes: u32,
+    /// Total memory of the clusters that are parked or offer to be.
+    pub parked_gib: u64,
+    /// The lifetime of one cluster.
+    pub days: NonZeroU16,
 }
 
 /// The `[slurm]` section.
@@ -174,7 +178,8 @@ impl Default for Slurm {
 
 impl Default for Quota {
     fn default() -> Self {
-        Self { nodes: 64, vcpus: 128, memory_gib: 256, urgent_nodes: 0 }
+        let days = const { NonZeroU16::new(30).unwrap() };
+        Self { nodes: 64, vcpus: 128, memory_gib: 256, urgent_nodes: 0, parked_gib: 256, days }
     }
 }
 

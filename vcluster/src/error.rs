@@ -40,8 +40,12 @@ pub enum Error {
     BadRequest(&'static str),
     #[error("{node} cannot go on here: {why}")]
     OtherCpu { node: String, why: String },
-    #[error("you would have {total} {resource}, but your quota is {limit}; see trimtab-vc ls")]
+    #[error("you would have {total} {resource}, but your quota is {limit}; see trimtab-vc ls on each host")]
     OverQuota { resource: &'static str, total: u64, limit: u64 },
+    #[error("a cluster may live for at most {0} days (quota.days)")]
+    TooLong(u16),
+    #[error("the name {0} is kept for Slurm's nodes")]
+    SlurmName(String),
     #[error("a {0} named {1} already exists")]
     NameTaken(&'static str, String),
     #[error("there is no cluster {0}")]
@@ -91,6 +95,8 @@ pub enum Error {
     NodeDown { node: String, host: String, reason: String },
     #[error("no answer within {seconds} s from {}", nodes.join(", "))]
     BootTimeout { seconds: u64, nodes: Vec<String> },
+    #[error("its start has got no further than '{stage}' in {minutes} minutes")]
+    Stalled { stage: String, minutes: u64 },
 }
 
 impl Error {
@@ -113,6 +119,8 @@ impl From<Error> for BusError {
         let kind = match error {
             Error::Parse(_)
             | Error::BadRequest(_)
+            | Error::TooLong(_)
+            | Error::SlurmName(_)
             | Error::Unparkable(..)
             | Error::NoRoom { is_final: true, .. } => Self::InvalidArgs,
             Error::NoImage(_) | Error::NoCluster(_) => Self::NotFound,

@@ -25,6 +25,7 @@ pub mod place;
 pub mod record;
 pub mod service;
 pub mod transfer;
+pub mod usage;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -14,6 +14,7 @@ use crate::image::Image;
 use crate::is_default;
 use crate::place::{Parkable, Room};
 use crate::record::{NodeState, Record, Shape};
+use crate::usage::Usage;
 use serde::{Deserialize, Serialize};
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -53,6 +54,8 @@ pub enum CoordinatorOrder {
     Call(String, Call),
     /// Coordinate this cluster from now on. Its state is sent in pieces.
     TakeOver(Piece),
+    /// Report what the user with this uid has or is about to get there. Older versions refuse this order.
+    Usage(u32),
 }
 
 /// What users and other coordinators can ask of a cluster.
@@ -379,6 +382,8 @@ pub enum Answer {
     Record(Box<Record>, u64),
     /// The clusters that may be parked.
     Parkable(Vec<Parkable>),
+    /// What a user has.
+    Usage(Usage),
 }
 
 impl From<Result<()>> for Answer {

@@ -54,6 +54,12 @@ impl Peers {
         locked(&self.directory).others.keys().cloned().collect()
     }
 
+    /// The names of the peers that should run trimtab-vcd.
+    pub async fn site(&self, config: &Config) -> Vec<String> {
+        let names = self.refresh().await.unwrap_or_default().into_iter().map(|peer| peer.name);
+        names.filter(|name| config.range(name).is_ok()).collect()
+    }
+
     /// The capacity of every peer that accepts guests.
     ///
     /// trimtabd knows a peer's load, but only its trimtab-vcd knows its cores, addresses and idle nodes, so the lower figure counts. If

@@ -42,7 +42,7 @@ pub struct Request {
     /// The user's working directory. If it is shared, the nodes mount it and jobs run as that user instead of root.
     #[serde(default)]
     pub dir: Option<PathBuf>,
-    /// Lifetime; if `None`, the cluster ends when the caller disconnects from the bus.
+    /// Lifetime; if `None`, the cluster ends when the caller disconnects from the bus, or at the limit of the quota.
     #[serde(default)]
     pub lifetime_s: Option<u64>,
     /// Start a single Slurm node, named like the cluster. Only for root and SlurmUser.
@@ -204,6 +204,16 @@ impl Record {
     /// The Unix time at which the cluster ends. Its lifetime stands still while it is parked.
     pub fn deadline(&self) -> Option<u64> {
         self.parked.as_ref().map(|parked| parked.until).or(self.until)
+    }
+
+    /// The record as the user `uid` may see it. Consoles, which a reason may quote, are for the owner and root.
+    #[must_use]
+    pub fn seen_by(mut self, uid: u32) -> Self {
+        if uid != 0 && uid != self.owner {
+            self.nodes.iter_mut().for_each(|node| node.last_line.clear());
+            self.why = self.why.map(|_| "only its owner is told why".to_owned());
+        }
+        self
     }
 
     /// The number of nodes that are up.

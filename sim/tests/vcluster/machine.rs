@@ -135,6 +135,10 @@ impl Images for Process {
         Ok(("mpi@1".parse()?, Image { kernel, initrd, root, made: 0, packages: [].into() }))
     }
 
+    fn names(&self) -> Result<Vec<String>> {
+        unreachable!("there is no Slurm")
+    }
+
     fn path(&self, _: &Blob) -> PathBuf {
         "/images/blob".into()
     }

@@ -10,13 +10,14 @@ use tracing_subscriber::EnvFilter;
 use trimtab_client::auth::{AuthConfig, Authorizer, uid_of};
 use trimtab_client::bus::Bus;
 use trimtab_client::gate::{self, Limits};
-use trimtab_client::systemd::is_restarting;
+use trimtab_client::systemd::{is_restarting, is_shutting_down};
 use trimtab_vc::api::{MAX_CALL_BYTES, ORDERS_NAME};
 use trimtab_vc::config::{self, Config};
 use trimtab_vc::host::{Hardware, Host, LibvirtClient};
 use trimtab_vc::image::{self, Store};
 use trimtab_vc::machine::{Dirs, Machine};
 use trimtab_vc::peers::TrimtabdClient;
+use trimtab_vc::record::Stage;
 use trimtab_vc::service::{Service, serve};
 use zbus::fdo::{DBusProxy, RequestNameFlags};
 
@@ -26,6 +27,9 @@ const UNIT: &str = "trimtab-vcd.service";
 const GROUP: &str = "trimtab";
 /// How long a stop may take at most, if it has to park clusters.
 const MAX_PARKING_TIME: Duration = Duration::from_secs(3600);
+/// The same when the host shuts down. After 30 minutes systemd cuts the power without unmounting anything (`JobTimeoutSec=` of
+/// poweroff.target and reboot.target), which would endanger the clusters that are parked by then.
+const MAX_SHUTDOWN_TIME: Duration = Duration::from_secs(25 * 60);
 /// Longer than any call to trimtabd or polkit takes.
 const CALL_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -120,11 +124,22 @@ async fn run(cli: Cli, config: Config, name: String) -> anyhow::Result<()> {
         () = users.closed() => anyhow::bail!("the bus is lost"),
     }
     let is_restarting = is_restarting(UNIT).await;
+    let mut limit = MAX_PARKING_TIME;
     if parks_at_shutdown && !is_restarting {
-        let _ = sd_notify::notify(&[sd_notify::NotifyState::ExtendTimeoutUsec(
-            MAX_PARKING_TIME.as_micros() as u32
-        )]);
+        limit = if is_shutting_down().await { MAX_SHUTDOWN_TIME } else { limit };
+        let with_margin = limit + Duration::from_secs(30);
+        let _ =
+            sd_notify::notify(&[sd_notify::NotifyState::ExtendTimeoutUsec(with_margin.as_micros() as u32)]);
     }
-    service.stop(is_restarting).await;
+    if tokio::time::timeout(limit, service.stop(is_restarting)).await.is_err() {
+        for record in service.list().iter().filter(|record| record.stage != Stage::Parked) {
+            tracing::error!(
+                cluster = record.name,
+                uid = record.owner,
+                "not parked within {} s",
+                limit.as_secs()
+            );
+        }
+    }
     Ok(())
 }

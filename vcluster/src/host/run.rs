@@ -80,8 +80,11 @@ impl Host {
         let entry = self.entry(cluster)?;
         let can_start = has_image && !entry.status.needs_boot;
         let indices = 0..entry.uuids.len();
-        if entry.count(&[NodeState::Pending]) > 0 {
-            join_all(indices.filter(|_| can_start).map(|index| self.boot(&entry, index))).await;
+        // Only one node of each cluster is in the queue of starts, so that a small cluster does not wait for all of a large one.
+        if let Some(index) = indices.clone().find(|index| entry.state(*index) == Some(NodeState::Pending)) {
+            if can_start {
+                self.boot(&entry, index).await;
+            }
             return Ok(can_start);
         }
         let unsettled: Vec<usize> = indices.filter(|index| !self.is_settled(&entry, *index)).collect();
@@ -206,13 +209,12 @@ impl Host {
         }
     }
 
-    /// Starts one guest.
+    /// Starts one guest, when it is its turn.
     async fn boot(self: &Arc<Self>, entry: &Entry, index: usize) {
         let (Allocation { cluster, shape, image, nodes, .. }, uuid) =
             (&entry.allocation, &entry.uuids[index]);
         let numa = locked(&self.cores).assign(uuid, *shape);
         locked(&self.allocations).update(cluster, |entry| {
-            entry.status.nodes[index].0 = NodeState::Booting;
             entry.numa.extend(numa.as_ref().map(|numa| (uuid.clone(), numa.id)));
         });
         let files = locked(&self.tasks).get(cluster).map(|task| task.files.clone()).unwrap_or_default();
@@ -229,7 +231,11 @@ impl Host {
             shared: self.shared(entry),
             dir: &self.machine.dirs.run.join(cluster),
         };
-        let prepare = || self.listen(entry, index).map(|()| xml::domain(&node, image, &*self.machine.images));
+        let prepare = || {
+            locked(&self.allocations)
+                .update(cluster, |entry| entry.status.nodes[index].0 = NodeState::Booting);
+            self.listen(entry, index).map(|()| xml::domain(&node, image, &*self.machine.images))
+        };
         if let Err(why) = self.libvirt.create(Duration::from_secs(self.config.boot_s), prepare).await {
             let down = (NodeState::Down, why.to_string());
             locked(&self.allocations).update(cluster, |entry| entry.status.nodes[index] = down);

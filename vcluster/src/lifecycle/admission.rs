@@ -1,4 +1,4 @@
-//! Decides whether a user may have a new cluster. Every limit on requests belongs here.
+//! Decides whether a user may have a new cluster. Every limit on one request belongs here; `quota` has those on a user's total.
 
 use super::cluster::{Cluster, check_parkable};
 use super::time::Now;
@@ -27,16 +27,16 @@ impl Application<'_> {
     /// The first record of the new cluster. `others` are all that this host knows.
     ///
     /// # Errors
-    /// The user's quota is used up, the name is taken, or the cluster could not be parked as it offers to be.
+    /// The lifetime is too long, the name is taken, or the cluster could not be parked as it offers to be.
     pub(crate) fn admit(&self, config: &Config, others: &[&Cluster], now: Now) -> Result<Record> {
         let Self { request, owner, .. } = *self;
-        let others = || others.iter().filter(|other| !other.is(Stage::Gone));
-        if !request.slurm {
-            let own = others().filter(|other| other.record().owner == owner);
-            config.quota.check(request, own.map(|other| &other.request))?;
-        }
+        let lifetime_s = if request.slurm {
+            request.lifetime_s
+        } else {
+            Some(config.quota.lifetime_s(request.lifetime_s)?)
+        };
         let name = request.name.clone().unwrap_or_else(|| unique_name("run", self.nonce));
-        if others().any(|other| other.record().name == name) {
+        if others.iter().any(|other| !other.is(Stage::Gone) && other.record().name == name) {
             return Err(Error::NameTaken("cluster", name));
         }
         let is_shared = request.slurm || request.dir.as_deref().is_some_and(|dir| config.is_shared(dir));
@@ -49,7 +49,7 @@ impl Application<'_> {
             image_percent: 0,
             shape: request.shape,
             nodes: Vec::new(),
-            until: request.lifetime_s.map(|lifetime| now.unix_s.saturating_add(lifetime)),
+            until: lifetime_s.map(|lifetime| now.unix_s.saturating_add(lifetime)),
             why: None,
             slurm: request.slurm,
             shared: is_shared && !config.shared.is_empty(),
@@ -92,10 +92,43 @@ pub(crate) fn check(request: &Request) -> Result<()> {
     rules.iter().find(|(holds, _)| !holds).map_or(Ok(()), |(_, rule)| Err(Error::BadRequest(rule)))
 }
 
+/// Checks that neither a user's cluster nor one of its nodes has a name that `slurm-conf` gives the nodes of these images.
+pub(crate) fn check_slurm_names(request: &Request, images: &[String]) -> Result<()> {
+    let Some(name) = request.name.as_ref().filter(|_| !request.slurm) else { return Ok(()) };
+    let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+    // IMAGE-8x16g-1, whichever host has the image.
+    let has_shape = |name: &str| {
+        let [number, shape, _] = name.rsplitn(3, '-').collect::<Vec<_>>()[..] else { return false };
+        let sizes = shape.strip_suffix(['g', 'm']).and_then(|sizes| sizes.split_once('x'));
+        is_number(number) && sizes.is_some_and(|(vcpus, memory)| is_number(vcpus) && is_number(memory))
+    };
+    let is_kept = |name: &String| {
+        has_shape(name) || images.iter().any(|image| name.strip_prefix(image).is_some_and(is_number))
+    };
+    let nodes = (1..=request.nodes).map(|number| format!("{name}-{number}"));
+    std::iter::once(name.clone())
+        .chain(nodes)
+        .find(is_kept)
+        .map_or(Ok(()), |name| Err(Error::SlurmName(name)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::record::Shape;
+
+    #[test]
+    fn the_names_of_slurms_nodes_are_kept_for_slurm() {
+        let is_free = |name: &str, slurm| {
+            let plain = Request::new(12, Shape { vcpus: 1, memory_mib: 128 }, "mpi".parse().unwrap());
+            let request = Request { name: Some(name.to_owned()), slurm, ..plain };
+            check_slurm_names(&request, &["mpi".to_owned(), "chem-1".to_owned()]).is_ok()
+        };
+        for kept in ["mpi1", "mpi-8x16g-1", "other-2x512m", "chem"] {
+            assert!(!is_free(kept, false) && is_free(kept, true), "{kept}");
+        }
+        assert!(["mpi", "mpi-test", "mpi1x", "job1", "a-8x16"].iter().all(|name| is_free(name, false)));
+    }
 
     #[test]
     fn a_request_has_bounds() {

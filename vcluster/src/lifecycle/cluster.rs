@@ -15,7 +15,7 @@ use std::time::Duration;
 /// The longest that a cluster is held parked for an urgent one without being asked again.
 const MAX_HOLD_S: u64 = 3600;
 /// How long the record of a finished cluster can still be queried.
-const RECORD_RETENTION: Duration = Duration::from_secs(60);
+pub(crate) const RECORD_RETENTION: Duration = Duration::from_secs(60);
 /// The same for a cluster that has ended while nobody was watching its job.
 const UNWATCHED_RETENTION: Duration = Duration::from_secs(7 * 86_400);
 

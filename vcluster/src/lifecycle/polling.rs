@@ -9,6 +9,9 @@ use crate::record::{NodeState, Record, Stage};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+/// How long a start may go without another percent of its image, or another node that gets its turn.
+const STALL_MINUTES: u64 = 10;
+
 /// The reports of one round of polling, by host. Silent hosts are missing.
 pub(crate) struct Reports {
     /// The cluster's places when the round began.
@@ -39,7 +42,10 @@ pub(crate) struct Polling {
     silent_since: BTreeMap<String, Duration>,
     /// No order leaves this host.
     cut_off: Timer,
-    booting: Timer,
+    /// How far the start has come: the image's percentage, and the nodes that still wait for their turn.
+    progress: (u8, usize),
+    /// It has not come any further.
+    stalled: Timer,
 }
 
 impl Polling {
@@ -58,10 +64,23 @@ impl Polling {
         cluster.update(|record| apply_statuses(record, &reports));
         let is_job = cluster.request.lifetime_s.is_none() || cluster.intent.has_job;
         fatal_error(cluster.record(), &reports, is_job).map_or(Ok(()), Err)?;
-        if self.booting.has_lasted(now, cluster.is(Stage::Boot), Duration::from_secs(boot_s)) {
-            return Err(boot_timeout(cluster.record(), boot_s));
+        self.check_start(cluster.record(), boot_s, now).map(|()| reports)
+    }
+
+    /// Checks that a start gets on. The time in which nodes wait for their turn is no part of `boot_s`.
+    fn check_start(&mut self, record: &Record, boot_s: u64, now: Now) -> Result<()> {
+        let count = |state| record.nodes.iter().filter(|node| node.state == state).count();
+        let progress = (record.image_percent, count(NodeState::Pending));
+        if std::mem::replace(&mut self.progress, progress) != progress {
+            self.stalled = Timer::default();
         }
-        Ok(reports)
+        let is_booting = count(NodeState::Booting) > 0;
+        let limit_s = if is_booting { boot_s } else { boot_s.max(60 * STALL_MINUTES) };
+        match self.stalled.has_lasted(now, record.stage < Stage::Ready, Duration::from_secs(limit_s)) {
+            true if is_booting => Err(boot_timeout(record, boot_s)),
+            true => Err(Error::Stalled { stage: record.to_string(), minutes: limit_s / 60 }),
+            false => Ok(()),
+        }
     }
 
     fn collect(&mut self, cluster: &Cluster, answers: Vec<Result<Answer>>, now: Now) -> Result<Reports> {
@@ -136,7 +155,7 @@ fn fatal_error(record: &Record, reports: &Reports, is_job: bool) -> Option<Error
 }
 
 fn boot_timeout(record: &Record, seconds: u64) -> Error {
-    let silent = record.nodes.iter().filter(|node| node.state != NodeState::Up);
+    let silent = record.nodes.iter().filter(|node| node.state == NodeState::Booting);
     let nodes = silent.map(|node| format!("{} on {} ({})", node.name, node.host, node.last_line)).collect();
     Error::BootTimeout { seconds, nodes }
 }
@@ -157,6 +176,33 @@ mod tests {
 
     fn says(image_percent: u8, state: NodeState) -> Result<Answer> {
         Ok(Answer::Status(Status { image_percent, nodes: vec![(state, "hi".into())], ..Status::default() }))
+    }
+
+    #[test]
+    fn every_stage_of_a_start_has_its_time() {
+        use NodeState::{Booting, Pending, Up};
+        let second = |at: u64, turn: u64, up: u64| {
+            [
+                says(100, Up),
+                says(
+                    100,
+                    if at < turn {
+                        Pending
+                    } else if at < up {
+                        Booting
+                    } else {
+                        Up
+                    },
+                ),
+            ]
+        };
+        let stalled = |stage| format!("its start has got no further than '{stage}' in 10 minutes");
+        assert_eq!(end(cluster(), |at| second(at, 500, 590)), None, "the queue is no part of boot_s");
+        let late = "no answer within 100 s from x-2 on b (hi)".to_owned();
+        assert_eq!(end(cluster(), |at| second(at, 500, 700)), Some((600, late)));
+        assert_eq!(end(cluster(), |at| second(at, 700, 700)), Some((600, stalled("boot 1/2"))));
+        let download = |at: u64| [says(100, Up), says((at / 50).min(40) as u8, Pending)];
+        assert_eq!(end(cluster(), download), Some((2600, stalled("image 40 %"))));
     }
 
     #[test]

@@ -1,64 +1,88 @@
 //! Enforces the per-user quota.
 
+use super::cluster::Cluster;
 use crate::config::Quota;
 use crate::error::{Error, Result};
-use crate::record::Request;
+use crate::record::Stage;
+use crate::usage::Usage;
 
 impl Quota {
-    /// Checks that `request` and the user's other clusters together stay within the quota.
+    /// Checks that a user who has `used` may have `more`. What she wants no more of is not checked.
     ///
     /// # Errors
     /// Names the resource that would be exceeded.
-    pub(super) fn check<'a>(
-        &self,
-        request: &'a Request,
-        others: impl IntoIterator<Item = &'a Request>,
-    ) -> Result<()> {
-        let (mut nodes, mut urgent_nodes, mut vcpus, mut memory_mib) = (0, 0, 0, 0_u64);
-        for Request { nodes: count, shape, urgent, .. } in others.into_iter().chain([request]) {
-            let count = u64::from(*count);
-            nodes += count;
-            urgent_nodes += count * u64::from(*urgent);
-            vcpus += count * u64::from(shape.vcpus);
-            memory_mib = memory_mib.saturating_add(count.saturating_mul(shape.memory_mib));
-        }
-        for (resource, total, limit) in [
-            ("nodes", nodes, u64::from(self.nodes)),
-            ("urgent nodes", urgent_nodes, u64::from(self.urgent_nodes)),
-            ("vCPUs", vcpus, u64::from(self.vcpus)),
-            ("MiB of memory", memory_mib, self.memory_gib.saturating_mul(1024)),
+    pub(crate) fn check(&self, used: Usage, more: Usage) -> Result<()> {
+        let mib = |gib: u64| gib.saturating_mul(1024);
+        for (resource, used, more, limit) in [
+            ("nodes", used.nodes, more.nodes, self.nodes.into()),
+            ("urgent nodes", used.urgent_nodes, more.urgent_nodes, self.urgent_nodes.into()),
+            ("vCPUs", used.vcpus, more.vcpus, self.vcpus.into()),
+            ("MiB of memory", used.memory_mib, more.memory_mib, mib(self.memory_gib)),
+            ("MiB of parked memory", used.parked_mib, more.parked_mib, mib(self.parked_gib)),
         ] {
-            if total > limit {
+            let total = used.saturating_add(more);
+            if more > 0 && total > limit {
                 return Err(Error::OverQuota { resource, total, limit });
             }
         }
         Ok(())
+    }
+
+    /// The lifetime of a cluster that asks for this one, or for none.
+    ///
+    /// # Errors
+    /// That is longer than allowed.
+    pub(super) fn lifetime_s(&self, wanted_s: Option<u64>) -> Result<u64> {
+        let limit_s = u64::from(self.days.get()) * 86_400;
+        Some(wanted_s.unwrap_or(limit_s)).filter(|it| *it <= limit_s).ok_or(Error::TooLong(self.days.get()))
+    }
+}
+
+impl Cluster {
+    /// What it takes of its owner's quota.
+    pub(crate) fn usage(&self) -> Usage {
+        if self.request.slurm || self.is(Stage::Gone) {
+            return Usage::default();
+        }
+        Usage::of(&self.request, self.intent.park.is_some() || self.record().parked.is_some())
+    }
+
+    /// What it would take more if it were parked.
+    pub(crate) fn usage_by_parking(&self) -> Usage {
+        let now = self.usage();
+        Usage { parked_mib: now.memory_mib - now.parked_mib, ..Usage::default() }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::Shape;
+    use crate::record::{Request, Shape};
 
     #[test]
     fn the_quota_covers_all_of_a_users_clusters() {
-        let (shape, image) = (Shape { vcpus: 2, memory_mib: 1024 }, "mpi".parse().unwrap());
-        let request = Request::new(2, shape, image);
-        let quota = Quota { nodes: 4, vcpus: 8, memory_gib: 4, urgent_nodes: 2 };
-        let urgent = Request { urgent: true, ..request.clone() };
-        quota.check(&urgent, [&request]).unwrap();
-        assert!(quota.check(&urgent, [&urgent]).unwrap_err().to_string().contains("4 urgent nodes"));
-        quota.check(&request, [&request]).unwrap();
-        let error =
-            quota.check(&Request { nodes: 3, ..request.clone() }, [&request]).unwrap_err().to_string();
-        assert_eq!(error, "you would have 5 nodes, but your quota is 4; see trimtab-vc ls");
-        assert!(
-            Quota { memory_gib: 3, ..quota }
-                .check(&request, [&request])
-                .unwrap_err()
-                .to_string()
-                .contains("4096 MiB")
-        );
+        let request = Request::new(2, Shape { vcpus: 2, memory_mib: 1024 }, "mpi".parse().unwrap());
+        let quota =
+            Quota { nodes: 4, vcpus: 8, memory_gib: 4, urgent_nodes: 2, parked_gib: 3, ..Quota::default() };
+        let [plain, urgent, large, parkable] = [
+            request.clone(),
+            Request { urgent: true, ..request.clone() },
+            Request { nodes: 3, ..request.clone() },
+            Request { may_park: true, ..request.clone() },
+        ]
+        .map(|request| Usage::of(&request, false));
+        let refusal = |quota: Quota, used, more| quota.check(used, more).unwrap_err().to_string();
+        assert!(quota.check(plain, urgent).is_ok() && quota.check(parkable, plain).is_ok());
+        assert!(refusal(quota, urgent, urgent).contains("4 urgent nodes"));
+        assert!(refusal(quota, plain, large).starts_with("you would have 5 nodes, but your quota is 4"));
+        assert!(refusal(Quota { memory_gib: 3, ..quota }, plain, plain).contains("4096 MiB of memory"));
+        assert!(refusal(quota, Usage::of(&request, true), parkable).contains("4096 MiB of parked memory"));
+    }
+
+    #[test]
+    fn no_cluster_lives_longer_than_the_limit() {
+        let lifetimes =
+            [None, Some(60), Some(30 * 86_400 + 1)].map(|it| Quota::default().lifetime_s(it).ok());
+        assert_eq!(lifetimes, [Some(30 * 86_400), Some(60), None]);
     }
 }

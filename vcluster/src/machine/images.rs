@@ -17,6 +17,8 @@ pub type Held = Box<dyn Send + Sync>;
 pub trait Images: Send + Sync {
     /// See [`Store::find`].
     fn find(&self, wanted: &Selector) -> Result<(Tag, Image)>;
+    /// The names of all images.
+    fn names(&self) -> Result<Vec<String>>;
     /// See [`Store::path`].
     fn path(&self, blob: &Blob) -> PathBuf;
     /// See [`Store::hold`].
@@ -50,6 +52,10 @@ impl Cache {
 impl Images for Cache {
     fn find(&self, wanted: &Selector) -> Result<(Tag, Image)> {
         self.store.find(wanted)
+    }
+
+    fn names(&self) -> Result<Vec<String>> {
+        Ok(self.store.images()?.into_iter().map(|(tag, _)| tag.name).collect())
     }
 
     fn path(&self, blob: &Blob) -> PathBuf {

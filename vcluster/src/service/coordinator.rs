@@ -1,6 +1,7 @@
 //! What the tasks of all clusters share. Carries out what users and other coordinators ask of a cluster, or forwards it to the
 //! cluster's coordinator.
 
+use super::claims::Claims;
 use super::hosts::Hosts;
 use super::persist::Saved;
 use super::registry::{Handle, Registry};
@@ -23,6 +24,7 @@ pub(super) struct Coordinator {
     pub machine: Arc<Machine>,
     pub hosts: Hosts,
     pub clusters: Registry,
+    pub claims: Claims,
     pub saved: Saved,
 }
 
@@ -66,7 +68,13 @@ impl Coordinator {
 
     /// Answers any order but a handover.
     pub(super) fn answer(&self, order: CoordinatorOrder) -> Answer {
-        let CoordinatorOrder::Call(id, call) = order else { return Answer::Parkable(self.parkable()) };
+        let (id, call) = match order {
+            CoordinatorOrder::Call(id, call) => (id, call),
+            CoordinatorOrder::Usage(owner) => return Answer::Usage(self.usage(owner, u64::MAX)),
+            CoordinatorOrder::ListParkable | CoordinatorOrder::TakeOver(_) => {
+                return Answer::Parkable(self.parkable());
+            }
+        };
         let Some(handle) = self.clusters.filter(|cluster| cluster.id == id).into_iter().next() else {
             return Answer::Ended;
         };

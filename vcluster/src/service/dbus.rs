@@ -3,19 +3,21 @@
 use super::{Handle, Service};
 use crate::api::{NAME, PATH, URGENT};
 use crate::order::Call;
-use crate::record::Request;
-use nix::unistd::User;
+use crate::record::{Record, Request};
 use serde::Serialize;
 use std::sync::Arc;
 use std::time::Duration;
-use trimtab_client::auth::{Action, Authorizer};
+use trimtab_client::auth::{Action, Authorizer, uid_of};
 use trimtab_client::proxy::Error;
 use zbus::fdo::{DBusProxy, RequestNameFlags};
 use zbus::message::Header;
+use zbus::names::MemberName;
 use zbus::{Connection, interface};
 
 /// The longest that `Watch` blocks.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(10);
+/// How much of a refusal's reason is logged.
+const MAX_LOGGED_CHARS: usize = 200;
 
 struct VCluster {
     service: Arc<Service>,
@@ -45,6 +47,14 @@ async fn uid(bus: &Connection, header: &Header<'_>) -> Result<u32, Error> {
     Ok(bus.get_connection_unix_user(sender.clone().into()).await.map_err(zbus::Error::from)?)
 }
 
+/// Logs a refusal, which may quote the request.
+fn refuse(header: &Header<'_>, uid: u32, error: impl Into<Error>) -> Error {
+    let error = error.into();
+    let why: String = error.to_string().chars().take(MAX_LOGGED_CHARS).collect();
+    tracing::warn!(call = header.member().map(MemberName::as_str), uid, why, "refused");
+    error
+}
+
 impl VCluster {
     /// Looks up a cluster that the caller owns. Root may access all.
     async fn owned_cluster(
@@ -55,9 +65,10 @@ impl VCluster {
     ) -> Result<Handle, Error> {
         let (cluster, uid) = (self.service.cluster(name)?, uid(bus, header).await?);
         if uid == 0 || uid == cluster.record().owner {
+            tracing::info!(call = header.member().map(MemberName::as_str), cluster = name, uid, "allowed");
             return Ok(cluster);
         }
-        Err(Error::NotAuthorized(format!("{name} belongs to another user")))
+        Err(refuse(header, uid, Error::NotAuthorized(format!("{name} belongs to another user"))))
     }
 }
 
@@ -73,12 +84,13 @@ impl VCluster {
         #[zbus(connection)] bus: &Connection,
         #[zbus(header)] header: Header<'_>,
     ) -> Result<String, Error> {
-        let (request, uid) = (self::request(request)?, uid(bus, &header).await?);
+        let uid = uid(bus, &header).await?;
+        let request = self::request(request).map_err(|error| refuse(&header, uid, error))?;
         if request.slurm {
             // A Slurm node holds the munge key.
-            let user = User::from_name(&self.service.own.config.slurm.user).ok().flatten();
-            if uid != 0 && user.is_none_or(|user| user.uid.as_raw() != uid) {
-                return Err(Error::NotAuthorized("only SlurmUser may start nodes for Slurm".to_owned()));
+            if uid != 0 && uid_of(&self.service.own.config.slurm.user) != Some(uid) {
+                let error = Error::NotAuthorized("only SlurmUser may start nodes for Slurm".to_owned());
+                return Err(refuse(&header, uid, error));
             }
         } else {
             self.auth.allow(bus, &header, Action::Other(NAME, "trimtab-vc")).await?;
@@ -87,7 +99,7 @@ impl VCluster {
             self.auth.allow(bus, &header, Action::Other(URGENT, "trimtab-urgent")).await?;
         }
         let caller = header.sender().map(ToString::to_string).unwrap_or_default();
-        Ok(self.service.start(request, uid, caller).await?)
+        self.service.start(request, uid, caller).await.map_err(|error| refuse(&header, uid, error))
     }
 
     /// Return the placement for a request as JSON: [[host, count], ...]. Nothing is started.
@@ -100,17 +112,28 @@ impl VCluster {
     /// Return a cluster as JSON once its revision differs from seen, or after 10 s.
     /// Errors: NotFound.
     #[zbus(out_args("record"))]
-    async fn watch(&self, name: &str, seen: u64) -> Result<String, Error> {
-        let cluster = self.service.cluster(name)?;
+    async fn watch(
+        &self,
+        name: &str,
+        seen: u64,
+        #[zbus(connection)] bus: &Connection,
+        #[zbus(header)] header: Header<'_>,
+    ) -> Result<String, Error> {
+        let (cluster, uid) = (self.service.cluster(name)?, uid(bus, &header).await?);
         // On timeout, return the unchanged record.
         drop(tokio::time::timeout(WATCH_TIMEOUT, cluster.changed(seen)).await);
-        json(&cluster.record())
+        json(&cluster.record().seen_by(uid))
     }
 
     /// List the existing clusters that were started from this host or are coordinated by it, as JSON.
     #[zbus(out_args("records"))]
-    fn list(&self) -> Result<String, Error> {
-        json(&self.service.list())
+    async fn list(
+        &self,
+        #[zbus(connection)] bus: &Connection,
+        #[zbus(header)] header: Header<'_>,
+    ) -> Result<String, Error> {
+        let uid = uid(bus, &header).await?;
+        json(&self.service.list().into_iter().map(|record| record.seen_by(uid)).collect::<Vec<Record>>())
     }
 
     /// Shut down one of the caller's clusters. Returns at once; Watch tells when it is gone.
@@ -127,7 +150,7 @@ impl VCluster {
     }
 
     /// Stop one of the caller's clusters and save it to files. Returns at once; Watch reports the stage parked, or ready with a failure.
-    /// Errors: InvalidArgs (it cannot be parked), NotFound, Failed, NotAuthorized.
+    /// Errors: InvalidArgs (it cannot be parked), NotFound, Conflict (over the quota), Failed, NotAuthorized.
     async fn park(
         &self,
         name: &str,
@@ -135,7 +158,13 @@ impl VCluster {
         #[zbus(header)] header: Header<'_>,
     ) -> Result<(), Error> {
         let cluster = self.owned_cluster(name, bus, &header).await?;
-        Ok(self.service.call(&cluster, Call::Park).await?)
+        let uid = uid(bus, &header).await?;
+        // An admin who needs the room is not held to the user's quota.
+        let parked = match uid {
+            0 => self.service.call(&cluster, Call::Park).await,
+            _ => self.service.park(&cluster).await,
+        };
+        parked.map_err(|error| refuse(&header, uid, error))
     }
 
     /// Let a parked cluster go on. Returns at once; Watch reports the stage ready, or a failure.

@@ -2,6 +2,7 @@
 //!
 //! What to do is decided in `lifecycle`. This module waits, sends the orders and writes the files.
 
+mod claims;
 mod coordinator;
 mod dbus;
 mod handover;
@@ -29,11 +30,11 @@ use crate::machine::Machine;
 use crate::order::{Answer, Call, CoordinatorOrder, Order, Piece};
 use crate::peers::{Peers, Trimtabd};
 use crate::record::{Record, Request, Stage};
+use crate::usage::Usage;
 use coordinator::Coordinator;
 use futures_util::future::join_all;
 use hosts::Hosts;
 use persist::Saved;
-use registry::Registry;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use survey::Survey;
@@ -65,9 +66,8 @@ impl Service {
         host.adopt();
         machine.spawn(host.clone().maintain());
         let (hosts, saved) = (Hosts { own: host, peers: peers.clone() }, Saved(machine.clone()));
-        let own =
-            Coordinator { config, machine: machine.clone(), hosts, clusters: Registry::default(), saved };
-        let own = Arc::new(own);
+        let (clusters, claims) = Default::default();
+        let own = Arc::new(Coordinator { config, machine: machine.clone(), hosts, clusters, claims, saved });
         for cluster in own.saved.load() {
             if own.clusters.get(&cluster.record().name).is_err() {
                 task::spawn(&own, cluster);
@@ -89,12 +89,22 @@ impl Service {
         let (own, Machine { images, system, .. }) = (&self.own, &*self.own.machine);
         admission::check(&request)?;
         let (tag, image) = images.find(&request.image)?;
-        let key = system.generate_key().await?;
-        // The runtime has one thread and nothing below awaits, so no other request can take the name or the quota.
+        if !own.config.slurm.slurmctld.is_empty() {
+            admission::check_slurm_names(&request, &images.names()?)?;
+        }
         let application =
             Application { request: &request, owner, image: &tag, host: own.name(), nonce: system.random()? };
-        let record = own.clusters.read(|others| application.admit(&own.config, others, own.now()))?;
+        let admit = || own.clusters.read(|others| application.admit(&own.config, others, own.now()));
+        // A request that is refused here costs neither orders nor a key.
+        admit()?;
+        let _claim = own
+            .claim(owner, if request.slurm { Usage::default() } else { Usage::of(&request, false) })
+            .await?;
+        let key = system.generate_key().await?;
+        // The runtime has one thread and nothing below awaits, so no other request can take the name.
+        let record = admit()?;
         let name = record.name.clone();
+        tracing::info!(cluster = name, uid = owner, nodes = request.nodes, shape = %request.shape, "starts");
         let mut cluster = Cluster::new(admission::id(&name, system.random()?), request, record, image, key);
         cluster.caller = Some(caller);
         task::spawn(own, cluster);
@@ -131,6 +141,16 @@ impl Service {
     /// The coordinator refuses, or does not answer.
     pub async fn call(&self, handle: &Handle, call: Call) -> Result<()> {
         self.own.call(handle, call).await
+    }
+
+    /// Parks a cluster, as its user asks.
+    ///
+    /// # Errors
+    /// Its saved memory would exceed her quota; or as [`Self::call`].
+    pub async fn park(&self, handle: &Handle) -> Result<()> {
+        let (owner, more) = handle.read(|cluster| (cluster.record().owner, cluster.usage_by_parking()));
+        let _claim = self.own.claim(owner, more).await?;
+        self.call(handle, Call::Park).await
     }
 
     /// Makes `caller` the client that follows the cluster's job.

@@ -6,12 +6,18 @@ use super::coordinator::Coordinator;
 use super::monitor::Monitor;
 use super::registry::Handle;
 use super::{handover, start};
-use crate::lifecycle::cluster::Cluster;
+use crate::error::Error;
+use crate::lifecycle::cluster::{Cluster, RECORD_RETENTION};
 use crate::lifecycle::intent::Cause;
 use crate::record::Stage;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
+
+/// The records of one user's ended clusters that are kept for days.
+const MAX_RECORDS: usize = 100;
+/// How long the search for room may take, for which hosts are woken, guests moved and clusters parked.
+const PLACING_MINUTES: u64 = 60;
 
 /// Registers a cluster and starts its task.
 pub(super) fn spawn(own: &Arc<Coordinator>, cluster: Cluster) {
@@ -32,8 +38,12 @@ async fn manage(own: Arc<Coordinator>, handle: Handle) {
             break cause;
         }
     };
-    tracing::info!(cluster = handle.name(), why = cause.to_string(), "ends");
-    let retention = handle.change(|cluster| cluster.begin_ending(&cause));
+    let owner = handle.read(|cluster| cluster.record().owner);
+    tracing::info!(cluster = handle.name(), uid = owner, why = cause.to_string(), "ends");
+    let mut retention = handle.change(|cluster| cluster.begin_ending(&cause));
+    if own.clusters.filter(|it| it.is(Stage::Gone) && it.record().owner == owner).len() >= MAX_RECORDS {
+        retention = RECORD_RETENTION;
+    }
     if own.coordinates(&handle) {
         wait_for_fetch(&own, &handle).await;
         tear_down(&own, &handle).await;
@@ -49,7 +59,10 @@ async fn coordinate(own: &Coordinator, handle: &Handle) -> Option<Cause> {
     let run = async {
         // An adopted cluster is already up.
         if handle.read(|cluster| cluster.record().stage < Stage::Ready) {
-            start::bring_up(own, handle).await?;
+            let late = |_| Error::Stalled { stage: handle.record().to_string(), minutes: PLACING_MINUTES };
+            timeout(Duration::from_secs(60 * PLACING_MINUTES), start::bring_up(own, handle))
+                .await
+                .map_err(late)??;
         }
         Monitor::new(own, handle).run().await
     };

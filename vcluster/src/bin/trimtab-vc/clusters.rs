@@ -5,6 +5,7 @@ use crate::client::{Client, parked_text, time_left};
 use crate::job;
 use crate::output::{Failure, Output};
 use crate::ssh::{AS_ROOT, Ssh, quoted};
+use nix::unistd::User;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io::IsTerminal as _;
@@ -44,6 +45,10 @@ fn nodes(record: &Record) -> String {
     record.nodes.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
+fn user_name(uid: u32) -> String {
+    User::from_uid(uid.into()).ok().flatten().map_or_else(|| uid.to_string(), |user| user.name)
+}
+
 pub(crate) async fn list(bus: &Bus, output: &Output) -> Result<u8, Failure> {
     let all = Client::connect(bus).await?.list().await?;
     let row = |record: &Record| {
@@ -58,6 +63,7 @@ pub(crate) async fn list(bus: &Bus, output: &Output) -> Result<u8, Failure> {
         let hosts: Vec<String> = counts.iter().map(|(host, count)| format!("{host}:{count}")).collect();
         [
             name.clone(),
+            user_name(record.owner),
             nodes.len().to_string(),
             shape.to_string(),
             image.clone(),
@@ -66,7 +72,7 @@ pub(crate) async fn list(bus: &Bus, output: &Output) -> Result<u8, Failure> {
             hosts.join(" "),
         ]
     };
-    let head = ["NAME", "NODES", "EACH", "IMAGE", "STATE", "STAYS", "HOSTS"].map(str::to_owned);
+    let head = ["NAME", "OWNER", "NODES", "EACH", "IMAGE", "STATE", "STAYS", "HOSTS"].map(str::to_owned);
     output.print(&all, || table(std::iter::once(head).chain(all.iter().map(row))))?;
     Ok(0)
 }

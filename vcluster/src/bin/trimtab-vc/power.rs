@@ -129,10 +129,15 @@ async fn group_by_job(names: &[String]) -> Vec<Vec<String>> {
     jobs
 }
 
+/// A user's cluster may have got the name of a node before Slurm was set up. Slurm is then told that the node cannot start.
+fn is_live_node(record: &Record) -> bool {
+    record.slurm && record.stage < Stage::Ending
+}
+
 /// Starts a job's missing nodes if there is room for all, and returns their names once they have addresses.
 async fn place(client: &Client, names: &[String]) -> Result<Vec<String>, Failure> {
     let exist: Vec<String> =
-        client.list().await?.into_iter().filter(|it| it.stage < Stage::Ending).map(|it| it.name).collect();
+        client.list().await?.into_iter().filter(is_live_node).map(|it| it.name).collect();
     let mut kinds: BTreeMap<String, Vec<Request>> = BTreeMap::new();
     // Slurm repeats the call after a restart; the first call still takes care of the nodes it started.
     let wanted = |node: &Node| names.contains(&node.name) && !exist.contains(&node.name);
@@ -157,7 +162,7 @@ async fn place(client: &Client, names: &[String]) -> Result<Vec<String>, Failure
 async fn start(client: &Client, request: &Request) -> Result<Option<String>, Failure> {
     let name = request.name.clone().unwrap_or_default();
     let started = client.start(request).await;
-    if started.is_err() && client.status(&name).await.is_ok_and(|record| record.stage < Stage::Ending) {
+    if started.is_err() && client.status(&name).await.is_ok_and(|record| is_live_node(&record)) {
         return Ok(None);
     }
     started?;
@@ -172,6 +177,9 @@ async fn suspend(bus: &Bus, output: &Output, list: &str, failed: bool) -> Result
     let client = &Client::connect(bus).await?;
     let names = own_nodes(list).await?;
     join_all(names.iter().map(|name| async move {
+        if client.status(name).await.is_ok_and(|record| !record.slurm) {
+            return;
+        }
         // The guest may already be gone.
         if let Err(why) = client.end(output, name).await {
             eprintln!("trimtab-vc: {name}: {}", why.text());

@@ -40,9 +40,14 @@ pub fn images() -> Result<PathBuf> {
     Ok(store)
 }
 
-/// Default configuration keys.
-const CONFIG: [(&str, &str); 4] =
-    [("bridge", "'br0'"), ("addresses", "'10.77.0.100/24'"), ("vcpus_per_cpu", "8.0"), ("grace_s", "2")];
+/// Default configuration keys. An emulated CPU has no side channels to guard against.
+const CONFIG: [(&str, &str); 5] = [
+    ("bridge", "'br0'"),
+    ("addresses", "'10.77.0.100/24'"),
+    ("vcpus_per_cpu", "8.0"),
+    ("grace_s", "2"),
+    ("mitigations", "false"),
+];
 
 /// A running trimtab-vcd.
 #[derive(Debug)]

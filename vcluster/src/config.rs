@@ -25,6 +25,10 @@ pub struct Config {
     pub gateway: String,
     /// The nodes' DNS servers.
     pub dns: Vec<Ipv4Addr>,
+    /// Whether clusters are kept apart on the network.
+    pub isolate: bool,
+    /// The addresses and subnets that isolated nodes reach besides their cluster, the hosts, the gateway and the DNS servers.
+    pub reach: Vec<String>,
     /// Hosts that split the address range; empty if this host owns all of it.
     pub hosts: Vec<String>,
     /// Directories that exist on every host and are mounted in the nodes.
@@ -33,6 +37,8 @@ pub struct Config {
     pub shared_locks: bool,
     /// KVM or emulation.
     pub accel: Accel,
+    /// Whether the nodes' kernels guard against the CPU's side channels.
+    pub mitigations: bool,
     /// Overcommit ratio: vCPUs per host CPU.
     pub vcpus_per_cpu: f64,
     /// Count SMT threads rather than cores as host CPUs.
@@ -151,10 +157,13 @@ impl Default for Config {
             count: 100,
             gateway: String::new(),
             dns: Vec::new(),
+            isolate: true,
+            reach: Vec::new(),
             hosts: Vec::new(),
             shared: Vec::new(),
             shared_locks: false,
             accel: Accel::Auto,
+            mitigations: true,
             vcpus_per_cpu: 1.0,
             threads: false,
             boot_s: 180,

@@ -1,8 +1,9 @@
-//! The nodes' gateway, DNS servers and MPI network. IPv4 only.
+//! The nodes' gateway, DNS servers and MPI network, and what they may reach. IPv4 only.
 
 use crate::address::Range;
 use crate::config::Config;
 use crate::error::{Error, Result};
+use ipnet::{Ipv4Net, Ipv4Subnets};
 use std::net::Ipv4Addr;
 
 const UNREACHABLE: &str = "nodes cannot reach it: use an address in their subnet, or one behind `gateway`";
@@ -16,6 +17,8 @@ pub struct Network {
     pub dns: Vec<Ipv4Addr>,
     /// The MPI network's bridge and range, and the first address of the primary range. A node has the same offset in both ranges.
     mpi: Option<(String, Range, Ipv4Addr)>,
+    /// What the admin lets all nodes reach. It has no node's address.
+    listed: Vec<Ipv4Net>,
 }
 
 impl Network {
@@ -47,7 +50,13 @@ impl Network {
                 Some((bridge.to_owned(), range, all.first))
             }
         };
-        let network = Self { gateway, dns: config.dns.clone(), mpi };
+        let servers = gateway.iter().chain(&config.dns).map(|address| Ok(Ipv4Net::from(*address)));
+        let mut listed =
+            config.reach.iter().map(|text| subnet(text)).chain(servers).collect::<Result<Vec<_>>>()?;
+        for nodes in mpi.iter().map(|(_, range, _)| *range).chain([all]) {
+            listed = listed.into_iter().flat_map(|net| without(net, nodes)).collect();
+        }
+        let network = Self { gateway, dns: config.dns.clone(), mpi, listed };
         network.check_slurmctld(&config.slurm.slurmctld, all)?;
         Ok(network)
     }
@@ -68,12 +77,40 @@ impl Network {
         }
     }
 
+    /// What the nodes at these addresses may reach, as few subnets: each other, `hosts`, and what the admin lists.
+    pub fn reach(&self, nodes: &[Ipv4Addr], hosts: &[Ipv4Addr]) -> Vec<Ipv4Net> {
+        let second = nodes.iter().filter_map(|node| Some(self.mpi_interface(*node)?.1));
+        let addresses = nodes.iter().chain(hosts).copied().chain(second).map(Ipv4Net::from);
+        Ipv4Net::aggregate(&addresses.chain(self.listed.iter().copied()).collect())
+    }
+
     /// Bridge, address and prefix length of the MPI interface of the node with this primary address.
     pub fn mpi_interface(&self, address: Ipv4Addr) -> Option<(&str, Ipv4Addr, u8)> {
         let (bridge, range, first) = self.mpi.as_ref()?;
         let place = address.to_bits().wrapping_sub(first.to_bits());
         Some((bridge, Ipv4Addr::from_bits(range.first.to_bits().wrapping_add(place)), range.prefix))
     }
+}
+
+fn subnet(text: &str) -> Result<Ipv4Net> {
+    let net = text.parse().or_else(|_| text.parse::<Ipv4Addr>().map(Ipv4Net::from)).ok();
+    // 10.1.2.3/8 is more likely a mistake than 16 million addresses.
+    let net = net.filter(|net| *net == net.trunc());
+    net.ok_or_else(|| {
+        Error::key("reach", format!("{text} is not an IPv4 address, or a subnet such as 10.1.0.0/16"))
+    })
+}
+
+/// The parts of a subnet below and above a range.
+fn without(net: Ipv4Net, range: Range) -> impl Iterator<Item = Ipv4Net> {
+    // A range has neither the first nor the last address of its own subnet.
+    let [below, above] =
+        [range.first.to_bits() - 1, range.first.to_bits() + range.count].map(Ipv4Addr::from_bits);
+    Ipv4Subnets::new(net.network(), net.broadcast().min(below), 0).chain(Ipv4Subnets::new(
+        net.network().max(above),
+        net.broadcast(),
+        0,
+    ))
 }
 
 fn is_reachable(address: Ipv4Addr, subnet: Range, gateway: Option<Ipv4Addr>) -> bool {
@@ -119,10 +156,39 @@ mod tests {
     }
 
     #[test]
+    fn nothing_that_the_admin_lists_opens_another_cluster() {
+        let reaches = |text: &str, others: &str| {
+            let network =
+                network(&format!("{text}\n[mpi]\nbridge = 'ib0'\naddresses = '10.1.0.10/16'")).unwrap();
+            let nodes = [104, 105, 150].map(|last| Ipv4Addr::new(10, 77, 0, last));
+            let reach = network.reach(&nodes, &[Ipv4Addr::new(10, 77, 0, 2)]);
+            let is_in =
+                |text: &&str| reach.iter().any(|net| net.contains(&text.parse::<Ipv4Addr>().unwrap()));
+            others.split(' ').filter(is_in).collect::<Vec<_>>().join(" ")
+        };
+        let own = "10.77.0.104 10.77.0.105 10.77.0.150 10.1.0.14 10.1.0.60 10.77.0.2";
+        let foreign = "10.77.0.100 10.77.0.103 10.77.0.106 10.77.0.199 10.1.0.10 10.1.0.109";
+        let rest = "0.0.0.1 10.77.0.1 10.77.0.99 10.77.0.200 10.1.0.110 10.9.9.9 255.255.255.255";
+        let all = format!("{own} {foreign} {rest}");
+        assert_eq!(reaches("", &all), own);
+        assert_eq!(
+            reaches("gateway = '10.77.0.1'\ndns = ['10.9.9.9']", &all),
+            format!("{own} 10.77.0.1 10.9.9.9")
+        );
+        assert_eq!(
+            reaches("reach = ['10.77.0.0/24']", &all),
+            format!("{own} 10.77.0.1 10.77.0.99 10.77.0.200")
+        );
+        assert_eq!(reaches("reach = ['0.0.0.0/0']", &all), format!("{own} {rest}"));
+    }
+
+    #[test]
     fn unusable_settings_are_rejected_by_key() {
         for (text, key) in [
             ("gateway = '10.77.0.150'", "gateway"),
             ("dns = ['10.1.1.1']", "dns"),
+            ("reach = ['storage']", "reach"),
+            ("reach = ['10.1.2.3/8']", "reach"),
             ("gateway = '10.77.0.1'\ndns = ['127.0.0.53']", "dns"),
             ("[mpi]\nbridge = 'ib0'\naddresses = '10.77.1.1/16'", "mpi.addresses"),
         ] {

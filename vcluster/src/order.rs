@@ -14,6 +14,7 @@ use crate::image::Image;
 use crate::is_default;
 use crate::place::{Parkable, Room};
 use crate::record::{NodeState, Record, Shape};
+use crate::transfer::Ticket;
 use crate::usage::Usage;
 use serde::{Deserialize, Serialize};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -24,6 +25,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 pub enum Order {
     /// Report the capacity for nodes. Older versions refuse this order.
     Room,
+    /// Report how nodes and other hosts reach this one. Older versions refuse this order.
+    Contact,
     /// Reserve room and addresses, and fetch the image.
     Prepare(Allocation),
     /// Start the nodes as soon as the image is there.
@@ -166,6 +169,15 @@ pub enum HostState {
     Stopping,
 }
 
+/// How nodes and other hosts reach a host.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Contact {
+    /// The address from which it talks to nodes; `None` if it has no route to them.
+    pub address: Option<Ipv4Addr>,
+    /// What opens its port for images.
+    pub ticket: Ticket,
+}
+
 /// The size limit of `org.trimtab1.Orders` for an order or an answer.
 const MAX_MESSAGE_BYTES: usize = 15 << 10;
 /// The most nodes whose addresses or states fit into one answer.
@@ -192,6 +204,12 @@ impl HostsFile {
         let bits = addresses.iter().map(|address| address.to_bits());
         let deltas = bits.scan(0, |last, next| Some(next.wrapping_sub(std::mem::replace(last, next))));
         Self::Packed { cluster: cluster.to_owned(), deltas: deltas.collect() }
+    }
+
+    /// The nodes' addresses.
+    pub fn addresses(&self) -> Vec<Ipv4Addr> {
+        let address = |line: &str| line.split(' ').next()?.parse::<Ipv4Addr>().ok();
+        self.text().lines().filter_map(address).filter(|address| !address.is_loopback()).collect()
     }
 
     /// The contents of the file.
@@ -333,6 +351,9 @@ pub struct BootConfig {
     pub slurm: Option<Slurm>,
     /// The user that logins run as; root if `None`.
     pub user: Option<User>,
+    /// The hosts' addresses on the nodes' network, from which users log in. Empty from older versions, and once all nodes have booted.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub logins: Vec<Ipv4Addr>,
 }
 
 /// An account to create on the nodes, with the same ids as on the host.
@@ -367,6 +388,8 @@ impl std::fmt::Debug for BootConfig {
 pub enum Answer {
     /// The host's capacity for nodes.
     Room(Room),
+    /// How the host is reached.
+    Contact(Contact),
     /// The assigned addresses, in the order of [`Allocation::nodes`].
     Addresses(Vec<Ipv4Addr>),
     /// The allocation's current status.
@@ -416,43 +439,4 @@ pub struct Status {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_thousand_scattered_addresses_fit_into_an_order() {
-        // Descending addresses have the longest deltas.
-        let addresses: Vec<_> = (0..1000).map(|n| Ipv4Addr::from_bits(0x0a4d_ff00 - 2 * n)).collect();
-        let text = hosts_text(addresses.iter().copied().zip((1..).map(|n| format!("run-0123abcd-{n}"))));
-        let boot = |hosts| {
-            let (key, authorized_keys) = ("k".repeat(400), "p".repeat(100));
-            Order::Boot("id".to_owned(), BootConfig { hosts, key, authorized_keys, slurm: None, user: None })
-        };
-        let packed = boot(HostsFile::packed("run-0123abcd", &addresses));
-        assert!(packed.fits() && !boot(HostsFile::Text(text.clone())).fits());
-        let Ok(Order::Boot(_, boot_config)) = Order::parse(&packed.to_json()) else {
-            panic!("not a boot order")
-        };
-        assert_eq!(boot_config.hosts.text(), text);
-    }
-
-    #[test]
-    fn the_largest_answers_fit_and_keep_the_first_failure() {
-        assert!(
-            Answer::Addresses(vec![Ipv4Addr::BROADCAST; MAX_NODES]).into_json().len() <= MAX_MESSAGE_BYTES
-        );
-        let mut nodes = vec![(NodeState::Booting, "\"".repeat(120)); MAX_NODES];
-        nodes[7] = (NodeState::Down, "cannot allocate memory".to_owned());
-        let text =
-            String::from_utf8(Answer::Status(Status { nodes, ..Status::default() }).into_json()).unwrap();
-        assert!(text.len() <= MAX_MESSAGE_BYTES && text.contains("cannot allocate memory"));
-    }
-
-    #[test]
-    fn released_messages_are_understood() {
-        let boot = r#"{"boot":["x",{"hosts":"a b","key":"","authorized_keys":"","slurm":{"slurmctld":"","munge_key":[1]}}]}"#;
-        Order::parse(boot.as_bytes()).unwrap();
-        let text = br#"{"seen":{"image_percent":1,"nodes":[["waits",""],["boots",""]],"fault":null}}"#;
-        assert_eq!(Answer::parse(text).unwrap().into_json(), text);
-    }
-}
+mod tests;

@@ -1,6 +1,7 @@
 //! Reaches other hosts through trimtabd, which holds the cluster key: lists peers, relays orders and reserves room. Without trimtabd,
 //! or outside a cluster, there are no peers and no reservations.
 
+mod contact;
 mod make_room;
 mod trimtabd;
 mod wake;
@@ -28,6 +29,7 @@ const ROOM_TIMEOUT: Duration = Duration::from_millis(700);
 pub struct Peers {
     trimtabd: Box<dyn Trimtabd>,
     directory: Mutex<Directory>,
+    versions: contact::Versions,
 }
 
 #[derive(Debug, Default)]
@@ -41,7 +43,7 @@ struct Directory {
 impl Peers {
     /// The peers that this trimtabd knows.
     pub fn new(trimtabd: Box<dyn Trimtabd>) -> Self {
-        Self { trimtabd, directory: Mutex::default() }
+        Self { trimtabd, directory: Mutex::default(), versions: contact::Versions::default() }
     }
 
     /// Whether this host takes guests; `None` if trimtabd does not say.

@@ -178,6 +178,10 @@ impl Hypervisor for Process {
         self.call(&node.uuid, Call::Create(node.clone())).await
     }
 
+    async fn define_filter(&self, _: &str) -> Result<()> {
+        Ok(())
+    }
+
     async fn destroy(&self, uuid: &str) -> Result<()> {
         self.call(uuid, Call::Destroy).await
     }

@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, poll_fn};
 use rand::RngExt;
 use std::io::{self, ErrorKind};
-use std::net::SocketAddr;
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -17,6 +17,7 @@ use trimtab_vc::error::{Context as _, Error, Result};
 use trimtab_vc::image::{Blob, Digest, Image, Selector, Tag};
 use trimtab_vc::machine::{ConsoleOutput, Cpu, Files, Held, Images, Metadata, System, Write};
 use trimtab_vc::order::{Slurm, User};
+use trimtab_vc::transfer::{Access, Source};
 
 pub(crate) fn text(path: &Path) -> &str {
     path.to_str().expect("paths are text")
@@ -148,7 +149,7 @@ impl Images for Process {
         if has_image { Ok(Box::new(())) } else { Err(Error::MissingBlob("blob".to_owned())) }
     }
 
-    async fn download(&self, _: Blob, _: &[SocketAddr], progress: &(dyn Fn(u64) + Sync)) -> Result<()> {
+    async fn download(&self, _: Blob, _: &[Source], progress: &(dyn Fn(u64) + Sync)) -> Result<()> {
         let time = self.world.lock().some_ms(10..300);
         progress(1 << 19);
         tokio::time::sleep(time).await;
@@ -158,7 +159,7 @@ impl Images for Process {
         Ok(())
     }
 
-    async fn serve(&self, _: u16) {}
+    async fn serve(&self, _: u16, _: Access) {}
 
     fn evict(&self, _: u64) -> Result<()> {
         Ok(())
@@ -188,6 +189,10 @@ impl System for Process {
 
     fn cpu(&self) -> Cpu {
         Cpu::parse("model : 85\nflags : sse")
+    }
+
+    fn address_towards(&self, _: Ipv4Addr) -> Option<Ipv4Addr> {
+        Some(Ipv4Addr::new(10, 77, 0, 1 + self.host as u8))
     }
 
     fn user(&self, _: u32) -> Result<User> {

@@ -66,6 +66,8 @@ impl Builder {
     pub fn vcd(self, nodes: Nodes, config: &str) -> Self {
         let mut builder = Self { vcd: Some((nodes, config.to_owned())), ..self.calm().cluster("") };
         if nodes != Nodes::Guests {
+            // Only libvirt has network filters.
+            builder.vcd = Some((nodes, format!("isolate = false\n{config}")));
             builder.cluster = Some(Start { bus: containers::BUS.to_owned(), ..Start::member("") });
         }
         builder

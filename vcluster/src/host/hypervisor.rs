@@ -20,6 +20,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 pub trait Hypervisor: Send + Sync {
     /// Starts a transient domain.
     async fn create(&self, xml: &str) -> Result<()>;
+    /// Defines a network filter. If it is there already and the same, running domains are not touched.
+    async fn define_filter(&self, xml: &str) -> Result<()>;
     /// Destroys a domain.
     async fn destroy(&self, uuid: &str) -> Result<()>;
     /// Whether a domain's vCPUs are running.
@@ -79,6 +81,10 @@ impl Queued {
         let _turn = self.starts.acquire().await;
         let xml = prepare()?;
         with_timeout(boot.max(CALL_TIMEOUT), self.calls.create(&xml)).await
+    }
+
+    pub(super) async fn define_filter(&self, xml: &str) -> Result<()> {
+        self.short(self.calls.define_filter(xml)).await
     }
 
     /// Destroys a domain. Returns true only if it is known to be gone.

@@ -31,6 +31,8 @@ trait Connect {
     #[zbus(name = "DomainSaveImageGetXMLDesc")]
     fn domain_save_image_get_xml_desc(&self, file: &str, flags: u32) -> zbus::Result<String>;
     fn domain_restore(&self, from: &str, xml: &str, flags: u32) -> zbus::Result<()>;
+    #[zbus(name = "NWFilterDefineXML")]
+    fn nw_filter_define_xml(&self, xml: &str) -> zbus::Result<OwnedObjectPath>;
     fn list_domains(&self, flags: u32) -> zbus::Result<Vec<OwnedObjectPath>>;
     #[zbus(property)]
     fn lib_version(&self) -> zbus::Result<u64>;
@@ -75,6 +77,10 @@ impl LibvirtClient {
 impl Hypervisor for LibvirtClient {
     async fn create(&self, xml: &str) -> Result<()> {
         self.connect().await?.domain_create_xml(xml, 0).await.map(drop).map_err(describe)
+    }
+
+    async fn define_filter(&self, xml: &str) -> Result<()> {
+        self.connect().await?.nw_filter_define_xml(xml).await.map(drop).map_err(describe)
     }
 
     async fn destroy(&self, uuid: &str) -> Result<()> {

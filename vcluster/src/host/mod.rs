@@ -16,20 +16,23 @@ pub use cores::Hardware;
 pub use hypervisor::Hypervisor;
 pub use libvirt::LibvirtClient;
 
+use crate::address::Range;
 use crate::config::Config;
 use crate::error::{Error, Result};
 use crate::image;
 use crate::locked;
 use crate::machine::Machine;
 use crate::network::Network;
-use crate::order::{Allocation, Answer, HostState, Order, Status};
+use crate::order::{Allocation, Answer, Contact, HostState, Order, Status};
 use crate::peers::Peers;
 use crate::place::Room;
 use crate::record::NodeState;
+use crate::transfer::{Access, Ticket};
 use allocations::{Allocations, Entry};
 use cores::Cores;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use hypervisor::Queued;
+use ipnet::Ipv4Net;
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::Ipv4Addr;
@@ -54,7 +57,8 @@ pub struct Host {
     pub name: String,
     config: Config,
     network: Network,
-    prefix: u8,
+    range: Range,
+    ticket: Ticket,
     machine: Arc<Machine>,
     peers: Arc<Peers>,
     state: Mutex<HostState>,
@@ -71,6 +75,8 @@ struct Task {
     done: JoinHandle<()>,
     /// The names of the boot files, once they are written.
     files: Vec<&'static str>,
+    /// What its nodes may reach, known from then on too.
+    reach: Vec<Ipv4Net>,
     /// Those that follow the consoles, by node index.
     consoles: BTreeMap<usize, run::Listener>,
 }
@@ -109,7 +115,8 @@ impl Host {
             allocations: Mutex::new(Allocations::new(range, limit, 2 * config.park.limit_s())),
             cores: Mutex::new(cores),
             network,
-            prefix: range.prefix,
+            range,
+            ticket: Ticket::draw(|| machine.system.random())?,
             libvirt: Queued::new(libvirt),
             tasks: Mutex::default(),
             state: Mutex::default(),
@@ -129,6 +136,11 @@ impl Host {
         Room { host: self.name.clone(), free: allocations.free(), total: allocations.limit }
     }
 
+    /// How nodes and other hosts reach this one.
+    pub(crate) fn contact(&self) -> Contact {
+        Contact { address: self.machine.system.address_towards(self.range.first), ticket: self.ticket }
+    }
+
     /// Whether this host takes nodes.
     pub fn state(&self) -> HostState {
         *locked(&self.state)
@@ -139,6 +151,7 @@ impl Host {
     pub async fn execute(self: &Arc<Self>, order: Order) -> Answer {
         match order {
             Order::Room => Answer::Room(self.room()),
+            Order::Contact => Answer::Contact(self.contact()),
             Order::Prepare(allocation) => match self.prepare(allocation).await {
                 Ok(addresses) => Answer::Addresses(addresses),
                 Err(error) => Answer::Refused(error.to_string()),
@@ -172,7 +185,7 @@ impl Host {
         let start = || {
             let wake = Arc::new(Notify::new());
             let done = self.machine.spawn(self.clone().run_allocation(cluster.to_owned(), wake.clone()));
-            Task { wake, done, files: Vec::new(), consoles: BTreeMap::new() }
+            Task { wake, done, files: Vec::new(), reach: Vec::new(), consoles: BTreeMap::new() }
         };
         locked(&self.tasks).entry(cluster.to_owned()).or_insert_with(start).wake.notify_one();
     }
@@ -294,7 +307,10 @@ impl Host {
 
     /// Runs forever: serves images, tears down expired allocations, and cleans up after earlier runs of the service.
     pub async fn maintain(self: Arc<Self>) {
-        self.machine.images.serve(self.config.port).await;
+        let peers = self.peers.clone();
+        let is_older_peer = move |address| Box::pin(peers.clone().is_older(address)) as BoxFuture<'_, bool>;
+        let access = Access { ticket: self.ticket, is_older_peer: Box::new(is_older_peer) };
+        self.machine.images.serve(self.config.port, access).await;
         for second in 0_u64.. {
             self.update_state().await;
             let late = locked(&self.allocations).expired(self.now_ms());

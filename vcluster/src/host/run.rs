@@ -10,6 +10,8 @@ use crate::order::{Allocation, BootConfig, Goal};
 use crate::record::NodeState;
 use futures_util::StreamExt as _;
 use futures_util::future::{join, join_all};
+use ipnet::Ipv4Net;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
@@ -52,7 +54,7 @@ impl Host {
                 let fetched = tokio::select! {
                     biased;
                     () = ending => return,
-                    fetched = self.fetch_image(&entry.allocation) => fetched,
+                    fetched = self.provide(&entry.allocation) => fetched,
                 };
                 match fetched {
                     Ok(held) => image = Some(held),
@@ -144,6 +146,34 @@ impl Host {
         }
     }
 
+    /// Provides what nodes need before they can start, arrive or be restored here. libvirt runs none whose filter it cannot apply.
+    async fn provide(&self, allocation: &Allocation) -> Result<Vec<Held>> {
+        if self.config.isolate {
+            let failed = |why| Error::key("isolate", format!("libvirt takes no network filter: {why}"));
+            self.libvirt.define_filter(xml::FILTER).await.map_err(failed)?;
+        }
+        self.fetch_image(allocation).await
+    }
+
+    /// What the nodes of a cluster may reach. Slurm's nodes are the site's own, and no user is root there, so they reach all that will
+    /// talk to them.
+    fn reach(&self, allocation: &Allocation, boot_config: &BootConfig) -> Vec<Ipv4Net> {
+        if allocation.slurm_s.is_some() {
+            return vec![Ipv4Net::default()];
+        }
+        let nodes = boot_config.hosts.addresses();
+        let mut hosts = boot_config.logins.clone();
+        if hosts.is_empty() {
+            // An older coordinator, which is among the sources.
+            hosts.extend(allocation.sources.iter().filter_map(|source| match source.ip() {
+                IpAddr::V4(address) => Some(address),
+                IpAddr::V6(_) => None,
+            }));
+        }
+        hosts.extend(self.contact().address);
+        self.network.reach(&nodes, &hosts)
+    }
+
     /// Downloads missing image files and verifies all of them. The returned handles protect them from removal.
     async fn fetch_image(&self, allocation: &Allocation) -> Result<Vec<Held>> {
         let mut held = Vec::new();
@@ -160,7 +190,15 @@ impl Host {
                     tracing::info!(cluster = allocation.cluster, %why, "fetches a file of its image");
                     // Report 100 % only after verification.
                     let almost = |have: u64| progress((received + have).min(total - 1));
-                    self.machine.images.download(blob, &allocation.sources, &almost).await?;
+                    let mut sources = self.peers.with_tickets(&allocation.sources).await;
+                    if let Err(why) = self.machine.images.download(blob, &sources, &almost).await {
+                        // A source may have been silent, or have restarted with a new ticket.
+                        let now = self.peers.with_tickets(&allocation.sources).await;
+                        if std::mem::replace(&mut sources, now) == sources {
+                            return Err(why);
+                        }
+                        self.machine.images.download(blob, &sources, &almost).await?;
+                    }
                     self.machine.images.hold(blob).await?
                 }
             };
@@ -193,6 +231,7 @@ impl Host {
         });
         if let Some(task) = locked(&self.tasks).get_mut(cluster) {
             task.files = files.into_iter().map(|(name, _)| name).collect();
+            task.reach = self.reach(&entry.allocation, boot_config);
         }
         self.wake(cluster);
     }
@@ -217,14 +256,16 @@ impl Host {
         locked(&self.allocations).update(cluster, |entry| {
             entry.numa.extend(numa.as_ref().map(|numa| (uuid.clone(), numa.id)));
         });
-        let files = locked(&self.tasks).get(cluster).map(|task| task.files.clone()).unwrap_or_default();
+        let task = locked(&self.tasks).get(cluster).map(|task| (task.files.clone(), task.reach.clone()));
+        let (files, reach) = task.unwrap_or_default();
         let node = xml::Node {
             cluster,
             name: &nodes[index],
             uuid,
             shape: *shape,
-            address: (entry.addresses[index], self.prefix),
+            address: (entry.addresses[index], self.range.prefix),
             network: &self.network,
+            reach: self.config.isolate.then_some(&reach),
             numa,
             config: &self.config,
             files: &files,

@@ -8,12 +8,15 @@ use crate::machine::Images;
 use crate::network::Network;
 use crate::order::Leave;
 use crate::record::Shape;
+use ipnet::Ipv4Net;
 use std::ffi::OsStr;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 /// XML namespace of the metadata that marks a domain as one of our nodes.
 pub(super) const NAMESPACE: &str = trimtab_client::metadata::NODE_NAMESPACE;
+/// The network filter that isolated nodes refer to.
+pub(super) const FILTER: &str = include_str!("filter.xml");
 
 /// Everything that a node's XML depends on.
 #[derive(Clone, Debug)]
@@ -32,6 +35,8 @@ pub(super) struct Node<'a> {
     pub config: &'a Config,
     /// Gateway, DNS and MPI network.
     pub network: &'a Network,
+    /// What it may reach; `None` if it is not isolated.
+    pub reach: Option<&'a [Ipv4Net]>,
     /// The host NUMA node to confine it to, if any.
     pub numa: Option<NumaNode>,
     /// Names of the boot files in `dir`.
@@ -53,8 +58,10 @@ pub(super) fn domain(node: &Node<'_>, image: &Image, images: &dyn Images) -> Str
         let memory = format!("<numatune><memory mode='preferred' nodeset='{id}'/></numatune>");
         (format!(" placement='static' cpuset='{cpus}'"), memory)
     });
-    let mpi_interface =
-        node.network.mpi_interface(node.address.0).map(|(bridge, address, _)| interface(bridge, address));
+    let mpi_interface = node
+        .network
+        .mpi_interface(node.address.0)
+        .map(|(bridge, address, _)| interface(bridge, address, node.reach));
     let locks = if node.config.shared_locks { "<binary><lock posix='on' flock='on'/></binary>" } else { "" };
     let mut shared = String::new();
     for (at, directory) in node.shared.iter().enumerate() {
@@ -78,7 +85,7 @@ pub(super) fn domain(node: &Node<'_>, image: &Image, images: &dyn Images) -> Str
          <sysinfo type='fwcfg'><entry name='opt/trimtab/name'>{name}</entry>\
          <entry name='opt/trimtab/address'>{address}/{prefix}</entry>{fw_cfg_entries}</sysinfo>\
          <os><type arch='x86_64' machine='pc'>hvm</type><kernel>{kernel}</kernel><initrd>{initrd}</initrd>\
-         <cmdline>console=ttyS0 quiet loglevel=4 panic=1 mitigations=off no_timer_check net.ifnames=0</cmdline></os>\
+         <cmdline>console=ttyS0 quiet loglevel=4 panic=1{mitigations} no_timer_check net.ifnames=0</cmdline></os>\
          <features><acpi/><apic/></features>{cpu}<topology sockets='1' dies='1' cores='{vcpus}' threads='1'/></cpu><clock offset='utc'/>\
          <on_poweroff>destroy</on_poweroff><on_reboot>restart</on_reboot><on_crash>destroy</on_crash>\
          <devices><disk type='file' device='disk'><driver name='qemu' type='raw'/>\
@@ -93,7 +100,8 @@ pub(super) fn domain(node: &Node<'_>, image: &Image, images: &dyn Images) -> Str
         initrd = blob(&image.initrd),
         root = blob(&image.root),
         fw_cfg_entries = fw_cfg_entries(node),
-        interface = interface(&config.bridge, *address),
+        interface = interface(&config.bridge, *address, node.reach),
+        mitigations = if config.mitigations { "" } else { " mitigations=off" },
         mpi_interface = mpi_interface.unwrap_or_default(),
     )
 }
@@ -139,10 +147,23 @@ fn fw_cfg_entries(node: &Node<'_>) -> String {
 }
 
 /// A bridged virtio interface.
-fn interface(bridge: &str, address: Ipv4Addr) -> String {
+fn interface(bridge: &str, address: Ipv4Addr, reach: Option<&[Ipv4Net]>) -> String {
     let (mac, bridge) = (mac(address), escape(bridge));
+    let subnet = |net: &Ipv4Net| {
+        format!(
+            "<parameter name='NET' value='{}'/><parameter name='PREFIX' value='{}'/>",
+            net.addr(),
+            net.prefix_len()
+        )
+    };
+    let filter = reach.map_or_else(String::new, |reach| {
+        let subnets: String = reach.iter().map(subnet).collect();
+        format!(
+            "<filterref filter='trimtab-node-1'><parameter name='IP' value='{address}'/>{subnets}</filterref>"
+        )
+    });
     format!(
-        "<interface type='bridge'><mac address='{mac}'/><source bridge='{bridge}'/><model type='virtio'/></interface>"
+        "<interface type='bridge'><mac address='{mac}'/><source bridge='{bridge}'/><model type='virtio'/>{filter}</interface>"
     )
 }
 

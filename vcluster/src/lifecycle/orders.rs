@@ -37,13 +37,18 @@ pub(crate) fn allocation(
 }
 
 /// The boot order. The hosts file is packed only if necessary, since older hosts cannot unpack it.
-pub(crate) fn boot(cluster: &Cluster, slurm: Option<Slurm>, user: Option<User>) -> Order {
+pub(crate) fn boot(
+    cluster: &Cluster,
+    slurm: Option<Slurm>,
+    user: Option<User>,
+    logins: Vec<Ipv4Addr>,
+) -> Order {
     let record = cluster.record();
     let addresses: &Vec<Ipv4Addr> = &record.nodes.iter().filter_map(|node| node.address).collect();
     let names = record.nodes.iter().map(|node| node.name.clone());
     let hosts = HostsFile::Text(hosts_text(addresses.iter().copied().zip(names)));
     let (key, authorized_keys) = cluster.key.clone();
-    let mut boot_config = BootConfig { hosts, key, authorized_keys, slurm, user };
+    let mut boot_config = BootConfig { hosts, key, authorized_keys, slurm, user, logins };
     if !record.slurm && !Order::Boot(cluster.id.clone(), boot_config.clone()).fits() {
         boot_config.hosts = HostsFile::packed(&record.name, addresses);
     }

@@ -2,9 +2,9 @@
 
 use crate::error::{Context as _, Result};
 use crate::image::{Blob, Image, Selector, Store, Tag};
-use crate::transfer::Transfers;
+use crate::transfer::{Access, Source, Transfers};
 use async_trait::async_trait;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::net::TcpListener;
@@ -24,14 +24,9 @@ pub trait Images: Send + Sync {
     /// See [`Store::hold`].
     async fn hold(&self, blob: Blob) -> Result<Held>;
     /// See [`Transfers::get`].
-    async fn download(
-        &self,
-        blob: Blob,
-        sources: &[SocketAddr],
-        progress: &(dyn Fn(u64) + Sync),
-    ) -> Result<()>;
+    async fn download(&self, blob: Blob, sources: &[Source], progress: &(dyn Fn(u64) + Sync)) -> Result<()>;
     /// Begins to serve blobs to other hosts.
-    async fn serve(&self, port: u16);
+    async fn serve(&self, port: u16, access: Access);
     /// See [`Store::evict`].
     fn evict(&self, limit: u64) -> Result<()>;
 }
@@ -68,18 +63,13 @@ impl Images for Cache {
         Ok(Box::new(file.context("cannot verify the image")??))
     }
 
-    async fn download(
-        &self,
-        blob: Blob,
-        sources: &[SocketAddr],
-        progress: &(dyn Fn(u64) + Sync),
-    ) -> Result<()> {
+    async fn download(&self, blob: Blob, sources: &[Source], progress: &(dyn Fn(u64) + Sync)) -> Result<()> {
         self.transfers.get(&blob, sources, progress).await
     }
 
-    async fn serve(&self, port: u16) {
+    async fn serve(&self, port: u16, access: Access) {
         match TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).await {
-            Ok(listener) => drop(tokio::spawn(self.transfers.clone().serve(listener))),
+            Ok(listener) => drop(tokio::spawn(self.transfers.clone().serve(listener, access))),
             Err(error) => tracing::error!("port {port}: {error}; no other host gets images from here"),
         }
     }

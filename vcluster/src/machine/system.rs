@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, unfold};
 use std::io;
+use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::path::Path;
 use tokio::io::AsyncRead;
 use tokio::net::UnixListener;
@@ -31,6 +32,8 @@ pub trait System: Send + Sync {
     fn random(&self) -> Result<u32>;
     /// The host's CPU.
     fn cpu(&self) -> Cpu;
+    /// The address from which this host would talk to another one; `None` if it has no route.
+    fn address_towards(&self, other: Ipv4Addr) -> Option<Ipv4Addr>;
     /// The account and groups of a user of this host.
     fn user(&self, uid: u32) -> Result<User>;
     /// What slurmd needs to join the site's Slurm.
@@ -64,6 +67,13 @@ impl System for Linux {
 
     fn cpu(&self) -> Cpu {
         host_cpu()
+    }
+
+    fn address_towards(&self, other: Ipv4Addr) -> Option<Ipv4Addr> {
+        let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
+        // This only looks up the route, and sends nothing.
+        socket.connect((other, 22)).ok()?;
+        if let IpAddr::V4(own) = socket.local_addr().ok()?.ip() { Some(own) } else { None }
     }
 
     fn user(&self, uid: u32) -> Result<User> {

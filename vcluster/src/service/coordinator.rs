@@ -13,6 +13,7 @@ use crate::lifecycle::{handover, orders};
 use crate::machine::Machine;
 use crate::order::{Answer, Call, CoordinatorOrder, Order};
 use crate::place::Parkable;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 /// A host lists no more clusters than fit into an answer.
@@ -48,13 +49,13 @@ impl Coordinator {
         self.machine.system.is_connected(&caller).await
     }
 
-    /// The boot order, with the accounts that the cluster's nodes need.
-    pub(super) fn boot_order(&self, cluster: &Cluster) -> Result<Order> {
+    /// The boot order, with the accounts that the cluster's nodes need. `logins` matter only to nodes that have yet to boot.
+    pub(super) fn boot_order(&self, cluster: &Cluster, logins: Vec<Ipv4Addr>) -> Result<Order> {
         let (system, record) = (&self.machine.system, cluster.record());
         let slurm = cluster.request.slurm.then(|| system.slurm(&self.config.slurm)).transpose()?;
         let is_user = record.shared && slurm.is_none() && record.owner != 0;
         let user = is_user.then(|| system.user(record.owner)).transpose()?;
-        Ok(orders::boot(cluster, slurm, user))
+        Ok(orders::boot(cluster, slurm, user, logins))
     }
 
     /// Asks a coordinator, which may be this one.

@@ -118,6 +118,20 @@ async fn prepare(own: &Coordinator, handle: &Handle, places: &[Placement]) -> Re
     Ok(addresses)
 }
 
+/// The addresses of all hosts, since a cluster may be handed to any of them.
+async fn logins(own: &Coordinator) -> Vec<Ipv4Addr> {
+    let peers = &own.hosts.peers;
+    let address = async |host: &String| {
+        let contact = peers.contact(host).await.ok()?;
+        if contact.is_none() {
+            tracing::warn!(host, "its trimtab-vcd is older, and does not isolate the nodes that it runs");
+        }
+        contact?.address
+    };
+    let others = join_all(peers.site(&own.config).await.iter().map(address)).await;
+    others.into_iter().chain([own.hosts.own.contact().address]).flatten().collect()
+}
+
 /// Records the nodes' addresses and tells every host to boot.
 async fn boot(
     own: &Coordinator,
@@ -126,7 +140,9 @@ async fn boot(
     addresses: &[Ipv4Addr],
 ) -> Result<()> {
     handle.change(|cluster| placing::set_addresses(cluster, addresses));
-    let order = handle.read(|cluster| own.boot_order(cluster))?;
+    let is_fenced = own.config.isolate && !handle.read(|cluster| cluster.request.slurm);
+    let logins = if is_fenced { logins(own).await } else { Vec::new() };
+    let order = handle.read(|cluster| own.boot_order(cluster, logins))?;
     for Placement { host, .. } in places {
         match own.hosts.send(host, order.clone()).await.map_err(|error| error.on(host))? {
             Answer::Status(_) => {}

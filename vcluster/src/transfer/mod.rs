@@ -1,7 +1,7 @@
 //! Transfers image files between hosts over a dedicated TCP port.
 //!
 //! ```text
-//! request:   SHA-256 (32 B) | offset (8 B; u64::MAX asks for progress only)
+//! request:   SHA-256 XOR ticket (32 B) | offset (8 B; u64::MAX asks for progress only)
 //! response:  bytes available so far (8 B) | data, as it becomes available
 //! ```
 //!
@@ -9,6 +9,9 @@
 //! Peers are not trusted: a file enters the store only if its SHA-256 matches.
 
 mod chain;
+mod ticket;
+
+pub use ticket::{Access, Source, Ticket};
 
 use crate::error::{Context as _, Error, Result};
 use crate::image::{Blob, Digest, Store};
@@ -18,13 +21,13 @@ use sha2::{Digest as _, Sha256};
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
 use std::io;
-use std::net::SocketAddr;
 use std::os::unix::fs::FileExt as _;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
 /// Buffer size for reading and sending.
@@ -35,7 +38,7 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(400);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to keep retrying the only remaining source.
 const LAST_SOURCE_TIMEOUT: Duration = Duration::from_secs(15);
-/// Limit on concurrent uploads.
+/// Limit on concurrent uploads, and on connections that have not made a valid request yet.
 const MAX_CLIENTS: usize = 64;
 /// The offset that asks only how many bytes are available.
 const PROGRESS_ONLY: u64 = u64::MAX;
@@ -70,41 +73,58 @@ impl Transfers {
     }
 
     /// Serves blobs to other hosts forever.
-    pub async fn serve(self: Arc<Self>, listener: TcpListener) {
-        let permits = Arc::new(Semaphore::new(MAX_CLIENTS));
+    pub async fn serve(self: Arc<Self>, listener: TcpListener, access: Access) {
+        let (uploads, access) = (Arc::new(Semaphore::new(MAX_CLIENTS)), Arc::new(access));
+        let mut unknown: VecDeque<JoinHandle<_>> = VecDeque::new();
         loop {
-            let Ok(permit) = permits.clone().acquire_owned().await else { return };
-            match listener.accept().await {
-                Ok((stream, _)) => {
-                    let own = self.clone();
-                    tokio::spawn(async move {
-                        // The client notices errors by the closed connection.
-                        drop(own.serve_client(stream).await);
-                        drop(permit);
-                    });
-                }
+            let Ok((mut stream, _)) = listener.accept().await else {
                 // Most likely out of file descriptors.
-                Err(_) => tokio::time::sleep(PROBE_INTERVAL).await,
+                tokio::time::sleep(PROBE_INTERVAL).await;
+                continue;
+            };
+            let (own, uploads, access) = (self.clone(), uploads.clone(), access.clone());
+            // The client notices errors by the closed connection.
+            unknown.push_back(tokio::spawn(async move {
+                let (blob, at) =
+                    timeout(IDLE_TIMEOUT, own.read_request(&mut stream, &access)).await.ok()?.ok()?;
+                tokio::spawn(async move {
+                    let _turn = uploads.acquire().await;
+                    Self::upload(stream, blob, at).await
+                });
+                Some(())
+            }));
+            // Anybody can connect and say nothing, so the oldest gives way. A host's request comes at once.
+            unknown.retain(|task| !task.is_finished());
+            if unknown.len() > MAX_CLIENTS {
+                unknown.pop_front().inspect(JoinHandle::abort);
             }
+            tokio::task::yield_now().await;
         }
     }
 
-    async fn serve_client(&self, mut stream: TcpStream) -> io::Result<()> {
-        let mut wanted = [0; 32];
-        let at = timeout(IDLE_TIMEOUT, async {
-            stream.read_exact(&mut wanted).await?;
-            stream.read_u64().await
-        });
-        let mut at = at.await??;
-        let found = locked(&self.downloads).get(&Digest(wanted)).cloned();
-        let Download { file, size, mut have } = match found {
-            Some(download) => download,
-            None => {
-                let file = File::open(self.store.path(&Blob { sha256: Digest(wanted), size: 0 }))?;
-                let size = file.metadata()?.len();
-                Download { file: Arc::new(file), size, have: watch::channel(size).1 }
-            }
+    /// The blob that a client may have, and from which offset it wants it.
+    async fn read_request(&self, stream: &mut TcpStream, access: &Access) -> io::Result<(Download, u64)> {
+        let mut wanted = Digest([0; 32]);
+        stream.read_exact(&mut wanted.0).await?;
+        let at = stream.read_u64().await?;
+        let blob = match self.open(access.ticket.apply(wanted)) {
+            Err(_) if (access.is_older_peer)(stream.peer_addr()?.ip()).await => self.open(wanted),
+            found => found,
         };
+        Ok((blob?, at))
+    }
+
+    fn open(&self, sha256: Digest) -> io::Result<Download> {
+        if let Some(download) = locked(&self.downloads).get(&sha256) {
+            return Ok(download.clone());
+        }
+        let file = File::open(self.store.path(&Blob { sha256, size: 0 }))?;
+        let size = file.metadata()?.len();
+        Ok(Download { file: Arc::new(file), size, have: watch::channel(size).1 })
+    }
+
+    async fn upload(mut stream: TcpStream, blob: Download, mut at: u64) -> io::Result<()> {
+        let Download { file, size, mut have } = blob;
         let available = *have.borrow();
         stream.write_u64(available).await?;
         if at == PROGRESS_ONLY {
@@ -129,7 +149,7 @@ impl Transfers {
     ///
     /// # Errors
     /// No source has an intact copy, or it cannot be stored.
-    pub async fn get(&self, blob: &Blob, sources: &[SocketAddr], progress: impl Fn(u64)) -> Result<()> {
+    pub async fn get(&self, blob: &Blob, sources: &[Source], progress: impl Fn(u64)) -> Result<()> {
         // Wait for a download that another cluster has started.
         let coming = locked(&self.downloads).get(&blob.sha256).cloned();
         if let Some(mut coming) = coming {
@@ -140,7 +160,7 @@ impl Transfers {
         if self.store.path(blob).exists() {
             return Ok(());
         }
-        let mut chain: VecDeque<SocketAddr> = sources.iter().copied().collect();
+        let mut chain: VecDeque<Source> = sources.iter().copied().collect();
         let mut why = Error::MissingBlob(blob.sha256.to_string());
         // Corruption may have been passed down the chain, so retry ever closer to the origin.
         while !chain.is_empty() {
@@ -154,12 +174,7 @@ impl Transfers {
     }
 
     /// Makes one attempt at downloading the whole blob.
-    async fn pull(
-        &self,
-        blob: &Blob,
-        chain: &mut VecDeque<SocketAddr>,
-        progress: &impl Fn(u64),
-    ) -> Result<()> {
+    async fn pull(&self, blob: &Blob, chain: &mut VecDeque<Source>, progress: &impl Fn(u64)) -> Result<()> {
         let temp_file = self.store.temp_file()?;
         let disk = "cannot store the image";
         let file = Arc::new(temp_file.as_file().try_clone().context(disk)?);
@@ -181,7 +196,7 @@ impl Transfers {
                 Ok(()) => {}
                 Err(StreamError::Disk(error)) => return Err(error).context(disk),
                 Err(StreamError::Source(why)) => {
-                    tracing::info!(%blob.sha256, from = ?chain.front(), %why, at, "switching to another source");
+                    tracing::info!(%blob.sha256, from = ?chain.front().map(|it| it.address), %why, at, "switching to another source");
                     if chain.len() > 1 {
                         chain.pop_front();
                         continue;
@@ -208,7 +223,7 @@ impl Transfers {
     async fn stream_from_source(
         &self,
         blob: &Blob,
-        chain: &mut VecDeque<SocketAddr>,
+        chain: &mut VecDeque<Source>,
         at: &mut u64,
         take: &mut impl FnMut(u64, &[u8]) -> io::Result<()>,
     ) -> Result<(), StreamError> {
@@ -259,10 +274,10 @@ impl From<io::Error> for StreamError {
 }
 
 /// Requests a blob from offset `at`. Returns the connection and the number of bytes available so far.
-async fn request(host: SocketAddr, digest: Digest, at: u64) -> io::Result<(TcpStream, u64)> {
+async fn request(source: Source, digest: Digest, at: u64) -> io::Result<(TcpStream, u64)> {
     let asked = timeout(PROBE_INTERVAL, async {
-        let mut stream = TcpStream::connect(host).await?;
-        stream.write_all(&[&digest.0[..], &at.to_be_bytes()].concat()).await?;
+        let mut stream = TcpStream::connect(source.address).await?;
+        stream.write_all(&[&source.ticket.apply(digest).0[..], &at.to_be_bytes()].concat()).await?;
         let have = stream.read_u64().await?;
         Ok::<_, io::Error>((stream, have))
     });
@@ -276,15 +291,23 @@ mod tests {
     struct Peer {
         _dir: tempfile::TempDir,
         transfers: Arc<Transfers>,
-        address: SocketAddr,
+        address: Source,
     }
 
     async fn peer() -> Peer {
+        peer_among(false).await
+    }
+
+    async fn peer_among(older_peers: bool) -> Peer {
         let dir = tempfile::tempdir().unwrap();
         let transfers = Arc::new(Transfers::new(Store::open(dir.path()).unwrap()));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        tokio::spawn(transfers.clone().serve(listener));
+        let ticket = Ticket::draw(|| Ok(address.port().into())).unwrap();
+        let access =
+            Access { ticket, is_older_peer: Box::new(move |_| Box::pin(async move { older_peers })) };
+        tokio::spawn(transfers.clone().serve(listener, access));
+        let address = Source { address, ticket };
         Peer { _dir: dir, transfers, address }
     }
 
@@ -304,9 +327,9 @@ mod tests {
         let bytes: Vec<u8> = (0..3_000_000_u32).map(|n| (n >> 3) as u8).collect();
         let blob = seed(&peers[0], &bytes);
         // Every chain includes one unreachable host.
-        let nobody: SocketAddr = "127.0.0.1:1".parse().unwrap();
-        let chain = |at: usize| -> Vec<SocketAddr> {
-            let mut chain: Vec<SocketAddr> = peers[..at].iter().rev().map(|peer| peer.address).collect();
+        let nobody = Source { address: "127.0.0.1:1".parse().unwrap(), ticket: Ticket::default() };
+        let chain = |at: usize| -> Vec<Source> {
+            let mut chain: Vec<Source> = peers[..at].iter().rev().map(|peer| peer.address).collect();
             chain.insert(usize::from(at > 1), nobody);
             chain
         };
@@ -319,13 +342,28 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_hash_alone_opens_the_port_only_to_older_peers_and_idle_connections_block_nobody() {
+        for older_peers in [false, true] {
+            let host = peer_among(older_peers).await;
+            let digest = seed(&host, b"an image").sha256;
+            let mut idle = Vec::new();
+            for _ in 0..MAX_CLIENTS + 10 {
+                idle.push(TcpStream::connect(host.address.address).await.unwrap());
+            }
+            assert_eq!(request(host.address, digest, 0).await.unwrap().1, 8);
+            let stranger = Source { ticket: Ticket::default(), ..host.address };
+            assert_eq!(request(stranger, digest, 0).await.is_ok(), older_peers);
+        }
+    }
+
+    #[tokio::test]
     async fn corrupt_downloads_are_discarded() {
         let (bad, good, own) = (peer().await, peer().await, peer().await);
         let blob = seed(&good, b"the right one");
         let mut temp_file = bad.transfers.store.temp_file().unwrap();
         io::Write::write_all(temp_file.as_file_mut(), b"the wrong one").unwrap();
         bad.transfers.store.commit(temp_file, &blob).unwrap();
-        let get = |sources: Vec<SocketAddr>| {
+        let get = |sources: Vec<Source>| {
             let transfers = own.transfers.clone();
             async move { transfers.get(&blob, &sources, |_| {}).await }
         };

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use tokio::net::TcpListener;
 use trimtab_vc::error::{Context as _, Result as VcResult};
 use trimtab_vc::image::{Blob, Store};
-use trimtab_vc::transfer::Transfers;
+use trimtab_vc::transfer::{Access, Source, Ticket, Transfers};
 
 /// Rate of each host's link, and size of what is sent.
 const MBIT: u64 = 200;
@@ -187,7 +187,9 @@ impl HostThread {
             Ok(ready) => ready,
             Err(why) => return drop(self.report.send((self.at, Err(why)))),
         };
-        let get = transfers.get(&self.blob, &self.sources, |_| {});
+        let sources: Vec<Source> =
+            self.sources.iter().map(|&address| Source { address, ticket: Ticket::default() }).collect();
+        let get = transfers.get(&self.blob, &sources, |_| {});
         if self.dies {
             runtime.block_on(async { drop(tokio::time::timeout(Duration::from_millis(500), get).await) });
             return;
@@ -209,7 +211,9 @@ impl HostThread {
         let transfers = Arc::new(Transfers::new(Store::open(&self.store)?));
         let listener =
             runtime.block_on(TcpListener::bind((Ipv4Addr::UNSPECIFIED, PORT))).context(&self.namespace)?;
-        runtime.spawn(transfers.clone().serve(listener));
+        let access =
+            Access { ticket: Ticket::default(), is_older_peer: Box::new(|_| Box::pin(async { false })) };
+        runtime.spawn(transfers.clone().serve(listener, access));
         Ok((runtime, transfers))
     }
 }

@@ -63,6 +63,8 @@ pub enum Error {
     ClockSkew(u64, &'static str),
     #[error("{0} cannot be parked: {1}")]
     Unparkable(String, &'static str),
+    #[error("an urgent cluster has borrowed its addresses")]
+    AddressesLent,
     #[error("saving its nodes takes up to {needed_mib} MiB, but {} has only {free_mib} MiB free", dir.display())]
     DiskTooSmall { dir: PathBuf, needed_mib: u64, free_mib: u64 },
 

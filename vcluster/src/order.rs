@@ -319,6 +319,12 @@ pub struct Allocation {
     pub lease_s: u64,
     /// Unix time on slurmctld's host, to detect clock skew; `None` if the nodes are not for Slurm.
     pub slurm_s: Option<u64>,
+    /// If no addresses are free, it borrows those of parked clusters.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_urgent: bool,
+    /// While it is parked, its addresses may be lent. Older coordinators would not wait for them to come back.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub may_lend: bool,
 }
 
 /// Leaves a margin below 30 s, the lifetime of job credentials that `slurm-conf --alone` sets (`cred_expire`).
@@ -436,6 +442,9 @@ pub struct Status {
     /// Whether the host takes nodes.
     #[serde(default, skip_serializing_if = "is_default")]
     pub host: HostState,
+    /// An urgent cluster has borrowed one of its addresses.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_lent: bool,
 }
 
 #[cfg(test)]

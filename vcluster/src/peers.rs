@@ -69,10 +69,12 @@ impl Peers {
     pub async fn rooms(&self, config: &Config) -> Vec<Room> {
         let refine = |estimate: Room| async move {
             let answer = tokio::time::timeout(ROOM_TIMEOUT, self.send(&estimate.host, &Order::Room)).await;
-            let Ok(Ok(Answer::Room(Room { mut free, total, .. }))) = answer else { return estimate };
+            let Ok(Ok(Answer::Room(Room { mut free, total, lendable, .. }))) = answer else {
+                return estimate;
+            };
             free.vcpus = free.vcpus.min(estimate.free.vcpus);
             free.memory_mib = free.memory_mib.min(estimate.free.memory_mib);
-            Room { free, total, ..estimate }
+            Room { free, total, lendable, ..estimate }
         };
         let estimates: Vec<Room> = self
             .refresh()
@@ -165,5 +167,5 @@ fn estimate(peer: &Peer, config: &Config) -> Option<Room> {
     };
     let free_mib = load.memory_free_mib.saturating_sub(load.memory_mib / 10);
     let free = capacity(load.cpus - load.cpus_wanted, free_mib);
-    Some(Room { host, free, total: capacity(load.cpus, load.memory_mib * 9 / 10) })
+    Some(Room { host, free, total: capacity(load.cpus, load.memory_mib * 9 / 10), lendable: 0 })
 }

@@ -1,6 +1,7 @@
 //! Distributes a cluster's nodes over hosts, all or nothing.
 
 use crate::error::{Error, Result};
+use crate::is_default;
 use crate::record::Shape;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -50,6 +51,9 @@ pub struct Room {
     pub free: Capacity,
     /// Available when the host is empty.
     pub total: Capacity,
+    /// The addresses of parked clusters that an urgent one may borrow.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub lendable: u32,
 }
 
 /// Returns the number of nodes for each of `hosts`, using as many hosts as possible, or with `pack` as few.
@@ -102,10 +106,11 @@ pub struct Parkable {
 /// The clusters to park so that these nodes fit: the youngest first, and none that is not needed. Empty if parking does not help.
 pub fn preempt(hosts: &[Room], nodes: u32, shape: Shape, mut parkable: Vec<Parkable>) -> Vec<Parkable> {
     let is_enough = |parked: &[Parkable]| {
-        let fits = |Room { host, free, .. }: &Room| {
-            let mut free = *free;
+        let fits = |Room { host, free, lendable, .. }: &Room| {
+            let mut free = Capacity { addresses: free.addresses.saturating_add(*lendable), ..*free };
             for (it, &count) in parked.iter().filter_map(|it| Some((it, it.nodes.get(host)?))) {
                 free.vcpus = free.vcpus.saturating_add(it.shape.vcpus.saturating_mul(count));
+                free.addresses = free.addresses.saturating_add(count);
                 free.memory_mib =
                     free.memory_mib.saturating_add(it.shape.memory_mib.saturating_mul(count.into()));
             }
@@ -139,6 +144,7 @@ mod tests {
             host: format!("h{at}"),
             free: Capacity { vcpus, memory_mib, addresses: 9 },
             total: Capacity { vcpus: 8, memory_mib: 9000, addresses: 9 },
+            lendable: 0,
         };
         sizes.iter().enumerate().map(room).collect()
     }

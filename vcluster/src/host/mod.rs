@@ -133,7 +133,8 @@ impl Host {
     /// This host's free and total capacity for nodes.
     pub fn room(&self) -> Room {
         let allocations = locked(&self.allocations);
-        Room { host: self.name.clone(), free: allocations.free(), total: allocations.limit }
+        let lendable = allocations.lendable().len() as u32;
+        Room { host: self.name.clone(), free: allocations.free(), total: allocations.limit, lendable }
     }
 
     /// How nodes and other hosts reach this one.

@@ -2,6 +2,7 @@
 
 use crate::order::Goal;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::fmt;
 
 /// What the coordinator is working towards. It is saved before any host hears of it.
@@ -14,6 +15,9 @@ pub(crate) struct Intent {
     pub goal: Goal,
     /// The node that is changing hosts.
     pub moving: Option<Move>,
+    /// The hosts that saved nodes have left, and that may still lend their addresses.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub lenders: BTreeSet<String>,
     /// Whether `trimtab-vc run` has started a job on it.
     pub has_job: bool,
     /// How often it has been handed to another coordinator.

@@ -33,6 +33,8 @@ pub(crate) fn allocation(
         shared: cluster.record().shared,
         lease_s: LEASE_S,
         slurm_s: cluster.request.slurm.then_some(now.unix_s),
+        is_urgent: cluster.request.urgent,
+        may_lend: true,
     })
 }
 

@@ -57,6 +57,10 @@ impl Parking {
     ) -> Option<Attempt> {
         let stage = cluster.record().stage;
         let stopping = cluster.hosts().into_iter().find(|host| reports.is(host, HostState::Stopping));
+        // A host lends only while its goal is `Parked`, and takes no other before it has the addresses back.
+        let has_stopped_lending =
+            |host: &String| reports.statuses.get(host).is_some_and(|it| it.directive.goal == Goal::Running);
+        cluster.intent.lenders.retain(|host| !has_stopped_lending(host));
         if stage == Stage::Parked {
             self.park = Timer::default();
         } else {
@@ -111,6 +115,7 @@ impl Parking {
             return;
         }
         moves.refusals.clear();
+        cluster.intent.lenders.clear();
         // Its user may have parked it for good meanwhile.
         cluster.intent.park.take_if(|reason| reason.returns);
         cluster.intent.goal = Goal::Paused;
@@ -174,10 +179,18 @@ pub(crate) fn refused(cluster: &mut Cluster, why: &Error) {
     }
 }
 
-/// Checks that every host with saved nodes is there to restore them.
+/// Checks that every host with saved nodes is there to restore them, and that no other cluster has or may get their addresses.
 pub(crate) fn check_present(cluster: &Cluster, reports: &Reports) -> Result<()> {
-    let silent = cluster.hosts().into_iter().find(|host| !reports.statuses.contains_key(host));
-    silent.map_or(Ok(()), |host| Err(Error::Remote("does not answer".to_owned()).on(&host)))
+    for host in cluster.hosts().union(&cluster.intent.lenders) {
+        match reports.statuses.get(host) {
+            None => return Err(Error::Remote("does not answer".to_owned()).on(host)),
+            Some(status) if status.is_lent => return Err(Error::AddressesLent.on(host)),
+            // Those with nodes refuse to reserve their room if they have lent an address meanwhile.
+            Some(_) if cluster.is_on(host) => {}
+            Some(_) => return Err(Error::Remote("has yet to give up its nodes".to_owned()).on(host)),
+        }
+    }
+    Ok(())
 }
 
 /// Whether all saved nodes fit where they are. If not, the first that does not is given to a host with room.
@@ -194,7 +207,10 @@ pub(crate) fn rehouse(
     // The nodes have their addresses.
     let free = rooms.map(|room| (room.host, Capacity { addresses: u32::MAX, ..room.free })).collect();
     let relocation = relocation(cluster.record(), free).map_err(|why| moves.explain(&why))?;
-    Ok(relocation.inspect(|(node, host)| moves.start(cluster, reports, node, host)).is_none())
+    let Some((node, host)) = relocation else { return Ok(true) };
+    moves.start(cluster, reports, &node, &host);
+    cluster.intent.lenders.extend(cluster.intent.moving.as_ref().map(|it| it.from.clone()));
+    Ok(false)
 }
 
 /// Takes the next step of parking or unparking once all hosts have taken the last one, or turns back after a failure.
@@ -268,7 +284,7 @@ fn relocation(record: &Record, mut free: BTreeMap<String, Capacity>) -> Result<O
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lifecycle::tests::{record, reports};
+    use crate::lifecycle::tests::{cluster, record, reports};
     use crate::order::{Directive, Status};
 
     /// A cluster that has just begun parking at the time 100, with its lifetime ending at 500.
@@ -334,6 +350,31 @@ mod tests {
         assert_eq!(relocate(&[("a", 0), ("b", 1), ("c", 1)]), Ok(Some("x-1 c".to_owned())));
         assert_eq!(relocate(&[("b", 2)]), Ok(Some("x-1 b".to_owned())));
         assert_eq!(relocate(&[("c", 1)]), Err("there is no room for x-2 on b or elsewhere".to_owned()));
+    }
+
+    #[test]
+    fn a_host_that_a_saved_node_has_left_must_stop_lending_before_it_runs() {
+        let mut cluster = cluster();
+        cluster.update(|record| (record.stage, record.nodes[1].host) = (Stage::Parked, "a".to_owned()));
+        cluster.intent.lenders.insert("b".to_owned());
+        let mut may_go_on = |b: Option<(Goal, bool)>| {
+            let status = |(goal, is_lent)| Status {
+                directive: Directive { goal, ..Directive::default() },
+                is_lent,
+                ..Status::default()
+            };
+            let reports = reports([Some((Goal::Parked, false)), b].map(|it| it.map(status)));
+            Parking::default().advance(&mut cluster, &reports, HostState::Open, Now::default());
+            check_present(&cluster, &reports).is_ok()
+        };
+        let b = [
+            None,
+            Some((Goal::Parked, true)),
+            Some((Goal::Parked, false)),
+            Some((Goal::Running, false)),
+            None,
+        ];
+        assert_eq!(b.map(&mut may_go_on), [false, false, false, true, true]);
     }
 
     #[test]

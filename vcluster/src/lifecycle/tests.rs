@@ -194,7 +194,10 @@ impl Model {
         let open = HOSTS.into_iter().filter(|host| hosts[at(host)].host == HostState::Open);
         if let Some(attempt) = parking.advance(cluster, &reports, HostState::Open, *now) {
             let free = Capacity { vcpus: 2, memory_mib: 999, addresses: 9 };
-            let rooms = open.clone().map(|host| Room { host: host.to_owned(), free, total: free }).collect();
+            let rooms = open
+                .clone()
+                .map(|host| Room { host: host.to_owned(), free, total: free, lendable: 0 })
+                .collect();
             let refusal =
                 cluster.hosts().into_iter().find_map(|host| obey(&host).err().map(|why| (host, why)));
             let done = match (&attempt, refusal) {

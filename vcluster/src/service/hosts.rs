@@ -112,6 +112,9 @@ impl Hosts {
         full: &[String],
     ) -> Result<Vec<(String, u32)>> {
         rooms.retain(|room| !full.contains(&room.host));
+        for room in rooms.iter_mut().filter(|_| request.urgent) {
+            room.free.addresses = room.free.addresses.saturating_add(room.lendable);
+        }
         let mut counts = place(&rooms, request.nodes, request.shape, request.pack);
         if let Err(Error::NoRoom { is_final, .. }) = &mut counts {
             // A host that is missing now may have room later.

@@ -31,6 +31,8 @@ pub const NAMESPACE: &str = "urn:trimtab:guest:1";
 /// Marks the nodes of virtual clusters. trimtab-vcd gives the target their image, boot files, console and shared directories
 /// before it lets them move.
 pub const NODE_NAMESPACE: &str = "urn:trimtab:vcluster:1";
+/// The attribute of that mark which says that a user has chosen the node's name.
+pub const NAMED_BY_USER: &str = "named-by-user";
 /// Maximum weight, about a thousand times the default.
 pub const MAX_WEIGHT: u32 = 1_000_000;
 /// Maximum of `memory-min-mib`.

@@ -148,6 +148,7 @@ impl TrackedGuest {
             Ok((metadata, saved)) => {
                 let mut meta = parse_settings(&self.next.name, metadata.settings.as_deref());
                 meta.rules.manager = metadata.manager;
+                meta.is_named_by_user = metadata.is_named_by_user;
                 self.next.meta = Arc::new(meta);
                 self.places = metadata.disks;
                 self.next.disks = trace_volumes(&self.places, &self.paths).into();

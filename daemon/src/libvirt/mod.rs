@@ -154,6 +154,8 @@ pub struct Metadata {
     pub mark: Option<Mark>,
     /// The management system that owns the guest, if any.
     pub manager: Option<&'static str>,
+    /// It is a node of a user's virtual cluster.
+    pub is_named_by_user: bool,
     /// Its writable disks.
     pub disks: Vec<DiskPlace>,
     /// Settings that only a restart can change.

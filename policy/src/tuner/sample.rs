@@ -157,6 +157,8 @@ pub struct GuestMeta {
     pub stays_because: Option<String>,
     /// Whoever set `<stay/>` is about to lift it, so an evacuation is not over yet.
     pub is_move_pending: bool,
+    /// It is a node of a virtual cluster, whose user has chosen its name. The admin's rules do not see that name.
+    pub is_named_by_user: bool,
 }
 
 /// The weight of a guest with default settings.

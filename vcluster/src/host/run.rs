@@ -261,6 +261,7 @@ impl Host {
         let node = xml::Node {
             cluster,
             name: &nodes[index],
+            is_named_by_user: entry.allocation.slurm_s.is_none(),
             uuid,
             shape: *shape,
             address: (entry.addresses[index], self.range.prefix),

@@ -12,6 +12,7 @@ use ipnet::Ipv4Net;
 use std::ffi::OsStr;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
+use trimtab_client::metadata::NAMED_BY_USER;
 
 /// XML namespace of the metadata that marks a domain as one of our nodes.
 pub(super) const NAMESPACE: &str = trimtab_client::metadata::NODE_NAMESPACE;
@@ -25,6 +26,8 @@ pub(super) struct Node<'a> {
     pub cluster: &'a str,
     /// Domain and host name.
     pub name: &'a str,
+    /// Whether a user has chosen that name, rather than Slurm's admin.
+    pub is_named_by_user: bool,
     /// Domain UUID.
     pub uuid: &'a str,
     /// vCPUs and memory.
@@ -80,7 +83,7 @@ pub(super) fn domain(node: &Node<'_>, image: &Image, images: &dyn Images) -> Str
     format!(
         "<domain type='{kind}'><name>{name}</name><uuid>{uuid}</uuid><metadata>\
          <trimtab:guest xmlns:trimtab='urn:trimtab:guest:1'><trimtab:job>{cluster}</trimtab:job><trimtab:stay/></trimtab:guest>\
-         <vc:node xmlns:vc='{NAMESPACE}' cluster='{cluster}'/></metadata>\
+         <vc:node xmlns:vc='{NAMESPACE}' cluster='{cluster}'{named}/></metadata>\
          <memory unit='MiB'>{memory}</memory><vcpu{cpuset}>{vcpus}</vcpu>{numa}{backing}\
          <sysinfo type='fwcfg'><entry name='opt/trimtab/name'>{name}</entry>\
          <entry name='opt/trimtab/address'>{address}/{prefix}</entry>{fw_cfg_entries}</sysinfo>\
@@ -94,6 +97,7 @@ pub(super) fn domain(node: &Node<'_>, image: &Image, images: &dyn Images) -> Str
          {interface}{mpi_interface}\
          <serial type='unix'><source mode='connect' path='{dir}/{name}.console'/></serial>\
          {shared}<memballoon model='virtio'><stats period='2'/></memballoon></devices></domain>",
+        named = if node.is_named_by_user { format!(" {NAMED_BY_USER}='yes'") } else { String::new() },
         memory = shape.memory_mib,
         vcpus = shape.vcpus,
         kernel = blob(&image.kernel),

@@ -13,6 +13,11 @@ use crate::tuner::rules::{Condition, Moment, Rule, RuleSettings, Rules};
 use crate::units::GuestId;
 use std::collections::BTreeMap;
 
+/// The name that rules match. Users of virtual clusters must not choose their rules with their nodes' names.
+fn name_in_rules(guest: &Guest) -> &str {
+    if guest.meta.is_named_by_user { "trimtab-vc" } else { &guest.name }
+}
+
 impl Engine {
     /// Replaces the rules from the next sample on. They must be valid.
     pub fn set_rules(&mut self, rules: Rules) {
@@ -37,7 +42,7 @@ impl Engine {
         if rules.is_empty() || host.now < *ignore_changes_until {
             return BTreeMap::new();
         }
-        let guests: Vec<(GuestId, &str)> = host.guests.values().map(|g| (g.id, g.name.as_str())).collect();
+        let guests: Vec<(GuestId, &str)> = host.guests.values().map(|g| (g.id, name_in_rules(g))).collect();
         let nothing = Finding::default();
         let value = |guest: Option<GuestId>, when: &Condition| match guest {
             Some(id) => {

@@ -1,9 +1,10 @@
 //! The images that nodes boot, as the service uses them: the store, and transfers between hosts.
 
-use crate::error::{Context as _, Result};
+use crate::error::{Context as _, Error, Result};
 use crate::image::{Blob, Image, Selector, Store, Tag};
 use crate::transfer::{Access, Source, Transfers};
 use async_trait::async_trait;
+use std::fs::File;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -43,6 +44,17 @@ impl Cache {
     }
 }
 
+/// [`Store::hold`], but without waiting for the lock, which any user who can read the file can keep for as long as she likes.
+fn hold(store: &Store, blob: &Blob) -> Result<File> {
+    let path = store.path(blob);
+    let mut file = File::open(&path).context(path.display())?;
+    if file.try_lock_shared().is_ok() {
+        return store.hold(blob);
+    }
+    let found = Blob::copy(&mut file, &mut std::io::sink()).context(path.display())?;
+    if found == *blob { Ok(file) } else { Err(Error::MissingBlob(blob.sha256.to_string())) }
+}
+
 #[async_trait]
 impl Images for Cache {
     fn find(&self, wanted: &Selector) -> Result<(Tag, Image)> {
@@ -59,7 +71,7 @@ impl Images for Cache {
 
     async fn hold(&self, blob: Blob) -> Result<Held> {
         let store = self.store.clone();
-        let file = tokio::task::spawn_blocking(move || store.hold(&blob)).await;
+        let file = tokio::task::spawn_blocking(move || hold(&store, &blob)).await;
         Ok(Box::new(file.context("cannot verify the image")??))
     }
 

@@ -106,6 +106,9 @@ enum Command {
         #[arg(long)]
         hollow: bool,
     },
+    /// Call the services of a test host too often, or with too much (used by tests)
+    #[command(hide = true, subcommand)]
+    Calls(vcluster::calls::Calls),
     /// Build the programs of release 0.1.0 (used by `cargo xtask test`)
     #[command(hide = true)]
     Released,
@@ -153,6 +156,10 @@ fn main() -> ExitCode {
     if let Command::Nodes { hollow } = &cli.command {
         return containers::serve(*hollow).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
     }
+    if let Command::Calls(calls) = &cli.command {
+        let made = calls.make().inspect_err(|error| eprintln!("error: {error}"));
+        return made.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
+    }
     if let Command::Released = &cli.command {
         let built = released::programs().inspect_err(|error| eprintln!("error: {error}"));
         return built.map_or(ExitCode::FAILURE, |_| ExitCode::SUCCESS);
@@ -185,9 +192,11 @@ fn main() -> ExitCode {
         Command::HealthCost { json } => machines::health::cost(json.as_deref()),
         Command::Moves { json } => moved::moves(json.as_deref()),
         Command::Disks { json, first } => disks::random::bench((*first).into(), json.as_deref()),
-        Command::Stranger { .. } | Command::Finish { .. } | Command::Nodes { .. } | Command::Released => {
-            Ok(true)
-        }
+        Command::Stranger { .. }
+        | Command::Finish { .. }
+        | Command::Nodes { .. }
+        | Command::Calls(_)
+        | Command::Released => Ok(true),
         Command::Bench { json, part } => bench::run(json.as_deref(), part),
     };
     testbed::interrupt::wait_if_interrupted();

@@ -22,7 +22,7 @@ use std::path::Path;
 use std::time::Duration;
 
 /// How long a freshly started trimtabd refuses reservations.
-const STARTUP_GRACE: Duration = Duration::from_secs(11);
+pub const STARTUP_GRACE: Duration = Duration::from_secs(11);
 /// The lines of each log that [`Site::logs`] shows.
 const LAST_LINES: usize = 30;
 

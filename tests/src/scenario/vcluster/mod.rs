@@ -1,6 +1,8 @@
 //! The benchmark of virtual clusters: startup time, image distribution, moving and parking.
 
+pub mod calls;
 pub mod crowd;
+mod filter;
 pub mod slurm;
 mod spread;
 pub mod survive;
@@ -36,6 +38,8 @@ pub enum Part {
     Thousand,
     /// A job whose nodes move and are parked, 30 times each
     Survive,
+    /// The latency of the nodes' network filter
+    Filter,
 }
 
 impl Part {
@@ -48,6 +52,7 @@ impl Part {
             Self::Slurm => (slurm::rows(sheet), 120),
             Self::Thousand => (thousand::rows(sheet), 90),
             Self::Survive => (survive::bench::rows(sheet), 420),
+            Self::Filter => (filter::rows(sheet), 30),
         }
     }
 
@@ -59,6 +64,7 @@ impl Part {
             Self::Slurm => slurm::measure(progress, sheet),
             Self::Thousand => thousand::measure(progress, sheet),
             Self::Survive => survive::bench::measure(progress, sheet),
+            Self::Filter => filter::measure(progress, sheet),
         }
     }
 }

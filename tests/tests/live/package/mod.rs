@@ -2,6 +2,7 @@
 //! running.
 
 mod ends;
+mod users;
 mod vcluster;
 mod work;
 

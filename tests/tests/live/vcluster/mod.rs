@@ -28,6 +28,15 @@ fn live_a_job_survives_an_evacuation_parking_preemption_and_a_lost_terminal() {
     site.ctl(0, &["evacuate", "--wait"]).unwrap();
     assert_eq!((site.guests(), record(&site).unwrap().coordinator.as_str()), (vec![0, 2], "hostb"));
     job.goes_on(&site).unwrap();
+    // The first node has moved, and can still use only its own address.
+    let ping = "ping -c1 -W60 10.77.0.2 && ip addr add 10.77.0.50/32 dev eth0 && ping -c1 -W2 -I 10.77.0.50 10.77.0.2
+                ip addr del 10.77.0.50/32 dev eth0";
+    let pinged = site.vc(0, &["ssh", "job", "--", "sh", "-c", ping]).unwrap();
+    promise_eq!(
+        (pinged.matches("transmitted").count(), pinged.matches("bytes from").count()),
+        (2, 1),
+        "{pinged}"
+    );
 
     // The first host takes no nodes now, so both come back on the second.
     assert!(site.vc(0, &["park", "job"]).unwrap().contains("ends if it is still parked in "));

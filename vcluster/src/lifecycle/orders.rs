@@ -4,7 +4,7 @@ use super::cluster::{Cluster, Placement};
 use super::intent::Move;
 use super::moves::Moves;
 use super::polling::Reports;
-use super::time::Now;
+use super::time::{LEASE_S, Now};
 use crate::error::{Error, Result};
 use crate::order::{
     Allocation, Arrival, BootConfig, Directive, Goal, HostsFile, Order, Slurm, User, hosts_text,
@@ -12,9 +12,6 @@ use crate::order::{
 use crate::record::{NodeState, Stage};
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
-
-/// Hosts drop an allocation that has not been polled for this long.
-pub(super) const LEASE_S: u64 = 60;
 
 /// One host's share of a cluster. It fetches the image from `sources`.
 pub(crate) fn allocation(

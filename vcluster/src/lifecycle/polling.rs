@@ -1,8 +1,7 @@
 //! Turns a round of the hosts' answers into the cluster's record, and notices what ends it: a lost host, a dead node, a late boot.
 
 use super::cluster::{Cluster, Placement};
-use super::orders::LEASE_S;
-use super::time::{HOST_TIMEOUT, Now, Timer};
+use super::time::{HOST_TIMEOUT, LEASE_S, Now, Timer};
 use crate::error::{Error, Result};
 use crate::order::{Answer, HostState, Status};
 use crate::record::{NodeState, Record, Stage};

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 /// A host with running nodes that is silent for this long counts as lost.
 pub(crate) const HOST_TIMEOUT: Duration = Duration::from_secs(15);
+/// Hosts drop an allocation that has not been polled for this long.
+pub(super) const LEASE_S: u64 = 60;
 
 /// One moment on both of a host's clocks.
 #[derive(Clone, Copy, Debug, Default)]

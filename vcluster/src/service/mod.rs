@@ -10,6 +10,7 @@ mod hosts;
 mod monitor;
 mod persist;
 mod preempt;
+mod quota;
 mod registry;
 mod start;
 mod survey;

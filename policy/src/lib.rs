@@ -19,6 +19,6 @@ pub mod units;
 
 pub use cluster::{health, power};
 pub use tuner::{
-    advice, config, decision, engine, family, host, identify, knob, knobs, knowledge, metrics, model,
+    advice, config, decision, engine, family, gain, host, identify, knob, knobs, knowledge, metrics, model,
     objective, propose, rates, rules, sample, trial, tuners,
 };

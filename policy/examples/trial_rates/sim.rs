@@ -1,8 +1,9 @@
-//! Synthetic trials: an AR(1) objective before and after a step of known size, judged as the engine judges, at every tick
-//! from the first look to the last.
+//! Synthetic trials: a guest's work with autocorrelated noise and phases, and a change of known size, switched and judged as the engine does.
 
 use trimtab_policy::config::PolicyConfig;
-use trimtab_policy::trial::{Criteria, Judgement, judge, look_due};
+use trimtab_policy::trial::{
+    Criteria, FIRST_PAIRS, Judgement, Pair, block_mean, judge, look_confidence, look_due,
+};
 
 /// One kind of trial.
 #[derive(Clone, Copy, Debug)]
@@ -13,10 +14,8 @@ pub(crate) struct Kind {
     pub(crate) noise: f64,
     /// Lag-1 autocorrelation.
     pub(crate) rho: f64,
-    /// Ticks in the window before.
-    pub(crate) before: usize,
-    /// Whether the change brought guests back to their floors.
-    pub(crate) floors_restored: bool,
+    /// Whether the load has phases of 30 s to 10 min, between half and twice its usual level.
+    pub(crate) has_phases: bool,
 }
 
 /// The results of many trials of one kind.
@@ -52,42 +51,67 @@ impl Normal {
     }
 }
 
+/// The work of a guest, tick by tick.
+struct Load<'r> {
+    kind: Kind,
+    random: &'r mut Normal,
+    noise: f64,
+    /// The level of the present phase, and the ticks that are left of it.
+    phase: (f64, f64),
+    is_on: bool,
+    ticks: u32,
+}
+
+impl Load<'_> {
+    fn tick(&mut self) -> f64 {
+        let Kind { gain, noise, rho, has_phases } = self.kind;
+        self.ticks += 1;
+        self.noise = rho * self.noise + (1.0 - rho * rho).sqrt() * self.random.next();
+        self.phase.1 -= 1.0;
+        if has_phases && self.phase.1 <= 0.0 {
+            self.phase = (0.5 * 4f64.powf(self.random.uniform()), 30.0 * 20f64.powf(self.random.uniform()));
+        }
+        self.phase.0 * (1.0 + noise * self.noise) * if self.is_on { 1.0 + gain } else { 1.0 }
+    }
+
+    /// A block of two ticks, after one for settling if the change is switched.
+    fn block(&mut self, is_on: bool) -> (f64, f64) {
+        if std::mem::replace(&mut self.is_on, is_on) != is_on {
+            self.tick();
+        }
+        block_mean(&[self.tick(), self.tick()])
+            .map_or((0.0, 0.0), |(mean, noise)| (mean, noise.unwrap_or(0.0)))
+    }
+}
+
 /// Runs `trials` trials of one kind under the default configuration.
 pub(crate) fn run(kind: Kind, trials: u32, random: &mut Normal) -> Tally {
-    let config = PolicyConfig::default();
-    let (first, last) =
-        ((config.trial.after_ms / 1000) as usize, (config.trial.after_max_ms / 1000) as usize);
+    let PolicyConfig { trial: config, arbiter, .. } = PolicyConfig::default();
     let mut tally = Tally { trials, ..Tally::default() };
+    let mut load = Load { kind, random, noise: 0.0, phase: (1.0, 0.0), is_on: false, ticks: 0 };
     for _ in 0..trials {
-        // The series runs on through the change and the settling second, as the host's load does.
-        let mut x = random.next();
-        let mut tick = || {
-            x = kind.rho * x + (1.0 - kind.rho * kind.rho).sqrt() * random.next();
-            kind.noise * x
-        };
-        let before: Vec<f64> = (0..kind.before).map(|_| 0.4 * (1.0 + tick())).collect();
-        tick();
-        let after: Vec<f64> = (0..last).map(|_| 0.4 * (1.0 + kind.gain) * (1.0 + tick())).collect();
-        let mut looks = 0;
-        for look in first..=last {
-            let Some(last_look) = look_due(look as u64 * 1000, looks, &config.trial) else { continue };
+        // The load runs on between trials.
+        load.is_on = false;
+        (0..10).for_each(|_| _ = load.tick());
+        load.ticks = 0;
+        let (mut pairs, mut looks) = (Vec::new(), 0);
+        let judgement = loop {
+            let is_on_first = !pairs.is_empty() && load.random.uniform() < 0.5;
+            let (first, second) = (load.block(is_on_first), load.block(!is_on_first));
+            let (off, on) = if is_on_first { (second, first) } else { (first, second) };
+            pairs.push(Pair { off: off.0, on: on.0, noise: Some(off.1 + on.1) });
+            let measured_ms = pairs.len() as u64 * config.after_ms / FIRST_PAIRS as u64;
+            let Some(last_look) = look_due(measured_ms, looks, &config) else { continue };
             looks += 1;
-            let criteria = Criteria {
-                tick_ms: 1_000,
-                min_gain: config.arbiter.min_gain_pct / 100.0,
-                confidence: config.trial.confidence_pct / 100.0,
-                last_look,
-                undoes: false,
-                floors_restored: kind.floors_restored,
-            };
-            match judge(&before, &after[..look], &criteria).map(|(judgement, _)| judgement) {
-                Some(Judgement::Undecided) | None => continue,
-                Some(Judgement::Keep) => tally.kept += 1,
-                Some(Judgement::Revert) => {}
+            let (min_gain, confidence) = (arbiter.min_gain_pct / 100.0, look_confidence(&config));
+            match judge(&pairs, &Criteria { min_gain, confidence, last_look, undoes: false, was_kept: false })
+            {
+                Some((Judgement::Undecided, _)) => {}
+                judged => break judged.map(|(judgement, _)| judgement),
             }
-            tally.ticks += look as u32;
-            break;
-        }
+        };
+        tally.kept += u32::from(judgement == Some(Judgement::Keep));
+        tally.ticks += load.ticks;
     }
     tally
 }

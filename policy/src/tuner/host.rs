@@ -6,11 +6,13 @@
 use crate::topology::{CpuGroups, CpuSet, Topology};
 use crate::tuner::config::PolicyConfig;
 use crate::tuner::decision::Step;
+use crate::tuner::gain::Gain;
 use crate::tuner::holdings::HeldKnob;
+use crate::tuner::identify::cache::UsualPace;
 use crate::tuner::identify::disks::Disks;
 use crate::tuner::identify::habits::{Anomaly, CurrentHabit};
 use crate::tuner::identify::memory::MemoryUse;
-use crate::tuner::identify::{Bottleneck, Finding};
+use crate::tuner::identify::{Bottleneck, Finding, GuestRole};
 use crate::tuner::knob::{FamilyName, Knob, KnobValue};
 use crate::tuner::knobs::Knobs;
 use crate::tuner::objective::{Score, Term};
@@ -85,10 +87,16 @@ pub struct Guest {
     pub current_habit: CurrentHabit,
     /// Its disk throughput without contention, in bytes per second, by habit.
     pub uncontended_bps: BTreeMap<usize, f64>,
+    /// How well its code usually runs, by habit.
+    pub usual_pace: BTreeMap<usize, UsualPace>,
+    /// Since when it has been active without a break.
+    pub active_since: Option<MonoNs>,
     /// The number of consecutive anomalous windows, and the latest anomaly.
     pub anomaly: (u32, Option<Anomaly>),
     /// The settings from the rules that currently apply to it.
     pub from_rules: RuleSettings,
+    /// What Trimtab has brought it; `None` until a trial has measured it.
+    pub gain: Option<Gain>,
 }
 
 impl Guest {
@@ -138,6 +146,13 @@ impl Guest {
         self.meta.gang || self.meta.job.is_some()
     }
 
+    /// Whether several of its vCPUs are always all busy, so that they may be spinning while they wait for each other. CPU time then
+    /// proves nothing.
+    pub fn may_spin(&self) -> bool {
+        let is_independent = self.from_rules.independent.unwrap_or(self.meta.independent) && !self.meta.gang;
+        !is_independent && self.finding.features.all_vcpus_busy()
+    }
+
     /// The state that prevents tuning, if any.
     pub fn obstacle(&self) -> Option<Obstacle> {
         match self.state {
@@ -151,14 +166,16 @@ impl Guest {
     /// Whether it is active and slowed by a bottleneck that a trial could relieve.
     pub fn is_held_back(&self) -> bool {
         self.is_counted()
-            && !matches!(
-                self.finding.bottleneck,
+            && match self.finding.bottleneck {
                 Bottleneck::None
-                    | Bottleneck::Unknown
-                    | Bottleneck::Quota
-                    | Bottleneck::DiskLimit
-                    | Bottleneck::Memory
-            )
+                | Bottleneck::Unknown
+                | Bottleneck::Quota
+                | Bottleneck::DiskLimit
+                | Bottleneck::Memory => false,
+                // No trial could see a gain in CPU time.
+                Bottleneck::Cache => self.finding.features.counts_instructions || self.finding.waits_for_cpus,
+                _ => true,
+            }
     }
 
     /// Whether it counts towards the objective: it is active and not transient.
@@ -166,18 +183,25 @@ impl Guest {
         self.finding.role.is_active() && !self.is_transient
     }
 
-    /// The speed that it loses, multiplied by its weight.
+    /// The speed that it loses to waiting for CPUs, multiplied by its weight.
     pub fn loss(&self) -> f64 {
-        f64::from(self.weight()) * (1.0 - self.finding.speed.unwrap_or(1.0))
+        f64::from(self.weight()) * (1.0 - self.finding.cpu_speed().unwrap_or(1.0))
     }
 
     /// Its term in the score, if it counts towards the objective.
     pub fn term(&self) -> Option<Term> {
-        let speed = self.finding.speed.filter(|_| self.is_counted())?;
-        let features = &self.finding.features;
-        let (run, wait) = (features.run, features.wait);
-        let name = self.name.clone();
-        Some(Term { guest: self.id, name, weight: self.weight(), speed, run, wait, ..Term::default() })
+        let Finding { features, role, other_loss, .. } = &self.finding;
+        Some(Term {
+            guest: self.id,
+            name: self.name.clone(),
+            weight: self.weight(),
+            speed: self.finding.cpu_speed().filter(|_| self.is_counted())?,
+            other_loss: *other_loss,
+            run: features.run,
+            wait: features.wait,
+            is_serial: *role == GuestRole::Io,
+            ..Term::default()
+        })
     }
 }
 
@@ -233,7 +257,12 @@ impl Host {
 
     /// The CPUs available to guests: those that they use, plus idle ones.
     pub fn capacity(&self) -> f64 {
-        self.score.terms.iter().map(|t| t.entitled).sum()
+        self.score.capacity
+    }
+
+    /// The most knob changes in one decision.
+    pub fn max_changes(&self) -> usize {
+        self.config.arbiter.max_changes(self.topology.cpus.len())
     }
 
     /// Minute of the local day.
@@ -261,6 +290,11 @@ impl Host {
     /// The record of the knob that a step changes, if Trimtab holds it.
     pub fn held(&self, step: &Step) -> Option<&HeldKnob> {
         self.guests.get(&step.guest)?.knobs.held(step.knob)
+    }
+
+    /// The value that the knob of a step will have once any trial is undone and any lift is over, if Trimtab holds it.
+    pub fn lasting(&self, step: &Step) -> Option<&KnobValue> {
+        self.guests.get(&step.guest)?.knobs.lasting(step.knob)
     }
 
     /// Whether the family may change the guest's knobs now.

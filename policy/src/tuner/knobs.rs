@@ -8,6 +8,8 @@
 //!     +-------------------- done, at its original ---------------+
 //! ```
 //!
+//! Probation *lifts* a held knob to its original for a moment, and then *resumes* it. Any other request ends the lift.
+//!
 //! A knob is *held* from its first change until it is restored, the guest's process ends, or the admin changes it. The
 //! last case is an *override*: that family of the guest is left alone until `restore`.
 //!
@@ -60,11 +62,21 @@ struct Held {
     in_flight: bool,
     /// The goal follows the load: once reached it stays, without a trial.
     fitted: bool,
+    /// The value to come back to, while the knob is lifted.
+    #[serde(default)]
+    lifted: Option<KnobValue>,
 }
 
 impl Held {
     fn new(record: HeldKnob) -> Self {
-        Self { goal: record.restore_to.clone(), record, unconfirmed: None, in_flight: false, fitted: false }
+        Self {
+            goal: record.restore_to.clone(),
+            record,
+            unconfirmed: None,
+            in_flight: false,
+            fitted: false,
+            lifted: None,
+        }
     }
 
     fn restores_to(&self, value: &KnobValue) -> bool {
@@ -77,6 +89,9 @@ impl Held {
             return true;
         }
         self.goal = None;
+        if self.lifted.is_some() {
+            return true;
+        }
         let is_final = std::mem::take(&mut self.fitted) || self.restores_to(&self.record.set);
         !is_final || self.commit()
     }
@@ -237,7 +252,7 @@ impl Knobs {
     fn set_goal(&mut self, knob: Knob, goal: &KnobValue, restore_to: KnobValue) -> &mut Held {
         let new = HeldKnob { original: restore_to.clone(), set: restore_to.clone(), restore_to: None };
         let held = self.held.entry(knob).or_insert(Held::new(new));
-        (held.goal, held.record.restore_to) = (Some(goal.clone()), Some(restore_to));
+        (held.goal, held.record.restore_to, held.lifted) = (Some(goal.clone()), Some(restore_to), None);
         held
     }
 
@@ -245,7 +260,7 @@ impl Knobs {
     /// guest has no such knob.
     pub fn set_for_trial(&mut self, knob: Knob, to: &KnobValue) -> bool {
         let Some(current) = self.values.get(&knob).cloned() else { return false };
-        self.set_goal(knob, to, current);
+        self.set_goal(knob, to, current).fitted = false;
         true
     }
 
@@ -284,6 +299,33 @@ impl Knobs {
         self.set_goal(knob, to, to.clone()).fitted = false;
         self.settle(knob);
         Some(from)
+    }
+
+    /// Requests the original of a knob that a kept decision holds, until [`Self::resume`]. A daemon that dies meanwhile leaves it there.
+    pub fn lift(&mut self, knob: Knob) {
+        if let Some(HeldKnob { original, set, restore_to: None }) = self.held(knob).cloned() {
+            self.set_goal(knob, &original, original.clone()).lifted = Some(set);
+        }
+    }
+
+    /// Whether the knob is lifted.
+    pub fn is_lifted(&self, knob: Knob) -> bool {
+        self.held.get(&knob).is_some_and(|held| held.lifted.is_some())
+    }
+
+    /// Requests the value that a lifted knob had.
+    pub fn resume(&mut self, knob: Knob) {
+        if let Some(to) = self.held.get(&knob).and_then(|held| held.lifted.clone()) {
+            self.fit(knob, &to);
+            self.settle(knob);
+        }
+    }
+
+    /// The value that a held knob will have once any trial is undone and any lift is over.
+    pub fn lasting(&self, knob: Knob) -> Option<&KnobValue> {
+        let Held { record, goal, fitted, lifted, .. } = self.held.get(&knob)?;
+        let coming = lifted.as_ref().or(goal.as_ref().filter(|_| *fitted));
+        coming.or(record.restore_to.as_ref()).or(Some(&record.set))
     }
 
     /// Makes a trial's value permanent.

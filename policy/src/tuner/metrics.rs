@@ -77,8 +77,20 @@ macro_rules! sign {
     }};
 }
 
+/// The metric of what a guest loses to one resource. Like its speed, it is absent unless the guest is active.
+macro_rules! lost {
+    ($resource:ident, $to:literal) => {
+        metric(
+            concat!("lost.", stringify!($resource)),
+            "share",
+            concat!("Speed lost to ", $to, "."),
+            Get::Guest(|_, f| f.speed.map(|_| f.lost.$resource)),
+        )
+    };
+}
+
 /// The built-in metrics.
-pub static METRICS: [Metric; 62] = [
+pub static METRICS: [Metric; 67] = [
     metric("cpu_cores", "cores", "CPU time that the guest's threads got.", Get::Guest(|r, _| r.run)),
     metric(
         "cpu_guest_cores",
@@ -129,6 +141,11 @@ pub static METRICS: [Metric; 62] = [
         Get::Guest(|r, _| r.together),
     ),
     metric("speed", "share", "Estimated speed relative to running alone.", Get::Guest(|_, f| f.speed)),
+    lost!(cpu, "waiting for CPUs, or spinning while another vCPU does"),
+    lost!(quota, "a limit on CPU time that is not Trimtab's"),
+    lost!(disk, "a device that others use, or to a limit on the disk"),
+    lost!(memory, "reading back what a shortage of memory has displaced"),
+    lost!(cache, "cores and caches that other threads share"),
     metric(
         "disk_read_bytes_per_s",
         "bytes/s",

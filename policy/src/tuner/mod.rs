@@ -11,6 +11,7 @@ pub mod config;
 pub mod decision;
 pub mod engine;
 pub mod family;
+pub mod gain;
 mod holdings;
 pub mod host;
 pub mod identify;

@@ -10,6 +10,9 @@ use std::fmt;
 /// Speeds up to this value count as zero.
 const SPEED_MIN: f64 = 0.01;
 
+/// A guest with serial I/O claims this many times the CPU time that it would use: it only gets that on CPUs which are not full.
+const SERIAL_HEADROOM: f64 = 1.5;
+
 /// One active guest's line in the score.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Term {
@@ -19,21 +22,39 @@ pub struct Term {
     pub name: String,
     /// Its weight.
     pub weight: u32,
-    /// Estimated speed relative to running alone, 0..=1.
+    /// Estimated speed relative to running alone, 0..=1, as far as it follows from waiting for CPUs.
     pub speed: f64,
+    /// The part of that speed which it loses otherwise: to shared cores and caches, and to Trimtab's limit on its disk.
+    #[serde(default)]
+    pub other_loss: f64,
+    /// Whether it waits for its own I/O, and so needs more of the CPUs than it uses.
+    #[serde(default)]
+    pub is_serial: bool,
     /// CPU that it gets, in CPUs.
     pub run: f64,
     /// CPU that its threads wait for, in CPUs.
     pub wait: f64,
     /// The CPU time that it would use if it ran alone. Filled in by [`score`].
     pub want: f64,
-    /// Its weight's share of the host, in CPUs. Filled in by [`score`].
+    /// Its weight's share of the host and of what others leave of theirs, in CPUs. Filled in by [`score`].
     pub entitled: f64,
     /// The CPU time that it must get: `floor_pct` of the smaller of `want` and `entitled`. Filled in by [`score`].
     pub floor: f64,
 }
 
 impl Term {
+    /// Its speed with all losses.
+    pub fn net_speed(&self) -> f64 {
+        self.speed * (1.0 - self.other_loss)
+    }
+    /// What it adds to the objective, before the division by all weights.
+    pub fn worth(&self) -> f64 {
+        f64::from(self.weight) * self.net_speed()
+    }
+    /// The part of its share that it does not hand on.
+    pub(crate) fn claim(&self) -> f64 {
+        if self.is_serial { SERIAL_HEADROOM * self.want } else { self.want }
+    }
     /// Whether the guest gets less than its floor.
     pub fn is_below(&self) -> bool {
         self.run < self.floor - 1e-9
@@ -56,9 +77,16 @@ pub struct Score {
     pub value: Option<f64>,
     /// One term per active guest, in order of identity.
     pub terms: Vec<Term>,
+    /// The CPUs that they share; 0 when no guest is active.
+    #[serde(default)]
+    pub capacity: f64,
 }
 
 impl Score {
+    /// The sum of the terms' [`Term::worth`].
+    pub fn worth(&self) -> f64 {
+        self.terms.iter().map(Term::worth).sum()
+    }
     /// Guests below their floor.
     pub fn below(&self) -> impl Iterator<Item = &Term> {
         self.terms.iter().filter(|t| t.is_below())
@@ -78,13 +106,30 @@ pub fn score(mut terms: Vec<Term>, capacity: f64, floor_pct: f64) -> Score {
     if weights <= 0.0 {
         return Score::default();
     }
-    let value = terms.iter().map(|t| f64::from(t.weight) * t.speed).sum::<f64>() / weights;
+    let value = terms.iter().map(Term::worth).sum::<f64>() / weights;
     for t in &mut terms {
         t.want = t.wanted().min(capacity);
-        t.entitled = capacity * f64::from(t.weight) / weights;
+    }
+    let level = level(&terms, capacity, weights);
+    for t in &mut terms {
+        t.entitled =
+            (f64::from(t.weight) * level).min(t.claim()).max(f64::from(t.weight) * capacity / weights);
         t.floor = floor_pct / 100.0 * t.want.min(t.entitled);
     }
-    Score { value: Some(value), terms }
+    Score { value: Some(value), terms, capacity }
+}
+
+/// The CPUs for each unit of weight once every guest has handed on what it does not claim (weighted max-min fairness).
+fn level(terms: &[Term], mut capacity: f64, mut weights: f64) -> f64 {
+    let mut claims: Vec<(f64, f64)> = terms.iter().map(|t| (t.claim(), f64::from(t.weight))).collect();
+    claims.sort_by(|a, b| (a.0 / a.1).total_cmp(&(b.0 / b.1)));
+    for (claim, weight) in claims {
+        if claim * weights > capacity * weight {
+            return capacity / weights;
+        }
+        (capacity, weights) = (capacity - claim, weights - weight);
+    }
+    f64::MAX
 }
 
 impl fmt::Display for Score {
@@ -131,15 +176,22 @@ mod tests {
     #[test]
     fn floor_is_of_the_smaller_of_want_and_entitlement() {
         let s = score(
-            vec![term(1, 1024, 0.25, 0.5), term(2, 1024, 1.0, 0.1), term(3, 1024, 0.5, 0.7)],
+            vec![term(1, 1024, 0.25, 0.5), term(2, 1024, 1.0, 0.1), term(3, 1024, 0.5, 0.9)],
             2.0,
             90.0,
         );
         let below: Vec<&str> = s.below().map(|t| t.name.as_str()).collect();
         assert_eq!(below, ["g1"], "g2 has all it wants, g3 has its share: {s}");
-        assert!((s.terms[0].floor - 0.6).abs() < 1e-12);
-        assert!((s.terms[0].missing() - 0.1).abs() < 1e-12);
+        assert!((s.terms[0].floor - 0.9 * 0.95).abs() < 1e-12, "half of what g2 leaves: {s}");
+        assert!((s.terms[0].missing() - 0.355).abs() < 1e-12);
         assert!(s.to_string().contains("below its floor"));
+    }
+
+    #[test]
+    fn a_large_guest_gets_what_small_ones_leave() {
+        let small = (1..60).map(|n| Term { is_serial: true, ..term(n, 1024, 1.0, 0.2) });
+        let s = score(small.chain([term(0, 1024, 1.0, 64.0)]).collect(), 128.0, 90.0);
+        assert!((s.terms[0].floor - 57.6).abs() < 1e-9 && (s.terms[1].floor - 0.18).abs() < 1e-9, "{s}");
     }
 
     #[test]

@@ -171,6 +171,9 @@ pub struct GuestRates {
     pub disks: BTreeMap<String, DiskRates>,
     /// Bytes received and sent per second; `None` without new statistics or without an interface.
     pub net_bps: Option<(f64, f64)>,
+    /// When the interval of `disk` and `net_bps` began, which may be several ticks ago.
+    #[serde(default)]
+    pub stats_from: Option<MonoNs>,
     /// perf events per second.
     pub perf: PerfEvents,
     /// Time that its threads were blocked on block I/O, in seconds a second, where the kernel accounts for it.
@@ -286,6 +289,7 @@ impl RateTracker {
             let dt_ns = at.since(begin.at);
             if dt_ns > 0 && dt_ns <= gap_max_ms.saturating_mul(1_000_000) {
                 let dt_s = dt_ns as f64 / 1e9;
+                rates.stats_from = Some(begin.at);
                 rates.disks = disk_rates(&begin.blocks, &now.blocks, dt_s);
                 rates.disk = rates.disks.values().copied().reduce(DiskRates::plus);
                 rates.net_bps = net_rates(&begin.nets, &now.nets, dt_s);

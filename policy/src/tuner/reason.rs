@@ -27,7 +27,7 @@ pub(crate) fn why(host: &Host, plan: &Plan, seen: Option<Bottleneck>) -> String 
 /// Describes a bottleneck, worded to follow the guest's name.
 pub(crate) fn cause(host: &Host, guest: &Guest, bottleneck: Bottleneck) -> String {
     let finding = &guest.finding;
-    let lost = (1.0 - finding.speed.unwrap_or(1.0)) * 100.0;
+    let lost = (1.0 - finding.cpu_speed().unwrap_or(1.0)) * 100.0;
     match bottleneck {
         Bottleneck::PinnedIn => {
             let idle = finding.idle_elsewhere;
@@ -52,6 +52,11 @@ pub(crate) fn cause(host: &Host, guest: &Guest, bottleneck: Bottleneck) -> Strin
             let rate = finding.features.disk_bps.unwrap_or_default() / 1e6;
             format!("gets {rate:.1} MB/s of a device that others use, too, not the part of its weight")
         }
+        Bottleneck::Cache => format!(
+            "loses {:.0} % of its speed to the cores and caches that it shares with {}",
+            finding.lost.cache * 100.0,
+            others(host, guest)
+        ),
         Bottleneck::Vcpus => "keeps all its vCPUs busy while the host has idle CPUs".to_owned(),
         Bottleneck::DiskLimit => "gets all that a limit on its disk allows".to_owned(),
         Bottleneck::Memory => "has too little memory".to_owned(),

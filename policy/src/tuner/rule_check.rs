@@ -33,6 +33,7 @@ impl Rule {
             self.disk_mb_per_s.is_some(),
             self.disk_iops.is_some(),
             self.memory_min_mib.is_some(),
+            self.independent.is_some(),
         ];
         if self.watch.is_some() && self.when.iter().all(Condition::is_of_host) {
             let text = "watches guests, but 'when' has no condition about them";
@@ -41,8 +42,8 @@ impl Rule {
         if self.guests == Pattern::default() {
             found.push(Problem { key: None, text: "does not say which guests it is for".to_owned() });
         } else if !does.contains(&true) && self.exclude.is_empty() {
-            let text =
-                "does nothing: want weight, cpu_max, disk_mb_per_s, disk_iops, memory_min_mib or exclude";
+            let text = "does nothing: want weight, cpu_max, disk_mb_per_s, disk_iops, memory_min_mib, \
+                independent or exclude";
             found.push(Problem { key: None, text: text.to_owned() });
         }
         found
@@ -63,6 +64,7 @@ mod tests {
         let guests: Pattern = "db*".parse().unwrap();
         let good = Rule { guests: guests.clone(), weight: Some(7), ..Rule::default() };
         assert_eq!(text(good.clone()), [""; 0]);
+        assert_eq!(text(Rule { weight: None, independent: Some(false), ..good.clone() }), [""; 0]);
         assert_eq!(text(Rule::default()), ["-: does not say which guests it is for"]);
         assert_eq!(
             text(Rule { watch: Some(guests.clone()), ..good.clone() }),
@@ -70,7 +72,8 @@ mod tests {
         );
         assert_eq!(
             text(Rule { guests, ..Rule::default() }),
-            ["-: does nothing: want weight, cpu_max, disk_mb_per_s, disk_iops, memory_min_mib or exclude"]
+            ["-: does nothing: want weight, cpu_max, disk_mb_per_s, disk_iops, memory_min_mib, \
+                independent or exclude"]
         );
         let bad = Rule { cpu_max: Some(f64::NAN), for_s: 0, exclude: vec![Name::new("dsik")], ..good };
         let found = text(bad);

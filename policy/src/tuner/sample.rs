@@ -145,6 +145,8 @@ pub struct GuestMeta {
     pub memory_min_mib: Option<u64>,
     /// The most vCPUs that Trimtab may give it. If unset, none are added.
     pub vcpus_max: Option<u32>,
+    /// The admin says that its vCPUs never spin while they wait for each other, so that their CPU time is work.
+    pub independent: bool,
     /// The guest is not tuned at all.
     pub excluded: bool,
     /// Describes the first invalid entry in the metadata, and the fallback that applies.

@@ -1,44 +1,59 @@
-//! The statistical test that decides whether to keep a change (docs/internals/algorithms/trial.md has its error rates).
+//! The statistical test that decides whether a change helps (docs/internals/algorithms/trial.md has its error rates).
 //!
-//! The input is a few seconds of a noisy, autocorrelated objective before and after the change. The test is Welch's t,
-//! with variances inflated for lag-1 autocorrelation. That coefficient is pooled over both windows and shrunk towards a
-//! prior, because six samples cannot estimate it.
+//! The input is pairs of neighbouring blocks, one without the change and one with it. Whatever changes slowly is the same in both, and
+//! cancels. The test is Student's t on the differences. A few of them may agree by chance, so the scatter of the ticks within the blocks
+//! serves as a prior for their variance.
 //!
-//! The test is sequential: it is evaluated at several *looks* as the second window grows. A change is kept only if the
-//! lower confidence bound is positive and the estimate reaches the minimum gain. An inconclusive last look reverts,
+//! The test is sequential: it is evaluated at several *looks*, which share the allowed rate of errors. An inconclusive last look reverts,
 //! because the earlier state is known to be harmless.
 
 use crate::tuner::config::TrialConfig;
 use std::borrow::Borrow;
 
-/// Prior of the lag-1 autocorrelation of the objective at 1 s ticks, and how many samples it is worth. Throughput of a disk
-/// and load balancing of the kernel both have memory of about a second.
-const PRIOR_RHO: f64 = 0.3;
-const PRIOR_SAMPLES: f64 = 12.0;
-/// The minimum relative standard deviation, since a few samples may agree by chance.
-const NOISE_MIN: f64 = 0.01;
+/// The pairs that the first look needs.
+pub const FIRST_PAIRS: usize = 3;
+/// The factor by which the measured time grows from one look to the next.
+const LOOK_GROWTH: f64 = 1.5;
+/// The degrees of freedom that the scatter within the blocks is worth.
+const PRIOR_DF: f64 = 2.0;
+/// Neighbouring ticks are alike, so their scatter understates that of blocks: by this factor at a lag-1 autocorrelation of 0.35.
+const WITHIN_TO_BETWEEN: f64 = 2.0;
+/// The least relative standard deviation of a difference. Counters are only accurate to about one scheduler tick.
+const NOISE_MIN: f64 = 0.005;
+
+/// The work in two neighbouring blocks.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Pair {
+    /// Without the change.
+    pub off: f64,
+    /// With it.
+    pub on: f64,
+    /// The variance of their difference, as the ticks within the blocks suggest; `None` if a block has only one.
+    pub noise: Option<f64>,
+}
+
+/// The mean of one block's ticks, and the variance of that mean if there are several; `None` without ticks.
+pub fn block_mean(ticks: &[f64]) -> Option<(f64, Option<f64>)> {
+    let m = mean(ticks)?;
+    Some((m, variance(ticks).map(|variance| WITHIN_TO_BETWEEN * variance / ticks.len() as f64)))
+}
 
 /// The criteria for keeping a change.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Criteria {
     /// The smallest relative gain that is worth keeping.
     pub min_gain: f64,
-    /// One-sided confidence at each look, 0.5..1.
+    /// One-sided confidence at this look, 0.5..1.
     pub confidence: f64,
     /// No further look will follow.
     pub last_look: bool,
     /// The change only undoes former decisions: kept unless it is worse.
     pub undoes: bool,
-    /// The change was made to bring guests back to their floors, and it did so without pushing anybody else below.
-    pub floors_restored: bool,
-    /// The time between two samples. Below a second, they are more alike.
-    pub tick_ms: u64,
+    /// The change has passed a trial before: at the last look it stays if it seems to bring half of `min_gain`.
+    pub was_kept: bool,
 }
 
-/// The factor by which the window grows from one look to the next.
-const LOOK_GROWTH: f64 = 1.5;
-
-/// Whether an evaluation is due after measuring for `measured_ms` and evaluating `looks` times. `Some(true)` marks the
+/// Whether an evaluation is due after measuring the change for `measured_ms` and evaluating `looks` times. `Some(true)` marks the
 /// last one.
 ///
 /// Looks run from `after_ms` to `after_max_ms`. They are few because each adds a chance of a false positive.
@@ -48,15 +63,21 @@ pub fn look_due(measured_ms: u64, looks: u64, config: &TrialConfig) -> Option<bo
     (measured_ms as f64 >= due_ms).then_some(measured_ms >= config.after_max_ms)
 }
 
-/// Whether a gain of `expected` would be significant after `after_ticks` samples that are as noisy as `before`. If not,
-/// the trial is bound to be reverted and should wait for a longer baseline. `false` for fewer than two samples.
-pub fn can_detect(before: &[f64], expected: f64, after_ticks: usize, confidence: f64) -> bool {
-    let Some(b) = mean(before).filter(|b| *b > 0.0 && before.len() >= 2) else { return false };
-    let rho = autocorrelation(before, b, &[], 0.0, PRIOR_RHO);
-    let (var_b, df_b) = variance_of_mean(before, b, rho);
-    let (have, will) = (effective_samples(before.len(), rho), effective_samples(after_ticks, rho));
-    let var_a = var_b * have / will;
-    half_width((var_b, df_b), (var_a, (will - 1.0).max(1.0)), confidence) / b <= expected
+/// The confidence of each look, such that all of them together have `confidence_pct` (Bonferroni).
+pub fn look_confidence(config: &TrialConfig) -> f64 {
+    let looks = (config.after_max_ms as f64 / config.after_ms as f64).log(LOOK_GROWTH).ceil().max(0.0) + 1.0;
+    1.0 - (1.0 - config.confidence_pct / 100.0) / looks
+}
+
+/// The pairs after which the last look is due.
+pub fn max_pairs(config: &TrialConfig) -> usize {
+    (config.after_max_ms * FIRST_PAIRS as u64).div_ceil(config.after_ms) as usize
+}
+
+/// Whether a gain could still become significant by the time that there are `times` as many pairs, if it is a standard error larger
+/// than it seems.
+pub fn can_detect(evidence: &Evidence, times: f64) -> bool {
+    evidence.gain + evidence.error >= 2.0 * evidence.error / times.sqrt()
 }
 
 /// The result of one look.
@@ -73,12 +94,14 @@ pub enum Judgement {
 /// The numbers behind a judgement.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Evidence {
-    /// Mean before.
+    /// Mean without the change.
     pub before: f64,
-    /// Mean after.
+    /// Mean with it.
     pub after: f64,
     /// Relative gain.
     pub gain: f64,
+    /// Its standard error.
+    pub error: f64,
     /// The lower confidence bound of the gain.
     pub low: f64,
     /// The upper confidence bound of the gain.
@@ -86,27 +109,33 @@ pub struct Evidence {
 }
 
 impl Evidence {
-    /// The objective before and after, rescaled to at most 1. A higher value only means that the baseline speeds were
-    /// overestimated.
-    pub fn objective(&self) -> (f64, f64) {
-        let scale = self.before.max(self.after).max(1.0);
-        (self.before / scale, self.after / scale)
+    /// What these pairs show, with bounds of this one-sided confidence. `None` if their noise is unknown or no work was done.
+    pub fn of(pairs: &[Pair], confidence: f64) -> Option<Self> {
+        let before = mean(pairs.iter().map(|pair| pair.off)).filter(|before| *before > 0.0)?;
+        let differences: Vec<f64> = pairs.iter().map(|pair| pair.on - pair.off).collect();
+        let noises: Vec<f64> = pairs.iter().filter_map(|pair| pair.noise).collect();
+        let (difference, error) = mean_and_error(&differences, &noises)?;
+        let (gain, error) =
+            (difference / before, (error / before).max(NOISE_MIN / (pairs.len() as f64).sqrt()));
+        let df = (pairs.len() - 1) as f64 + PRIOR_DF.min(2.0 * noises.len() as f64);
+        let half = t_quantile(confidence, df) * error;
+        Some(Self { before, after: before + difference, gain, error, low: gain - half, high: gain + half })
     }
+}
 
-    /// The approximate standard error of the gain. At the default confidence, each bound is at least two standard
-    /// errors away.
-    pub fn error(&self) -> f64 {
-        (self.high - self.low) / 4.0
-    }
+/// The relative gain in these pairs, whatever their noise; `None` if no work was done.
+pub(crate) fn gain(pairs: &[Pair]) -> Option<f64> {
+    let before = mean(pairs.iter().map(|pair| pair.off)).filter(|before| *before > 0.0)?;
+    Some(mean(pairs.iter().map(|pair| pair.on - pair.off))? / before)
 }
 
 /// No adjustment is made if the standard deviation of the transient guests' load is below this, in CPUs.
 const MIN_TRANSIENT_SPREAD: f64 = 0.05;
 
-/// The objective in one tick, and the CPU time used by transient guests.
+/// The work in one block, and the CPU time that transient guests used in it.
 pub type Tick = (f64, f64);
 
-/// Adjusts the objective in both windows to a constant load from transient guests, by analysis of covariance with one
+/// Adjusts the work in the blocks without and with a change to a constant load from transient guests, by analysis of covariance with one
 /// common slope.
 pub fn adjust_for_transients(before: &[Tick], after: &[Tick]) -> [Vec<f64>; 2] {
     let mean = |ticks: &[Tick], of: fn(&Tick) -> f64| mean(ticks.iter().map(of)).unwrap_or(0.0);
@@ -125,64 +154,33 @@ pub fn adjust_for_transients(before: &[Tick], after: &[Tick]) -> [Vec<f64>; 2] {
     [before, after].map(|window| window.iter().map(|tick| tick.0 - slope * (tick.1 - usual)).collect())
 }
 
-/// Compares the objective's samples after a change with those before. `None` if a window has fewer than two samples or the
-/// objective was not positive before.
-pub fn judge(before: &[f64], after: &[f64], criteria: &Criteria) -> Option<(Judgement, Evidence)> {
-    let (b, a) = (mean(before)?, mean(after)?);
-    if b <= 0.0 || before.len() < 2 || after.len() < 2 {
-        return None;
-    }
-    let prior = PRIOR_RHO.powf(criteria.tick_ms.min(1_000) as f64 / 1e3);
-    let rho = autocorrelation(before, b, after, a, prior);
-    let (var_b, df_b) = variance_of_mean(before, b, rho);
-    let (var_a, df_a) = variance_of_mean(after, a, rho);
-    let half = half_width((var_b, df_b), (var_a, df_a), criteria.confidence) / b;
-    let gain = a / b - 1.0;
-    let evidence = Evidence { before: b, after: a, gain, low: gain - half, high: gain + half };
-    Some((decide(&evidence, criteria), evidence))
-}
-
-/// Half the confidence interval of the difference of two means, each given by its variance and degrees of freedom (Welch).
-fn half_width((var_b, df_b): (f64, f64), (var_a, df_a): (f64, f64), confidence: f64) -> f64 {
-    let var = var_a + var_b;
-    let df = (var * var / (var_b * var_b / df_b + var_a * var_a / df_a)).max(1.0);
-    t_quantile(confidence, df) * var.sqrt()
-}
-
-/// The mean of a few autocorrelated samples and its standard error; `None` for fewer than two. `others` is an earlier
-/// series with its own mean, which improves the estimates of noise and autocorrelation.
-pub fn mean_and_error(samples: &[f64], others: &[f64]) -> Option<(f64, f64)> {
-    let m = mean(samples).filter(|_| samples.len() >= 2)?;
-    let o = mean(others).unwrap_or_default();
-    let rho = autocorrelation(samples, m, others, o, PRIOR_RHO);
-    let (mut sigma2, df) = noise(samples, m, rho);
-    if others.len() >= 2 {
-        let (others2, others_df) = noise(others, o, rho);
-        sigma2 = (sigma2 * df + others2 * others_df) / (df + others_df);
-    }
-    Some((m, (sigma2 / effective_samples(samples.len(), rho)).sqrt()))
-}
-
-fn decide(e: &Evidence, criteria: &Criteria) -> Judgement {
-    if criteria.undoes {
-        return match (
-            e.high < 0.0 || e.gain < -criteria.min_gain,
-            e.low > -criteria.min_gain || criteria.last_look,
-        ) {
-            (true, _) if e.high < 0.0 || criteria.last_look => Judgement::Revert,
-            (false, true) => Judgement::Keep,
-            _ => Judgement::Undecided,
-        };
-    }
-    // Restoring floors may cost a loss that is both insignificant and smaller than the minimum gain.
-    let affordable = criteria.floors_restored && e.high >= 0.0 && e.gain > -criteria.min_gain;
-    if affordable || (e.low > 0.0 && e.gain >= criteria.min_gain) {
-        Judgement::Keep
-    } else if e.high < criteria.min_gain || criteria.last_look {
-        Judgement::Revert
+/// Judges a change by its pairs; `None` if they are no [`Evidence`].
+pub fn judge(pairs: &[Pair], criteria: &Criteria) -> Option<(Judgement, Evidence)> {
+    let e = Evidence::of(pairs, criteria.confidence)?;
+    let Criteria { min_gain, last_look, .. } = *criteria;
+    let (keep, revert) = if criteria.undoes {
+        (e.low > -min_gain || (last_look && e.gain > -min_gain), e.high < 0.0)
     } else {
-        Judgement::Undecided
-    }
+        let seems_to_help = criteria.was_kept && last_look && e.gain >= min_gain / 2.0;
+        ((e.low > 0.0 && e.gain >= min_gain) || seems_to_help, e.high < min_gain)
+    };
+    let judgement = match (keep, revert || last_look) {
+        (true, _) => Judgement::Keep,
+        (false, true) => Judgement::Revert,
+        (false, false) => Judgement::Undecided,
+    };
+    Some((judgement, e))
+}
+
+/// The mean of independent samples and its standard error. `priors` are other estimates of one sample's variance, which can only raise
+/// it. `None` without samples, and for a single one without a prior.
+pub fn mean_and_error(samples: &[f64], priors: &[f64]) -> Option<(f64, f64)> {
+    let df = samples.len().checked_sub(1)? as f64;
+    let variance = match (variance(samples), mean(priors)) {
+        (Some(own), Some(prior)) => own.max((df * own + PRIOR_DF * prior) / (df + PRIOR_DF)),
+        (own, prior) => own.or(prior)?,
+    };
+    Some((mean(samples)?, (variance / samples.len() as f64).sqrt()))
 }
 
 /// The arithmetic mean; `None` without values.
@@ -191,44 +189,14 @@ pub(crate) fn mean(values: impl IntoIterator<Item = impl Borrow<f64>>) -> Option
     (count > 0).then(|| sum / f64::from(count))
 }
 
-/// Lag-1 coefficient of the residuals of both windows, corrected for the bias of short series, drawn to the prior.
-fn autocorrelation(before: &[f64], b: f64, after: &[f64], a: f64, prior: f64) -> f64 {
-    let (mut products, mut squares) = (0.0, 0.0);
-    for (samples, mean) in [(before, b), (after, a)] {
-        squares += samples.iter().map(|x| (x - mean).powi(2)).sum::<f64>();
-        products += samples.windows(2).map(|w| (w[0] - mean) * (w[1] - mean)).sum::<f64>();
-    }
-    let n = (before.len() + after.len()) as f64;
-    let raw = if squares > 0.0 { products / squares } else { 0.0 };
-    // Subtracting each window's mean pulls the estimate down by about (1 + 3 rho) / n per window (Kendall).
-    let windows = if after.is_empty() { 1.0 } else { 2.0 };
-    let unbiased = raw + windows * (1.0 + 3.0 * raw.max(0.0)) / n;
-    ((unbiased * n + prior * PRIOR_SAMPLES) / (n + PRIOR_SAMPLES)).clamp(0.0, 0.9)
-}
-
-/// Variance of the mean of an AR(1) series, and the degrees of freedom that remain.
-fn variance_of_mean(samples: &[f64], mean: f64, rho: f64) -> (f64, f64) {
-    let (sigma2, df) = noise(samples, mean, rho);
-    (sigma2 / effective_samples(samples.len(), rho), df)
-}
-
-/// Variance of one sample of an AR(1) series, and its degrees of freedom.
-fn noise(samples: &[f64], mean: f64, rho: f64) -> (f64, f64) {
-    let n = samples.len() as f64;
-    let effective_samples = effective_samples(samples.len(), rho);
-    let sum: f64 = samples.iter().map(|x| (x - mean).powi(2)).sum();
-    // E[sum] = sigma^2 (n - n/effective) for a correlated series.
-    let sigma2 = (sum / (n - n / effective_samples).max(1.0)).max((NOISE_MIN * mean).powi(2));
-    (sigma2, (effective_samples - 1.0).max(1.0))
-}
-
-/// The effective sample size of `n` values of an AR(1) series.
-fn effective_samples(n: usize, rho: f64) -> f64 {
-    (n as f64 * (1.0 - rho) / (1.0 + rho)).max(1.5)
+/// The sample variance; `None` for fewer than two values.
+fn variance(values: &[f64]) -> Option<f64> {
+    let m = mean(values).filter(|_| values.len() > 1)?;
+    Some(values.iter().map(|x| (x - m).powi(2)).sum::<f64>() / (values.len() - 1) as f64)
 }
 
 /// Quantile of Student's t with (real) `df >= 1` degrees of freedom for `p` in 0.5..1 (Hill 1970, CACM algorithm 396).
-fn t_quantile(p: f64, df: f64) -> f64 {
+pub(crate) fn t_quantile(p: f64, df: f64) -> f64 {
     let two_tailed = 2.0 * (1.0 - p);
     if (df - 1.0).abs() < 1e-9 {
         let x = two_tailed * std::f64::consts::FRAC_PI_2;
@@ -275,14 +243,16 @@ fn normal_quantile(p: f64) -> f64 {
 mod tests {
     use super::*;
 
-    const RULE: Criteria = Criteria {
-        tick_ms: 1_000,
-        min_gain: 0.03,
-        confidence: 0.95,
-        last_look: false,
-        undoes: false,
-        floors_restored: false,
-    };
+    const RULE: Criteria =
+        Criteria { min_gain: 0.03, confidence: 0.99, last_look: false, undoes: false, was_kept: false };
+    const LAST: Criteria = Criteria { last_look: true, ..RULE };
+
+    /// The judgement of blocks whose difference has this standard deviation, going by their ticks.
+    fn judged(blocks: &[(f64, f64)], sd: f64, criteria: &Criteria) -> Judgement {
+        let pairs: Vec<Pair> =
+            blocks.iter().map(|&(off, on)| Pair { off, on, noise: Some(sd * sd) }).collect();
+        judge(&pairs, criteria).unwrap().0
+    }
 
     #[test]
     fn t_quantiles_match_the_tables() {
@@ -302,61 +272,37 @@ mod tests {
     }
 
     #[test]
-    fn clear_gain_is_kept_clear_loss_reverted() {
-        let before = [0.40, 0.41, 0.39, 0.40, 0.40];
-        let (j, e) = judge(&before, &[0.60, 0.62, 0.61, 0.60, 0.61, 0.62], &RULE).unwrap();
-        assert_eq!(j, Judgement::Keep);
-        assert!(e.low > 0.4 && e.high < 0.65, "{e:?}");
-        let (j, _) = judge(&before, &[0.35, 0.36, 0.35, 0.34, 0.35, 0.36], &RULE).unwrap();
-        assert_eq!(j, Judgement::Revert);
+    fn phases_of_the_load_cancel() {
+        assert_eq!(judged(&[(0.2, 0.3), (0.8, 0.91), (0.4, 0.49)], 0.01, &RULE), Judgement::Keep);
+        assert_eq!(judged(&[(0.2, 0.2), (0.5, 0.5), (0.9, 0.9)], 0.001, &RULE), Judgement::Revert);
     }
 
     #[test]
-    fn noise_is_undecided_then_reverted() {
-        let (before, after) = ([0.4, 0.5, 0.3, 0.45, 0.35], [0.45, 0.5, 0.35, 0.4, 0.38, 0.5]);
-        assert_eq!(judge(&before, &after, &RULE).unwrap().0, Judgement::Undecided);
-        let last = Criteria { last_look: true, ..RULE };
-        assert_eq!(judge(&before, &after, &last).unwrap().0, Judgement::Revert);
+    fn a_phase_that_begins_within_a_pair_is_no_gain() {
+        let blocks = [(0.2, 0.2), (0.2, 0.9), (0.9, 0.9)];
+        assert_eq!(judged(&blocks, 0.001, &RULE), Judgement::Undecided);
+        assert_eq!(judged(&blocks, 0.001, &LAST), Judgement::Revert);
     }
 
     #[test]
-    fn a_cure_may_cost_what_noise_could_hide() {
-        let (before, floors_restored) =
-            ([0.40, 0.41, 0.39, 0.40, 0.40], Criteria { floors_restored: true, last_look: true, ..RULE });
-        let of = |after: &[f64], criteria: &Criteria| judge(&before, after, criteria).unwrap().0;
-        assert_eq!(of(&[0.40, 0.39, 0.40, 0.40, 0.39, 0.40], &floors_restored), Judgement::Keep);
-        assert_eq!(
-            of(
-                &[0.40, 0.39, 0.40, 0.40, 0.39, 0.40],
-                &Criteria { floors_restored: false, ..floors_restored }
-            ),
-            Judgement::Revert
-        );
-        // Clearly less, and less by more than the least gain within much noise: both are too dear.
-        assert_eq!(of(&[0.38, 0.38, 0.38, 0.38, 0.38, 0.38], &floors_restored), Judgement::Revert);
-        assert_eq!(of(&[0.30, 0.46, 0.28, 0.50, 0.30, 0.46], &floors_restored), Judgement::Revert);
+    fn noisy_blocks_that_agree_by_chance_prove_nothing() {
+        let blocks = [(0.4, 0.45); 3];
+        assert_eq!(judged(&blocks, 0.005, &RULE), Judgement::Keep);
+        assert_eq!(judged(&blocks, 0.1, &RULE), Judgement::Undecided);
     }
 
     #[test]
-    fn a_longer_window_before_can_tell_smaller_gains() {
-        let wobble: Vec<f64> = (0..24).map(|n| 0.4 * (1.0 + 0.1 * f64::from(n * 7 % 5 - 2))).collect();
-        let tells = |ticks: usize, gain: f64| can_detect(&wobble[..ticks], gain, 30, 0.98);
-        assert!(tells(5, 0.5) && tells(24, 0.2));
-        assert!(!tells(5, 0.15) && tells(24, 0.15), "only with a longer window");
-        assert!(!tells(24, 0.02) && !tells(1, 0.9));
-        assert!(!can_detect(&[0.0; 9], 0.9, 30, 0.98), "no objective, nothing to compare with");
+    fn what_was_kept_stays_while_it_seems_to_help() {
+        let kept = Criteria { was_kept: true, ..LAST };
+        assert_eq!(judged(&[(0.4, 0.45); 3], 0.1, &kept), Judgement::Keep);
+        assert_eq!(judged(&[(0.4, 0.4); 3], 0.1, &kept), Judgement::Revert);
     }
 
     #[test]
-    fn a_longer_series_tells_of_noise_that_a_few_samples_hide() {
-        // What is left of a CPU goes to one of two guests for eight seconds, then to the other.
-        let swings: Vec<f64> = (0..24).map(|n| if n / 8 % 2 == 0 { 0.81 } else { 0.59 }).collect();
-        let few = [0.48, 0.50, 0.47, 0.51, 0.49, 0.48, 0.50];
-        let (mean, variance) = mean_and_error(&few, &[]).unwrap();
-        let (same, error) = mean_and_error(&few, &swings).unwrap();
-        assert_eq!(mean, same);
-        assert!(variance < 0.02 && error > 0.05, "{variance} {error}");
-        assert_eq!(mean_and_error(&[0.5], &swings), None);
+    fn undoing_is_kept_unless_worse() {
+        let undo = Criteria { undoes: true, ..LAST };
+        assert_eq!(judged(&[(0.4, 0.4); 3], 0.05, &undo), Judgement::Keep);
+        assert_eq!(judged(&[(0.4, 0.2); 3], 0.05, &undo), Judgement::Revert);
     }
 
     #[test]
@@ -372,19 +318,13 @@ mod tests {
             }
         }
         assert_eq!(taken, [(6, false), (9, false), (14, false), (21, false), (30, true)]);
+        assert!((look_confidence(&config) - 0.996).abs() < 1e-9 && max_pairs(&config) == 15);
     }
 
     #[test]
     fn too_little_is_no_judgement() {
-        assert_eq!(judge(&[0.4], &[0.5, 0.5], &RULE), None);
-        assert_eq!(judge(&[0.0, 0.0], &[0.5, 0.5], &RULE), None);
-    }
-
-    #[test]
-    fn undoing_is_kept_unless_worse() {
-        let undo = Criteria { undoes: true, last_look: true, ..RULE };
-        assert_eq!(judge(&[0.4, 0.41, 0.39], &[0.4, 0.4, 0.41], &undo).unwrap().0, Judgement::Keep);
-        assert_eq!(judge(&[0.4, 0.41, 0.39], &[0.2, 0.21, 0.2], &undo).unwrap().0, Judgement::Revert);
+        assert_eq!(judge(&[Pair { off: 0.4, on: 0.5, noise: None }], &RULE), None);
+        assert_eq!(judge(&[Pair { off: 0.0, on: 0.5, noise: Some(0.1) }; 3], &RULE), None);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use super::world::host::{DISK, Load};
 use super::world::{Priorities, World};
 use trimtab_policy::decision::{Mode, Verdict};
+use trimtab_policy::engine::Command;
 use trimtab_policy::family::disk::NO_LIMIT;
 use trimtab_policy::identify::Bottleneck;
 use trimtab_policy::knob::KnobValue;
@@ -52,16 +53,15 @@ fn a_slow_disk_is_shared_by_weight() {
 }
 
 #[test]
-fn weights_count_where_cpus_and_not_the_disk_are_short() {
+fn nobody_is_limited_where_cpus_and_not_the_disk_are_short() {
     let mut w = World::new(2, Priorities::CgroupV1, Mode::Enforce, 1);
     w.host.shared_disk = Some(2e9);
     let ids = std::array::from_fn(|i| w.guest(["a", "b", "c"][i], Load::Writer, 1, WEIGHTS[i]));
     let before = rates(&mut w, ids, 5);
     w.seconds(60);
     let after = rates(&mut w, ids, 20);
-    let off = parts(after, WEIGHTS).map(|part| (part - 1.0).abs()).into_iter().fold(0.0, f64::max);
-    assert!(off <= 0.1, "{before:?} -> {after:?}\n{}", w.story());
-    assert!(after.iter().sum::<f64>() >= 0.9 * before.iter().sum::<f64>(), "{before:?} -> {after:?}");
+    assert!(ids.iter().all(|&id| limit(&w, id) == NO_LIMIT), "{}", w.story());
+    assert!(after.iter().sum::<f64>() >= 0.97 * before.iter().sum::<f64>(), "{before:?} -> {after:?}");
     w.assert_clean();
 }
 
@@ -158,4 +158,35 @@ fn limits_follow_the_load_in_whichever_second_long_ticks_fall() {
         let after = limit(&w, ids[1]);
         assert!(before > 0 && (after == NO_LIMIT || after > before * 3 / 2), "{phase}: {before} -> {after}");
     }
+}
+
+#[test]
+fn a_guest_that_comes_during_a_trial_leaves_no_limit_behind() {
+    for delay in 0..6 {
+        let (mut w, ids) = writers(WEIGHTS);
+        while w.decisions().next().is_none() {
+            w.tick();
+        }
+        w.seconds(delay);
+        let late = w.guest("late", Load::Idle, 1, 1024);
+        w.seconds(60);
+        let kept: Vec<_> = w.decisions().filter(|it| it.verdict.is_in_force()).cloned().collect();
+        assert!(!kept.is_empty(), "{}", w.story());
+        w.command(Command::Pause);
+        for decision in kept {
+            w.command(Command::Revert(Box::new(decision)));
+        }
+        w.seconds(20);
+        assert!(ids.iter().chain([&late]).all(|&id| limit(&w, id) == NO_LIMIT), "{delay}\n{}", w.story());
+    }
+}
+
+#[test]
+fn a_guest_that_only_computes_does_not_count_in_the_shares_of_its_disk() {
+    let (mut w, ids) = writers(WEIGHTS);
+    w.host.set_load(ids[0], Load::Burner);
+    w.seconds(120);
+    let [_, b, c] = rates(&mut w, ids, 20);
+    assert!((b / c / 2.0 - 1.0).abs() < 0.15, "{b} {c}\n{}", w.story());
+    assert!(!w.story().contains("reverted"), "{}", w.story());
 }

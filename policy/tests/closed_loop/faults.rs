@@ -55,11 +55,11 @@ fn guest_restarts_mid_trial() {
 }
 
 #[test]
-fn guest_appears_mid_trial() {
+fn guest_that_appears_mid_trial_is_no_gain() {
     let mut w = on_trial();
     w.guest("late", Load::Burner, 2, 1024);
     w.seconds(6);
-    reverted_with(&w, "late came while measuring");
+    reverted_with(&w, "writer fell to");
 }
 
 #[test]

@@ -149,7 +149,8 @@ fn shares_of_v1_are_the_default_on_v2() {
         let mut w = World::new(2, Priorities::CgroupV2, Mode::Enforce, 1);
         let heavy = GuestMeta { weight: Some(2048), ..GuestMeta::default() };
         let writer = w.guest_with("writer", Load::Writer, 1, heavy);
-        let burners = ["a", "b"].map(|name| guest(&mut w, name, Load::Burner, 2));
+        let plain = GuestMeta { independent: true, ..GuestMeta::default() };
+        let burners = ["a", "b"].map(|name| w.guest_with(name, Load::Burner, 2, plain.clone()));
         for name in old {
             found(&mut w, guest_id(name), SHARES, KnobValue::Number(1024));
         }

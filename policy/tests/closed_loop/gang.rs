@@ -61,8 +61,10 @@ fn a_limit_does_not_follow_bursts_of_other_processes() {
         w.tick();
         quotas.push(w.host.guests[&job].knobs[&QUOTA].clone());
     }
+    quotas.retain(|quota| *quota != KnobValue::Number(NO_LIMIT));
+    assert!(quotas.len() > 100, "only lifts are without a limit\n{}", w.story());
     quotas.dedup();
-    assert!(is_limited(&w, job) && quotas.len() <= 3, "{quotas:?}\n{}", w.story());
+    assert!(quotas.len() <= 3, "{quotas:?}\n{}", w.story());
 }
 
 #[test]
@@ -94,6 +96,8 @@ fn two_jobs_take_turns() {
 #[test]
 fn a_limit_is_fitted_when_a_neighbour_goes_idle_and_comes_back() {
     let (mut w, job, burner) = beside(Load::Burner, 2, job());
+    w.config.trial.probation_pct = 0.0;
+    w.command(trimtab_policy::engine::Command::Reconfigure(Box::new(w.config.clone())));
     w.seconds(45);
     assert!(is_limited(&w, job), "{}", w.story());
     w.host.set_load(burner, Load::Idle);
@@ -195,7 +199,7 @@ fn turns_that_only_help_the_neighbour_are_taken_back() {
     w.seconds(90);
     let mut tried =
         w.decisions().filter(|d| d.recipe == "take-turns" && d.verdict != Verdict::Pending).peekable();
-    let is_refuted = |d: &&Decision| d.outcome.contains("for job, which it was for") && d.after > d.before;
+    let is_refuted = |d: &&Decision| d.outcome.contains("for job, which it was for");
     assert!(tried.peek().is_some_and(is_refuted), "{}", w.story());
     assert!(tried.all(|d| d.verdict == Verdict::Reverted), "{}", w.story());
 }

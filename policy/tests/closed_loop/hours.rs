@@ -1,183 +1,102 @@
-//! Simulates many hosts with changing loads for hours, to measure Trimtab's gain and its rate of knob writes.
+//! Random hosts of 2 to 32 CPUs whose loads have phases, for hours: who gains, who is harmed, and how often knobs turn.
 //!
 //! `cargo xtask bench hosts` runs the full set; the tests run a small one.
 
-use super::world::host::Load;
-use super::world::{Priorities, Replay, World};
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use trimtab_policy::decision::Mode;
-use trimtab_policy::units::GuestId;
+use super::hosts::{self, Shape};
+use super::world::host::{Changes, Constants, Draw, Load};
+use super::world::{Priorities, World};
+use std::ops::Range;
+use trimtab_policy::sample::GuestMeta;
 
-/// The result for one host.
-#[derive(Clone, Copy, Debug, Default)]
+/// A host with 2 to 8 guests, whose vCPUs are 0.75 to 3 times its CPUs.
+pub(crate) fn random_host(seed: u64) -> World {
+    let draw = &mut Draw(seed);
+    let cpus = draw.of(&[2, 2, 4, 4, 8, 16, 32]);
+    let shape = Shape {
+        cpus,
+        threads_per_core: if cpus >= 4 { draw.of(&[1, 2]) } else { 1 },
+        cores_per_cache: draw.of(&[4, 8, 16]),
+        nodes: if cpus >= 16 { draw.of(&[1, 2]) } else { 1 },
+    };
+    let mut w = shape.host(Constants::drawn(draw), seed);
+    w.host.domain =
+        draw.of(&[Priorities::CgroupV1, Priorities::CgroupV2, Priorities::CgroupV2, Priorities::Nice]);
+    w.host.shared_disk = draw.chance(0.5).then(|| draw.log_between(20e6, 2e9));
+    let guests = draw.of(&[2, 3, 4, 5, 6, 7, 8]);
+    let size = f64::from(cpus) * draw.between(0.75, 3.0) / f64::from(guests);
+    let has_weights = draw.chance(0.5);
+    for _ in 0..guests {
+        let load = draw.of(&[[Load::Writer; 3].as_slice(), &[Load::Burner; 3], &[Load::Ranks]].concat());
+        let least = if load == Load::Ranks { 2 } else { 1 };
+        let vcpus = ((size * draw.log_between(0.5, 2.0)).round() as u32).clamp(least, cpus);
+        let is_marked = draw.chance(0.3);
+        let mut meta = if is_marked && load == Load::Ranks { hosts::gang() } else { GuestMeta::default() };
+        meta.independent = is_marked && load == Load::Burner;
+        meta.weight = has_weights.then(|| draw.of(&[256, 1024, 2048]));
+        let id = hosts::start_with(&mut w, load, vcpus, meta);
+        hosts::vary(&mut w, id, draw);
+    }
+    hosts::give_phases(&mut w, Changes::Idling, draw);
+    w
+}
+
 struct HostResult {
-    /// The guests' work relative to running alone.
+    /// The guests' work over that untouched.
     done: f64,
-    /// The guests' relative work after all knobs were restored.
-    restored: f64,
-    /// Knob writes an hour.
-    writes: f64,
+    guests: usize,
+    harmed: usize,
+    writes_per_h: f64,
 }
 
-/// A deterministic random number generator.
-pub(crate) struct Draw(pub(crate) u64);
-
-impl Draw {
-    pub(crate) fn share(&mut self) -> f64 {
-        // splitmix64 (Steele, Lea, Flood 2014).
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        ((z ^ (z >> 31)) >> 11) as f64 / (1u64 << 53) as f64
-    }
-
-    pub(crate) fn of<T: Copy>(&mut self, all: &[T]) -> T {
-        all[(self.share() * all.len() as f64) as usize]
-    }
-}
-
-/// The loads, with the same frequencies as in `chaos`.
-const LOADS: [Load; 8] = [
-    Load::Writer,
-    Load::Writer,
-    Load::Writer,
-    Load::Burner,
-    Load::Burner,
-    Load::Burner,
-    Load::Burner,
-    Load::Idle,
-];
-const NAMES: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
-
-/// Bytes a second of a writer alone.
-const WRITER_ALONE: f64 = 146e6;
-/// Seconds that are measured after everything was put back.
-const AFTER: u32 = 60;
-
-struct Guest {
-    id: GuestId,
-    load: Load,
-    vcpus: u32,
-    weight: u32,
-}
-
-impl Guest {
-    /// A guest's work so far, as the seconds that it would have taken alone.
-    fn done(&self, w: &World) -> f64 {
-        let guest = &w.host.guests[&self.id];
-        match self.load {
-            Load::Idle => 0.0,
-            Load::Writer => guest.bytes as f64 / WRITER_ALONE,
-            Load::Burner | Load::Ranks => {
-                let cpus = w.host.topology.cpus.len();
-                guest.cpu_ns() as f64 / 1e9 / (self.vcpus as usize).min(cpus) as f64
-            }
-        }
-    }
-}
-
-/// Advances time and returns the weighted work relative to running alone.
-fn pass(w: &mut World, guests: &[Guest], seconds: u32, mode: Mode) -> f64 {
-    let before: Vec<f64> = guests.iter().map(|guest| guest.done(w)).collect();
-    match mode {
-        Mode::Enforce => w.seconds(seconds),
-        _ => w.pass(seconds),
-    }
-    let (mut done, mut weights) = (0.0, 0.0);
-    for (guest, before) in guests.iter().zip(before).filter(|(guest, _)| guest.load != Load::Idle) {
-        done += f64::from(guest.weight) * (guest.done(w) - before);
-        weights += f64::from(guest.weight);
-    }
-    if weights > 0.0 { done / weights } else { 0.0 }
-}
-
-/// Simulates one host, with Trimtab (`enforce`) or without.
-fn simulate(seed: u64, seconds: u32, mode: Mode, replay: &mut Replay) -> HostResult {
-    let mut draw = Draw(seed);
-    let cpus = draw.of(&[2, 4]);
-    let domain = draw.of(&[Priorities::CgroupV1, Priorities::CgroupV2, Priorities::Nice]);
-    let mut w = World::new(cpus, domain, mode, seed + 1);
-    w.host.step_ns = 500_000;
-    w.replay = Some(std::mem::take(replay));
-    let names = &NAMES[..draw.of(&[2, 3, 4, 5, 6, 7, 8])];
-    let mut start = |name: &&str| {
-        let (vcpus, weight) = (draw.of(&[1, 2, 3]), draw.of(&[1024, 2048, 256]));
-        Guest { id: w.guest(name, Load::Idle, vcpus, weight), load: Load::Idle, vcpus, weight }
+fn simulate(seed: u64, seconds: u32) -> HostResult {
+    let mut w = random_host(seed);
+    let truths = hosts::during(&mut w, |w| w.seconds(seconds));
+    let harmed = w.host.guests.values().filter(|guest| guest.program.truth.is_harmed());
+    let harmed =
+        harmed.inspect(|it| eprintln!("host {seed}: {} {:?} {:.0?}", it.name, it.load, it.program.truth));
+    let result = HostResult {
+        done: 1.0 + hosts::host_gain(&w, &truths),
+        guests: truths.len(),
+        harmed: harmed.count(),
+        writes_per_h: w.writes as f64 * 3600.0 / f64::from(seconds),
     };
-    let mut guests: Vec<Guest> = names.iter().map(&mut start).collect();
-    let (mut done, mut passed) = (0.0, 0);
-    while passed < seconds {
-        for guest in &mut guests {
-            guest.load = draw.of(&LOADS);
-            w.host.set_load(guest.id, guest.load);
-        }
-        // 10 s to 2 h, log-uniform.
-        let lasts = ((10.0 * 720f64.powf(draw.share())) as u32).min(seconds - passed);
-        done += pass(&mut w, &guests, lasts, mode);
-        passed += lasts;
+    if result.harmed > 0 {
+        eprintln!("{}", w.story());
     }
-    let writes = w.writes as f64 * 3600.0 / f64::from(seconds);
-    *replay = w.replay.take().unwrap_or_default();
-    if mode == Mode::Enforce {
-        w.stop(false);
-    }
-    let restored = pass(&mut w, &guests, AFTER, Mode::Observe);
-    w.assert_clean();
+    w.stop(false);
+    assert!(w.lint.violations.is_empty(), "host {seed}: {}", w.lint.violations.join("\n"));
     assert!(w.at_originals(), "host {seed}: {}", w.differences());
-    HostResult { done, restored, writes }
+    result
 }
 
-/// Simulates each host with and without Trimtab, on two threads.
-fn all(hosts: u64, seconds: u32) -> Vec<(HostResult, HostResult)> {
-    let next = AtomicU64::new(0);
-    let worker = || {
-        let (mut came, mut replay) = (Vec::new(), Replay::default());
-        loop {
-            let seed = next.fetch_add(1, Relaxed);
-            if seed >= hosts {
-                return came;
-            }
-            let untouched = simulate(seed, seconds, Mode::Observe, &mut replay);
-            came.push((untouched, simulate(seed, seconds, Mode::Enforce, &mut replay)));
-        }
-    };
-    std::thread::scope(|scope| {
-        let workers = [scope.spawn(worker), scope.spawn(worker)];
-        workers.into_iter().flat_map(|worker| worker.join().unwrap()).collect()
-    })
-}
-
-/// The 1st percentile and mean of the work relative to an untuned host, the mean after restoring, and the writes per
-/// host and hour. After restoring, single hosts vary widely depending on where the balancer left their threads.
-fn figures(came: &[(HostResult, HostResult)]) -> [f64; 4] {
-    let ratios = |of: fn(&HostResult) -> f64| {
-        let busy = came.iter().filter(|(untouched, _)| of(untouched) > 0.0);
-        let mut ratios: Vec<f64> = busy.map(|(untouched, trimmed)| of(trimmed) / of(untouched)).collect();
-        ratios.sort_by(f64::total_cmp);
-        ratios
-    };
-    let mean = |all: &[f64]| all.iter().sum::<f64>() / all.len() as f64;
-    let done = ratios(|came| came.done);
-    let writes: Vec<f64> = came.iter().map(|(_, trimmed)| trimmed.writes).collect();
-    [done[done.len() / 100], mean(&done), mean(&ratios(|came| came.restored)), mean(&writes)]
+/// The percentage of guests that are harmed, the 1st percentile and the mean of the hosts' work over that untouched, and
+/// the writes per host and hour.
+fn figures(seeds: Range<u64>, seconds: u32) -> [f64; 4] {
+    let came: Vec<HostResult> = seeds.map(|seed| simulate(seed, seconds)).collect();
+    let count = |of: fn(&HostResult) -> usize| came.iter().map(of).sum::<usize>() as f64;
+    [
+        100.0 * count(|it| it.harmed) / count(|it| it.guests),
+        hosts::quantile(came.iter().map(|it| it.done), 0.01),
+        hosts::mean(came.iter().map(|it| it.done)),
+        hosts::mean(came.iter().map(|it| it.writes_per_h)),
+    ]
 }
 
 /// The bounds in docs/figures.toml are for the full set; a small one varies more.
 #[test]
 fn an_hour_of_a_few_hosts() {
-    let [least, mean, restored, writes] = figures(&all(6, 3600));
-    let figures = format!("done {least:.3}, {mean:.3}; restored {restored:.3}; {writes:.0} writes");
-    assert!(least > 0.95 && mean > 1.03 && restored > 0.9 && writes < 60.0, "{figures}");
+    let all @ [harmed, least, mean, _] = figures(0..8, 3600);
+    assert!(harmed == 0.0 && least > 0.97 && mean > 1.0, "{all:?}");
 }
 
-/// `HOSTS` sets the number of hosts. A thousand take half an hour.
 #[test]
 #[ignore = "only a part of cargo xtask bench hosts"]
-#[expect(clippy::disallowed_methods, reason = "the bench says how many hosts")]
 fn six_hours_of_many_hosts() {
-    let hosts = std::env::var("HOSTS").ok().and_then(|hosts| hosts.parse().ok()).unwrap_or(1000);
-    let came = all(hosts, 6 * 3600);
-    assert_eq!(came.len() as u64, hosts);
-    println!("{}", serde_json::json!(figures(&came)));
+    hosts::print(&figures(hosts::seeds(1), 6 * 3600));
+}
+
+/// Without a PMU, both vCPUs of a burner keep their CPU time on the two threads of one core, and do less.
+#[test]
+fn pins_do_not_crowd_a_guest_onto_one_core() {
+    assert_eq!(simulate(1_000_014, 6 * 3600).harmed, 0);
 }

@@ -2,7 +2,7 @@
 //!
 //! Only placement is allowed, so that every gain is its own. `cargo xtask bench hosts` runs the full set.
 
-use super::hours::Draw;
+use super::world::host::Draw;
 use super::world::host::{Large, Load};
 use super::world::{EMULATOR, PLACEMENT, Priorities, SHARES, World, iothread, vcpu};
 use std::sync::Arc;
@@ -38,7 +38,8 @@ fn configure(w: &mut World, service_cores: bool, changes: u32) {
 fn start(w: &mut World, load: Load, vcpus: u32, node: Option<u32>) -> GuestId {
     let excluded_knobs =
         Families::default().specs().map(|it| it.name).filter(|it| *it != PLACEMENT).collect();
-    let meta = GuestMeta { weight: Some(1024 * vcpus), excluded_knobs, ..GuestMeta::default() };
+    let meta =
+        GuestMeta { weight: Some(1024 * vcpus), excluded_knobs, independent: true, ..GuestMeta::default() };
     let id = w.guest_with(&format!("g{:03}", w.host.guests.len()), load, vcpus, meta);
     set(w, id, SHARES, KnobValue::Number(i64::from(1024 * vcpus)));
     w.host.guests.get_mut(&id).unwrap().memory.extend(node.map(|node| (node, 1 << 30)));
@@ -68,7 +69,7 @@ fn set_aside(w: &World) -> CpuSet {
 
 /// 32 CPUs on one node, filled by 10 burners, beside 10 writers and 10 guests that are idle.
 fn crowded() -> (World, Vec<GuestId>, Vec<GuestId>) {
-    let mut w = host(32, 1, 1, Large::new(0.15, true), 1);
+    let mut w = host(32, 1, 1, Large::new(0.2, true), 1);
     let mut some = |load, vcpus| (0..10).map(|_| start(&mut w, load, vcpus, None)).collect::<Vec<_>>();
     let (_, writers, idle) = (some(Load::Burner, 4), some(Load::Writer, 2), some(Load::Idle, 2));
     (w, writers, idle)
@@ -89,6 +90,8 @@ fn service_cores_follow_the_io_and_go_with_it() {
         [EMULATOR, iothread(1)].map(|knob| on(&w, writers[0], knob)),
         [(); 2].map(|()| few.to_string())
     );
+    w.config.trial.probation_pct = 0.0;
+    configure(&mut w, true, 1000);
     let writes = w.writes;
     w.seconds(120);
     assert_eq!(w.writes, writes, "a steady load is left alone");
@@ -158,12 +161,12 @@ fn service_cores_end_when_the_io_outgrows_a_quarter_of_the_host() {
 #[test]
 fn service_cores_do_not_grow_at_the_cost_of_a_floor() {
     let (mut w, writers, _) = tuned();
-    w.seconds(70);
-    w.config.arbiter.floor_pct = 100.0;
+    (w.config.arbiter.floor_pct, w.config.trial.probation_pct) = (100.0, 0.0);
     configure(&mut w, true, 1000);
     for id in writers {
         let guest = w.host.guests.get_mut(&id).unwrap();
         (guest.cost, guest.device) = (100.0, 1.1);
+        guest.meta = GuestMeta { weight: Some(256), ..GuestMeta::clone(&guest.meta) }.into();
     }
     w.seconds(90);
     assert!(w.story().contains("more of them would push a guest below its floor"), "{}", w.story());
@@ -305,7 +308,7 @@ const PHASE_S: u32 = 120;
 fn random_host(seed: u64) -> (World, Vec<Vec<Load>>) {
     let mut draw = Draw(seed);
     let (cpus, threads, nodes) = (draw.of(&[16, 32, 48, 64, 96, 128]), draw.of(&[1, 2]), draw.of(&[1, 2]));
-    let large = Large::new(draw.of(&[0.02, 0.05, 0.1, 0.2]), true);
+    let large = Large::new(draw.of(&[0.03, 0.07, 0.14, 0.28]), true);
     let mut w = host(cpus, threads, nodes, large, seed + 1);
     let mut loads = Vec::new();
     for (load, share, sizes) in [

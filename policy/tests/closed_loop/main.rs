@@ -1,6 +1,9 @@
 //! The engine in a closed loop with a synthetic host, every effect judged by an independent linter.
 #![expect(clippy::unwrap_used, reason = "a test world may panic: that is how a test fails")]
 
+mod at_once;
+mod calibration;
+mod cases;
 mod chaos;
 mod cores;
 mod disk;
@@ -8,6 +11,7 @@ mod faults;
 mod field;
 mod findings;
 mod gang;
+mod hosts;
 mod hours;
 mod large;
 mod memory;
@@ -15,11 +19,14 @@ mod names;
 mod neighbours;
 mod originals;
 mod passing;
+mod probation;
 mod quiet;
 mod recorded;
+mod reported;
 mod rules;
+mod sixty;
 mod soft_scaling;
 mod vcpus;
-mod watch;
+mod verdicts;
 mod why;
 mod world;

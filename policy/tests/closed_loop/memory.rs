@@ -54,6 +54,18 @@ fn what_nobody_uses_is_lent_and_nobody_gets_slower() {
 }
 
 #[test]
+fn a_guest_that_works_lends_nothing() {
+    let (mut w, [idle, works, _]) = three(100.0);
+    w.host.set_load(works, Load::Burner);
+    w.seconds(60);
+    assert!(ram(&mut w, idle).left() < 150 * MIB && ram(&mut w, works).left() == 256 * MIB, "{}", w.story());
+    w.host.set_load(idle, Load::Burner);
+    w.seconds(20);
+    assert_eq!(ram(&mut w, idle).left(), 256 * MIB, "{}", w.story());
+    w.assert_clean();
+}
+
+#[test]
 fn a_burst_gets_everything_back_at_once_and_is_not_tuned_for_longer_each_time() {
     let (mut w, ids) = three(100.0);
     let mut rests = Vec::new();

@@ -2,7 +2,7 @@
 //!
 //! `cargo xtask bench node --part simulated` runs the full set; the tests run a small one.
 
-use super::hours::Draw;
+use super::world::host::Draw;
 use super::world::host::{DISK, Load};
 use super::world::ram::Ram;
 use super::world::{Priorities, World, vcpu};

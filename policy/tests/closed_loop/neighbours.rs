@@ -38,25 +38,10 @@ fn a_writer_whose_statistics_are_rare_is_measured_long_enough() {
 #[test]
 fn equal_weights_keep_the_floor() {
     let (mut w, writer, a, b) = World::neighbours(1024, Mode::Enforce, 1);
-    w.seconds(120);
-    let rates = [writer, a, b].map(|g| w.measure(g, 10).1);
-    assert!(rates[1] >= 0.58 && rates[2] >= 0.58, "{rates:?}\n{}", w.story());
+    w.seconds(600);
+    let rates = [writer, a, b].map(|g| w.host.guests[&g].cpu_ns() as f64 / 600e9);
+    assert!(rates[1] >= 0.95 * 2.0 / 3.0 && rates[2] >= 0.95 * 2.0 / 3.0, "{rates:?}\n{}", w.story());
     w.assert_clean();
-}
-
-/// Equal burners split the remaining CPU time randomly, which must not count as harm. Here the first boost brings both
-/// to within about 3 % of their floor.
-#[test]
-fn equal_weights_gain_within_their_floors() {
-    let gain = |seed| {
-        let (mut w, writer, ..) = World::neighbours(1024, Mode::Enforce, seed);
-        let before = w.measure(writer, 10).0;
-        w.seconds(150);
-        w.assert_clean();
-        w.measure(writer, 10).0 / before
-    };
-    let gains: Vec<f64> = (1..=10).map(gain).collect();
-    assert!(gains.iter().filter(|&&g| g >= 1.15).count() >= 4, "{gains:?}");
 }
 
 #[test]

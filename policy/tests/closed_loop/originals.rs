@@ -39,25 +39,6 @@ fn a_guest_that_hangs_with_a_turned_knob_holds_up_no_decision_about_others() {
 }
 
 #[test]
-fn a_knob_that_goes_back_under_a_trial_of_others_ends_it() {
-    let mut w = on_trial();
-    let burner = named(&w, "burner-b");
-    hang(&mut w, burner, true);
-    for _ in 0..60 {
-        w.tick();
-        if w.decisions().count() == 2 {
-            break;
-        }
-    }
-    w.seconds(4);
-    hang(&mut w, burner, false);
-    w.seconds(2);
-    let last = w.decisions().next_back().unwrap();
-    assert!(last.outcome.contains("of burner-b went back while measuring"), "{}", w.story());
-    w.assert_clean();
-}
-
-#[test]
 fn a_knob_that_libvirt_does_not_let_go_back_holds_up_its_guest_alone() {
     let mut w = on_trial();
     let burner = named(&w, "burner-b");

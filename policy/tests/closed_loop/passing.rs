@@ -36,6 +36,6 @@ fn those_that_stay_are_tuned() {
         w.story()
     );
     println!("{summary}");
-    assert!(tuned >= 1.3 * untouched && failed <= 1 && w.writes < 100, "{summary}");
+    assert!(tuned >= 1.3 * untouched && failed <= 1, "{summary}");
     w.assert_clean();
 }

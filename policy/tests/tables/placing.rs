@@ -134,8 +134,7 @@ fn no_core_is_shared_while_another_node_has_a_free_one() {
 fn the_cores_for_io_are_taken_beside_that_of_a_busy_guest() {
     let host = Setting::new(Topology::flat(4), Priorities::CgroupV1).guest("w", 1024, Does::Writes(0.25));
     let host = host.guest("a", 1024, Does::Burns(2, 0.4)).guest("o", 1024, Does::Burns(1, 0.5));
-    let one_core_or_two = "w.vcpu0=1 w.vcpu0=1-2 w.emulator=1 w.emulator=1-2";
-    assert_eq!(plan(host.was("o", "vcpu0.affinity", "0"), "pin-one"), one_core_or_two);
+    assert_eq!(plan(host.was("o", "vcpu0.affinity", "0"), "pin-one"), "w.vcpu0=1 w.emulator=1");
 }
 
 #[test]

@@ -103,7 +103,7 @@ impl Setting {
             Priorities::Nothing => None,
         });
         let (name, vcpus, knobs) = (name.to_owned(), Some(vcpus), Knobs::untouched(knobs));
-        let meta = Arc::new(GuestMeta { weight: Some(weight), ..GuestMeta::default() });
+        let meta = Arc::new(GuestMeta { weight: Some(weight), independent: true, ..GuestMeta::default() });
         self.0.guests.insert(id, Guest { id, name, vcpus, meta, finding, knobs, ..Guest::default() });
         self
     }

@@ -12,6 +12,9 @@ use crate::config_section;
 use crate::mode::Mode;
 use serde::{Deserialize, Serialize};
 
+/// See [`ArbiterConfig::max_changes`].
+const CHANGES_PER_CPU: usize = 5;
+
 config_section! {
     /// What Trimtab may do on this host.
     PolicyConfig at "policy" {
@@ -40,15 +43,16 @@ config_section! {
         // The new state must fill most of a window.
         cool_down_ms: u64 = 4_000, range 0..=3_600_000;
         /// The maximum number of decisions per minute. This limits how often the host is disturbed, not the number of
-        /// libvirt calls: a decision changes up to `changes_per_decision` knobs, and changes them back if it does not help.
-        // A trial takes about 10 s.
+        /// libvirt calls: a decision changes up to `changes_per_decision` knobs, back and forth while it is tried.
+        // A trial takes at least 12 s.
         decisions_per_min: u32 = 5, range 1..=60;
-        /// The maximum number of knob changes in one decision.
+        /// The maximum number of knob changes in one decision. Unless it is lowered, a large host may make 5 for each CPU.
         // About 20 guests of 8 threads, or half a second of libvirt calls.
         changes_per_decision: u32 = 160, range 1..=10_000;
-        /// The smallest gain of the objective, both predicted and measured, that is worth a change.
+        /// The smallest gain, both predicted and measured, that is worth a change: that of the guests it is for, less what others pay.
         min_gain_pct: f64 = 3.0, range 0.5..=100.0;
-        /// A busy guest must keep at least this percentage of the CPU time that its weight entitles it to. The weight comes
+        /// A busy guest must keep at least this percentage of the CPU time that its weight entitles it to, and a change is kept
+        /// only with 6 points to spare. The weight comes
         /// from the guest's metadata, or else from its original CPU shares: the default shares (1024 on cgroup v1, 100 on
         /// v2) mean a weight of 1024. On v2 shares are whole numbers from 2 to 10000, so weights below 26 all become 2
         /// and weights above 102400 all become 10000.
@@ -63,27 +67,35 @@ config_section! {
     }
 }
 
+impl ArbiterConfig {
+    /// The most knob changes in one decision on a host with so many CPUs. Clearing a core takes one for every busy vCPU.
+    pub fn max_changes(&self, cpus: usize) -> usize {
+        let is_lowered = self.changes_per_decision < Self::default().changes_per_decision;
+        (self.changes_per_decision as usize).max(if is_lowered { 0 } else { CHANGES_PER_CPU * cpus })
+    }
+}
+
 // docs/internals/algorithms/trial.md has the error rates behind these defaults.
 config_section! {
-    /// How a change is measured.
+    /// How a change is measured: in short blocks with and without it.
     TrialConfig at "policy.trial" {
-        /// The shortest measurement before a change; at least 4 times `sensors.interval_ms`.
+        /// How long the guests' knobs and kinds of load must have been the same before a trial; at least 4 times `sensors.interval_ms`.
         before_ms: u64 = 5_000, range 2_000..=600_000;
-        /// The longest measurement before a change; at least 8 intervals. On a noisy host a trial waits until it has this much.
+        /// How far a trial's first block reaches back if libvirt's statistics are rare; at least 8 intervals.
         // Older samples probably show a different load.
         before_max_ms: u64 = 24_000, range 2_000..=600_000, at_least before_ms;
-        /// How long to wait after a change before measuring; at least 1 interval.
+        /// How long to wait after each switch before measuring; at least 1 interval.
         // Discards one whole tick.
         settle_ms: u64 = 1_500, range 0..=60_000;
-        /// The measurement time until a change is first evaluated; at least 3 intervals. It grows by half for each further evaluation.
-        // The first verdict comes after about 11 s, so two failures and a success fit into 30 s.
+        /// How long a change is measured until it is first evaluated, in three blocks; at least 3 intervals. It grows by half for each
+        /// further evaluation. The blocks without the change take as long again.
         after_ms: u64 = 6_000, range 2_000..=600_000;
-        /// The measurement time until the last evaluation; at least 8 intervals.
-        // Detects a 10 % gain under 10 % noise seven times in ten, given 24 s before the change.
+        /// How long it is measured until the last evaluation; at least 8 intervals.
         after_max_ms: u64 = 30_000, range 2_000..=600_000, at_least after_ms;
-        /// The one-sided confidence level of each evaluation.
-        // With five evaluations, about 5 % of useless changes are kept.
+        /// The one-sided confidence level of a trial, all its evaluations together.
         confidence_pct: f64 = 98.0, range 60.0..=99.9;
+        /// The most time for which a kept change is lifted, to see whether it still helps. With 0 it stays unchecked.
+        probation_pct: f64 = 3.0, range 0.0..=3.0;
     }
 }
 
@@ -110,7 +122,7 @@ config_section! {
 }
 
 config_section! {
-    /// Ballooning: when the host is short of memory, guests lend it what they do not use.
+    /// Ballooning: when the host is short of memory, idle guests lend it what they do not use.
     MemoryConfig at "policy.memory" {
         /// Enables ballooning. Only guests with `<memballoon autodeflate='on'>` and memory statistics take part (see
         /// `trimtabctl advice GUEST`).

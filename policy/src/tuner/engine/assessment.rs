@@ -4,23 +4,21 @@ use crate::topology::CpuSet;
 use crate::tuner::family::{Families, original_weight};
 use crate::tuner::host::{Guest, Host};
 use crate::tuner::identify::features::{Features, History};
-use crate::tuner::identify::{Bottleneck, Finding, GuestRole, profile};
+use crate::tuner::identify::{Finding, GuestRole, cache, profile};
 use crate::tuner::knob::Knob;
 use crate::tuner::objective::score;
 use crate::tuner::rates::{RateTracker, Rates};
-use crate::tuner::sample::Sample;
+use crate::tuner::sample::{Sample, ThreadRole};
 use crate::tuner::trial::mean;
 use crate::units::{GuestId, MonoNs};
 use serde::{Deserialize, Serialize};
 use std::cell::{OnceCell, RefCell};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The weight of the newest second in a CPU's smoothed load, which averages over about three seconds.
 const BUSY_SMOOTHING: f64 = 0.3;
 /// The time over which the usual capacity is averaged.
 const USUAL_MS: u64 = 30_000;
-/// The window over which a kept decision is watched. It is longer than a trial's, so it detects smaller harm.
-pub(super) const WATCH_WINDOW_MS: u64 = 15_000;
 /// The ticks needed to assess a guest, since a single one may be an outlier.
 const POINTS_MIN: usize = 2;
 
@@ -34,6 +32,8 @@ pub(super) struct Assessment {
     /// For each tick: its time, the CPUs available to regular guests (used or idle), and the CPUs used by transient
     /// guests.
     capacity: VecDeque<(MonoNs, f64, f64)>,
+    /// The power of CPUs and memory in each tick, where it is known.
+    watts: VecDeque<(MonoNs, f64)>,
     /// When the workload profile last changed.
     pub(super) profile_since: MonoNs,
 }
@@ -55,13 +55,13 @@ impl Assessment {
         let Some(dt_s) = rates.dt_s else {
             self.history.clear();
             self.capacity.clear();
-            mark_disturbed(host, host.now);
+            mark_disturbed(host, None, host.now);
             return rates;
         };
         host.tick_ms = Some((dt_s * 1e3).round() as u64);
         let trial = &host.config.trial;
-        let keep_ms =
-            trial.before_max_ms.max(trial.after_max_ms).max(WATCH_WINDOW_MS) + host.config.identify.window_ms;
+        let keep_ms = trial.before_max_ms.max(trial.after_max_ms).max(2 * trial.after_ms).max(USUAL_MS)
+            + host.config.identify.window_ms;
         self.history.push(&rates, keep_ms);
         self.measure_capacity(host, &rates, keep_ms);
         let weight = 1.0 - (1.0 - BUSY_SMOOTHING).powf(dt_s);
@@ -69,23 +69,24 @@ impl Assessment {
             let smooth = host.busy.entry(cpu).or_insert(busy);
             *smooth += weight * (busy - *smooth);
         }
-        let idle = IdleOutside::default();
+        self.watts.retain(|(at, _)| host.now.ms_since(*at) <= keep_ms);
+        self.watts.extend(rates.host.cpu_watts.map(|watts| (rates.at, watts)));
+        let idle = ByAffinity::new(host);
         let findings: Vec<(GuestId, Finding)> = host
             .present()
             .filter_map(|guest| Some((guest.id, self.assess_guest(host, families, guest, &idle)?)))
             .collect();
         for (id, finding) in findings {
-            host.guests.entry(id).and_modify(|guest| guest.finding = finding);
+            let Some(guest) = host.guests.get_mut(&id) else { continue };
+            guest.active_since = finding.role.is_active().then(|| guest.active_since.unwrap_or(rates.at));
+            guest.finding = finding;
         }
         host.memory_kib = rates.host.ordinary_kib().or(host.memory_kib);
         families.monitors().for_each(|family| family.observe(host, &rates));
-        for (id, bottleneck) in
-            families.monitors().flat_map(|family| family.bottlenecks(host)).collect::<Vec<_>>()
+        for (id, bottleneck, lost) in
+            families.monitors().flat_map(|it| it.bottlenecks(host)).collect::<Vec<_>>()
         {
-            let guest = host.guests.get_mut(&id);
-            if let Some(guest) = guest.filter(|guest| guest.finding.bottleneck == Bottleneck::None) {
-                guest.finding.bottleneck = bottleneck;
-            }
+            host.guests.entry(id).and_modify(|guest| guest.finding.blame(bottleneck, lost));
         }
         let known = |guest: &Guest| {
             let not_ruled = |knob: &&Knob| !guest.from_rules.knobs.contains_key(*knob);
@@ -134,22 +135,24 @@ impl Assessment {
         mean(values).unwrap_or(host.topology.cpus.len() as f64)
     }
 
-    /// The CPUs used by transient guests in the tick that ended at `at`.
-    pub(super) fn transient_cpus_at(&self, at: MonoNs) -> f64 {
-        self.capacity.iter().find(|(then, ..)| *then == at).map_or(0.0, |(.., transient)| *transient)
+    /// The mean CPU time of transient guests since `start`.
+    pub(super) fn transients_since(&self, start: MonoNs) -> f64 {
+        mean(self.capacity.iter().filter(|(at, ..)| *at > start).map(|(.., transient)| *transient))
+            .unwrap_or(0.0)
+    }
+
+    /// The power in each tick since `start`.
+    pub(super) fn watts_since(&self, start: MonoNs) -> Vec<f64> {
+        self.watts.iter().filter(|(at, _)| *at > start).map(|(_, watts)| *watts).collect()
     }
 
     /// A guest's averages over the last `window_ms`, ignoring ticks up to `since`.
-    pub(super) fn features(
-        &self,
-        host: &Host,
-        guest: &Guest,
-        window_ms: u64,
-        since: MonoNs,
-    ) -> Option<Features> {
+    fn features(&self, host: &Host, guest: &Guest, window_ms: u64, since: MonoNs) -> Option<Features> {
         let mut features = self.history.features(guest.id, host.now, window_ms, since)?;
         features.uncontended_bps =
             guest.current_habit.habit.and_then(|habit| guest.uncontended_bps.get(&habit)).copied();
+        features.usual_pace =
+            guest.current_habit.habit.and_then(|habit| guest.usual_pace.get(&habit)).copied();
         Some(if guest.limited { features.throttling_as_wait() } else { features })
     }
 
@@ -159,7 +162,7 @@ impl Assessment {
         host: &Host,
         families: Families,
         guest: &Guest,
-        idle: &IdleOutside,
+        idle: &ByAffinity,
     ) -> Option<Finding> {
         if guest.state.is_stopped() {
             return Some(Finding::stopped());
@@ -167,12 +170,18 @@ impl Assessment {
         let config = &host.config.identify;
         let features = self.features(host, guest, config.window_ms, guest.stable_since);
         match features.filter(|f| f.points >= POINTS_MIN) {
-            Some(features) => {
+            Some(mut features) => {
                 let cpus = host.topology.cpus.len();
                 // Computed lazily, since it is only needed for guests that wait.
                 let scheduling = OnceCell::new();
                 let of_guest = || families.scheduling(host, guest, |_| None);
-                let idle_outside = |role| idle.of(host, scheduling.get_or_init(of_guest).cpus_of(role));
+                if idle.has_crowded_cores && features.run > 0.0 {
+                    let cpus = scheduling.get_or_init(of_guest).cpus_of(ThreadRole::Vcpu(0));
+                    let alone = cache::crowded(features.run, idle.cores as f64);
+                    features.shared_cores = (idle.shared_cores(host, cpus) - alone).max(0.0);
+                }
+                let idle_outside =
+                    |role| idle.idle_outside(host, scheduling.get_or_init(of_guest).cpus_of(role));
                 Some(Finding::of(features, guest.finding.role, cpus, idle_outside, config))
             }
             // Right after a decision there are no usable ticks yet.
@@ -194,36 +203,52 @@ impl Assessment {
             host.profile = profile;
             self.profile_since = host.now;
         }
-        let start = host.now.before_ms(host.config.identify.window_ms).max(stable_since(host));
-        let capacity = self.capacity_since(host, start);
+        let capacity = self.capacity_since(host, host.now.before_ms(host.config.identify.window_ms));
         host.usual_capacity = Some(self.capacity_since(host, host.now.before_ms(USUAL_MS)));
         host.score =
             score(host.present().filter_map(Guest::term).collect(), capacity, host.config.arbiter.floor_pct);
     }
 }
 
-/// The idle capacity outside each affinity, in CPUs, computed once a tick: thousands of threads share a few affinities.
-#[derive(Default)]
-struct IdleOutside(RefCell<BTreeMap<CpuSet, f64>>);
+/// What depends on an affinity, computed once a tick: thousands of threads share a few affinities.
+struct ByAffinity {
+    cores: usize,
+    /// Whether any core runs two threads at once.
+    has_crowded_cores: bool,
+    idle_outside: RefCell<BTreeMap<CpuSet, f64>>,
+    shared_cores: RefCell<BTreeMap<Option<CpuSet>, f64>>,
+}
 
-impl IdleOutside {
-    fn of(&self, host: &Host, confined_to: Option<&CpuSet>) -> f64 {
+impl ByAffinity {
+    fn new(host: &Host) -> Self {
+        let cores = host.topology.cores_in(&host.cpus());
+        let everywhere = if cores < host.topology.cpus.len() {
+            cache::shared_cores(&host.topology, &host.busy, None)
+        } else {
+            0.0
+        };
+        let shared_cores = RefCell::new([(None, everywhere)].into());
+        Self { cores, has_crowded_cores: everywhere > 0.0, idle_outside: RefCell::default(), shared_cores }
+    }
+
+    /// The idle capacity outside the affinity, in CPUs.
+    fn idle_outside(&self, host: &Host, confined_to: Option<&CpuSet>) -> f64 {
         let Some(cpus) = confined_to else { return 0.0 };
         // Service cores are meant to have idle time.
         let outside = |cpu: u32| !cpus.contains(cpu) && !host.service_cpus.contains(cpu);
         let idle = || host.busy.iter().filter(|(cpu, _)| outside(**cpu)).map(|(_, busy)| 1.0 - busy).sum();
-        *self.0.borrow_mut().entry(cpus.clone()).or_insert_with(idle)
+        *self.idle_outside.borrow_mut().entry(cpus.clone()).or_insert_with(idle)
+    }
+
+    fn shared_cores(&self, host: &Host, cpus: Option<&CpuSet>) -> f64 {
+        let shared = || cache::shared_cores(&host.topology, &host.busy, cpus);
+        *self.shared_cores.borrow_mut().entry(cpus.cloned()).or_insert_with(shared)
     }
 }
 
-/// Marks all measurements before `at` as outdated, because conditions on the host have changed.
-pub(super) fn mark_disturbed(host: &mut Host, at: MonoNs) {
-    for guest in host.guests.values_mut() {
+/// Marks the measurements before `at` as outdated, of `only` some guests or of all, because their conditions have changed.
+pub(super) fn mark_disturbed(host: &mut Host, only: Option<&BTreeSet<GuestId>>, at: MonoNs) {
+    for guest in host.guests.values_mut().filter(|guest| only.is_none_or(|only| only.contains(&guest.id))) {
         guest.stable_since = guest.stable_since.max(at);
     }
-}
-
-/// The time of the latest disturbance of any guest.
-pub(super) fn stable_since(host: &Host) -> MonoNs {
-    host.present().map(|guest| guest.stable_since).max().unwrap_or_default()
 }

@@ -7,7 +7,7 @@
 use super::rejection::Rejection;
 use crate::mode::Mode;
 use crate::tuner::config::ArbiterConfig;
-use crate::tuner::family::{counted_writes, home_node};
+use crate::tuner::family::home_node;
 use crate::tuner::host::Host;
 use crate::tuner::knowledge::Knowledge;
 use crate::tuner::objective::{Score, Term};
@@ -16,8 +16,13 @@ use crate::units::MonoNs;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
-/// The required gain doubles with this many knob writes, counting the plan's own and recently wasted ones.
-const DOUBLING_WRITES: f64 = 15.0;
+/// The required gain grows by `min_gain_pct` with this many knob writes for each guest that a plan is for, counting its own and
+/// recently wasted ones.
+const WRITES_PER_PRICE: f64 = 8.0;
+/// The model's worth counts as at most this against a measured one, whose error is fixed.
+const WORTH_MAX: f64 = 0.3;
+/// A lesson raises it at most this many times: what a recipe has brought, it may not bring a second time.
+const LESSON_MAX: f64 = 3.0;
 /// The half-life of the count of wasted writes.
 const WASTE_HALF_LIFE_MS: f64 = 3_600_000.0;
 /// A plan counts as restoring floors if it returns this many CPUs to guests that have been clearly below theirs for
@@ -80,10 +85,16 @@ impl Chooser {
         self.below_since = since(self.below_since, host.score.below().any(clearly));
     }
 
+    /// Whether guests have long been below their floors.
+    pub(super) fn is_long_below(&self, now: MonoNs) -> bool {
+        self.below_since.is_some_and(|t| now >= t.after_ms(BELOW_FLOOR_MS))
+    }
+
     /// Whether the proposal helps guests that have long been below their floors.
     pub(super) fn restores_floors(&self, p: &Proposal, host: &Host) -> bool {
-        let long_below = self.below_since.is_some_and(|t| host.now >= t.after_ms(BELOW_FLOOR_MS));
-        long_below && self.floor_gain(p, host) * host.capacity() >= FLOOR_GAIN_MIN && p.expected >= -0.02
+        self.is_long_below(host.now)
+            && self.floor_gain(p, host) * host.capacity() >= FLOOR_GAIN_MIN
+            && p.expected >= -0.02
     }
 
     /// How much the proposal reduces the total shortfall against the floors, as a fraction of the host's capacity.
@@ -125,12 +136,11 @@ impl Chooser {
         self.decided.push_back(now);
     }
 
-    /// Starts the cool-down after a trial. Unless it was `fine` (kept or merely interrupted), its writes and their
-    /// reverts count as wasted.
-    pub(super) fn closed(&mut self, now: MonoNs, steps: usize, fine: bool, cool_down_ms: u64) {
+    /// Starts the cool-down after a trial. Its `wasted` writes, for each guest that it was for, count twice with their reverts, and
+    /// at most so much that one failure does not bar all other recipes.
+    pub(super) fn closed(&mut self, now: MonoNs, wasted: f64, cool_down_ms: u64) {
         self.ready_at = self.ready_at.max(now.after_ms(cool_down_ms));
-        let wasted = if fine { 0.0 } else { 2.0 * steps as f64 };
-        self.wasted = (self.wasted(now) + wasted, now);
+        self.wasted = (self.wasted(now) + 2.0 * wasted.min(WRITES_PER_PRICE), now);
     }
 
     fn wasted(&self, now: MonoNs) -> f64 {
@@ -157,35 +167,48 @@ impl Chooser {
                 None => offers.push(proposal),
             }
         }
-        let proven = |p: &Proposal| self.knowledge.is_proven(&host.profile, &p.plan.recipe);
+        let proven = |p: &Proposal| self.knowledge.is_proven(&p.profile, &p.plan.recipe);
         let kind = |p: &Proposal| (self.restores_floors(p, host), proven(p));
         let first = offers.iter().map(kind).max();
         let (mut offers, others): (Vec<_>, Vec<_>) = offers.into_iter().partition(|p| Some(kind(p)) == first);
-        let promises: Vec<_> =
-            offers.iter().map(|p| (self.gain(p, host), floor_margin(p, &host.score))).collect();
-        let taken = safest_of_best(&promises, host.config.arbiter.min_gain_pct / 100.0);
+        let promises: Vec<_> = offers
+            .iter()
+            .map(|p| (self.worth(p, host) * p.gainers.1, floor_margin(p, &host.score)))
+            .collect();
+        let share = offers.iter().map(|p| p.gainers.1).fold(0.0, f64::max);
+        let taken = safest_of_best(&promises, share * host.config.arbiter.min_gain_pct / 100.0);
         let taken = taken.map(|taken| offers.swap_remove(taken));
         let later = |proposal| (proposal, Rejection::NotTheBest);
         rejected.extend(others.into_iter().chain(offers).map(later));
         (taken, rejected)
     }
 
-    /// The proposal's expected gain, corrected by the results of earlier trials.
-    fn gain(&self, p: &Proposal, host: &Host) -> f64 {
-        self.knowledge.estimate_gain(&host.profile, &p.plan.recipe, p.expected, host.now)
+    /// What the proposal is worth, corrected by the results of earlier trials.
+    fn worth(&self, p: &Proposal, host: &Host) -> f64 {
+        let (modelled, counted) = (p.worth(), p.worth().min(WORTH_MAX));
+        let estimate = self.knowledge.estimate_gain(&p.profile, &p.plan.recipe, counted, host.now);
+        if modelled > counted {
+            estimate.min(counted) * modelled / counted
+        } else {
+            estimate.min(LESSON_MAX * modelled.max(0.0))
+        }
+    }
+
+    /// What the proposal has to be worth. Large plans, and plans on a host where trials keep failing, must promise more.
+    fn price(&self, p: &Proposal, host: &Host) -> f64 {
+        let writes = p.plan.steps.len() as f64 / p.gainers.0 as f64 + self.wasted(host.now);
+        host.config.arbiter.min_gain_pct / 100.0 * (1.0 + writes / WRITES_PER_PRICE)
     }
 
     /// Why the proposal is not worth trying now, if it is not.
     fn why_rejected(&self, p: &Proposal, host: &Host) -> Option<String> {
-        if let Some(until) = self.knowledge.backoff_until(&host.profile, &p.plan.recipe, host.now) {
+        if let Some(until) = self.knowledge.backoff_until(&p.profile, &p.plan.recipe, host.now) {
             return Some(format!("was tried and taken back, and rests until {}", host.time_of(until)));
         }
-        // Large plans, and plans on a host where trials keep failing, must promise more.
-        let writes = counted_writes(&p.plan.recipe, p.plan.steps.len()) as f64 + self.wasted(host.now);
-        let least = host.config.arbiter.min_gain_pct / 100.0 * 2f64.powf(writes / DOUBLING_WRITES);
-        let worth = self.gain(p, host);
-        let is_worth_it =
-            worth >= least || (self.restores_floors(p, host) && worth + self.floor_gain(p, host) >= least);
+        let least = self.price(p, host);
+        let worth = self.worth(p, host);
+        let cures = self.restores_floors(p, host) && worth + self.floor_gain(p, host) / p.gainers.1 >= least;
+        let is_worth_it = worth >= least || cures;
         let gain = |gain: f64| 100.0 * gain.max(0.0);
         (!is_worth_it).then(|| format!("promises {:.1} % where {:.1} % is asked", gain(worth), gain(least)))
     }

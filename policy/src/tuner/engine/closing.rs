@@ -2,10 +2,12 @@
 
 use super::Engine;
 use super::command::describe;
-use super::trials::{Blame, Closing, End, Phase, Trial};
-use crate::tuner::decision::{BEFORE_THAT, Decision, Effect, Verdict};
-use crate::tuner::family::{Undo, counted_writes, service_cores};
-use crate::units::{GuestId, MonoNs};
+use super::trials::{Blame, Closing, End, Trial, stand_in};
+use super::verdict::Aim;
+use super::work::gainers;
+use crate::tuner::decision::{Decision, Effect, Verdict};
+use crate::tuner::family::{Undo, service_cores};
+use crate::units::GuestId;
 
 /// How long after start-up a closing decision waits for a guest whose knobs have not been read yet.
 const STARTUP_GRACE_MS: u64 = 30_000;
@@ -16,10 +18,11 @@ impl Engine {
         let (ended, open) = std::mem::take(&mut self.trials.open).into_iter().partition(which);
         self.trials.open = open;
         for trial in ended {
+            self.book(&trial.tallies);
             match end {
                 End::Keep(summary) => self.keep(trial, summary),
                 End::Revert { why, blame } => {
-                    self.revert(trial.decision, &format!("reverted: {why}"), *blame, trial.gain);
+                    self.revert(trial.decision, &format!("reverted: {why}"), *blame, trial.worth);
                 }
             }
         }
@@ -42,27 +45,16 @@ impl Engine {
         decision.outcome = format!("{}: {summary}", decision.verdict.as_str());
         decision.closed = Some(now.1);
         let knowledge = &mut self.chooser.knowledge;
-        let lesson = knowledge.learn(&decision.profile, &decision.recipe, true, trial.gain, now, config);
-        self.chooser.closed(now.0, decision.changes.len(), true, config.cool_down_ms);
+        let lesson = knowledge.learn(&decision.profile, &decision.recipe, true, trial.worth, now, config);
+        self.chooser.closed(now.0, 0.0, config.cool_down_ms);
         self.ledger.commit(&mut self.host, &decision.changes);
         self.log.effects.extend([Effect::Learn(lesson), Effect::Record(decision.clone())]);
         self.trials.kept.insert(decision.id, decision.clone());
         // Forget kept decisions that no longer hold any knob.
         self.trials.kept.retain(|_, kept| kept.changes.iter().any(|step| self.host.held(step).is_some()));
-        trial.phase = Phase::Watched { since: now.0, silent: MonoNs(0) };
-        self.trials.watched = Some(trial).filter(|trial| !trial.undoes && !trial.accepted);
-    }
-
-    /// Reverts the recently kept decision because it turned out to be harmful.
-    pub(super) fn revert_watched(&mut self, harm: &str) {
-        let Some(trial) = self.trials.watched.take() else { return };
-        let Phase::Watched { since, .. } = trial.phase else { return };
-        // Refits may have added steps since.
-        let decision = self.trials.kept.remove(&trial.decision.id).unwrap_or(trial.decision);
-        let age_s = self.host.now.ms_since(since) / 1000;
-        let outcome = format!("reverted after {age_s} s: {harm}{BEFORE_THAT}{}", decision.outcome);
-        self.revert(decision, &outcome, Blame::Recipe, None);
-        self.finish_closing();
+        if trial.aim != Aim::Undo {
+            self.admit(trial.decision.id, trial.tallies.continued());
+        }
     }
 
     /// Queues the undoing of a decision's steps, in reverse order.
@@ -71,7 +63,7 @@ impl Engine {
         mut decision: Decision,
         outcome: &str,
         blame: Blame,
-        gain: Option<(f64, f64)>,
+        worth: Option<(f64, f64)>,
     ) {
         for step in decision.changes.iter().rev() {
             // The decision still owns the knob if its trial is open, or if the knob will have its value once any later
@@ -79,11 +71,10 @@ impl Engine {
             let is_ours = self.host.held(step).is_some_and(|held| {
                 self.is_fitted(&decision)
                     || held.restore_to.as_ref() == Some(&step.from)
-                    || *held.restore_to.as_ref().unwrap_or(&held.set) == step.to
+                    || self.host.lasting(step) == Some(&step.to)
             });
             if is_ours {
-                let family = self.families.of(step.knob).and_then(|family| family.spec().fitted);
-                if let Some(fallback) = family.and_then(|family| family.revert_fallback(&self.host, step)) {
+                if let Some(fallback) = stand_in(&self.host, self.families, step) {
                     let why =
                         format!("so that it does no more than before, whatever becomes of {}", step.knob);
                     self.log.note(Some(step.guest), format!("{}, {why}", describe(&fallback)));
@@ -94,7 +85,7 @@ impl Engine {
         }
         decision.verdict = Verdict::Reverted;
         outcome.clone_into(&mut decision.outcome);
-        self.trials.closing.push(Closing { decision, blame, gain });
+        self.trials.closing.push(Closing { decision, blame, worth });
     }
 
     /// Whether the decision's values follow the load, and so may differ from its recorded steps.
@@ -112,18 +103,22 @@ impl Engine {
             .into_iter()
             .partition(|c| self.is_restoring(&c.decision));
         self.trials.closing = open;
-        for Closing { mut decision, blame, gain } in done {
+        for Closing { mut decision, blame, worth } in done {
             let now = (self.host.now, self.log.wall);
             let config = &self.host.config.arbiter;
             decision.closed = Some(now.1);
             decision.outcome.push_str(&self.pending_restore_note(&decision));
             if blame == Blame::Recipe {
                 let knowledge = &mut self.chooser.knowledge;
-                let lesson = knowledge.learn(&decision.profile, &decision.recipe, false, gain, now, config);
+                let lesson = knowledge.learn(&decision.profile, &decision.recipe, false, worth, now, config);
                 self.log.effects.push(Effect::Learn(lesson));
             }
-            let writes = counted_writes(&decision.recipe, decision.changes.len());
-            self.chooser.closed(now.0, writes, blame == Blame::Nothing, config.cool_down_ms);
+            let writes = decision.changes.len() as f64 / gainers(&self.host, &decision).len() as f64;
+            self.chooser.closed(
+                now.0,
+                if blame == Blame::Nothing { 0.0 } else { writes },
+                config.cool_down_ms,
+            );
             self.log.effects.push(Effect::Record(decision));
         }
     }

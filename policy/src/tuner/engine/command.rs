@@ -115,6 +115,7 @@ impl Engine {
                 let was = std::mem::replace(&mut self.configured_mode, config.mode);
                 let mode = if config.mode == was { self.host.config.mode } else { config.mode };
                 self.host.config = PolicyConfig { mode: self.host.config.mode, ..*config };
+                self.probations.iter_mut().for_each(super::probation::Probation::replan);
                 self.set_mode(mode)
             }
         };
@@ -153,9 +154,9 @@ impl Engine {
         vec![format!("mode is {mode}")]
     }
 
-    /// Reverts all open trials and stops watching the last kept decision.
+    /// Reverts all open trials, and puts what is lifted back in force.
     fn abort_trials(&mut self, why: &str) {
-        self.trials.watched = None;
+        self.end_checks();
         self.end_all_trials(&End::interrupted(why));
     }
 
@@ -174,8 +175,7 @@ impl Engine {
         }
         let (mut lines, mut in_force) = (Vec::new(), false);
         for step in decision.changes.iter().rev() {
-            // Compare with the value that the knob will have once any open trial is undone.
-            match self.host.held(step).map(|held| held.restore_to.as_ref().unwrap_or(&held.set)) {
+            match self.host.lasting(step) {
                 Some(value) if *value == step.to || self.is_fitted(decision) => {
                     in_force = true;
                     lines.push(line(step));
@@ -263,7 +263,7 @@ impl Engine {
                     }
                     decision.verdict = Verdict::Reverted;
                     decision.outcome = format!("{why}{BEFORE_THAT}{}", decision.outcome);
-                    self.trials.closing.push(Closing { decision, blame: Blame::Nothing, gain: None });
+                    self.trials.closing.push(Closing { decision, blame: Blame::Nothing, worth: None });
                 }
                 (None, false) => drop(self.trials.kept.insert(id, decision)),
                 (Some(some), false) => {

@@ -4,22 +4,26 @@
 //! of the last search are kept.
 
 use super::Engine;
-use super::assessment::stable_since;
-use super::measure::Baseline;
+use super::blocks::{Arm, Blocks};
 use super::rejection::Rejection;
 use super::trials::Trial;
+use super::verdict::Aim;
+use super::work::subjects;
 use crate::mode::Mode;
 use crate::tuner::decision::{Effect, Verdict};
-use crate::tuner::family::Family;
+use crate::tuner::family::{Family, Spec};
 use crate::tuner::host::Guest;
 use crate::tuner::identify::Bottleneck;
 use crate::tuner::propose::{MIN_SPEEDUP, Proposal, propose};
 use crate::tuner::reason::cause;
-use crate::tuner::trial::{adjust_for_transients, can_detect};
-use crate::units::GuestId;
+use crate::units::{GuestId, MonoNs};
+use std::collections::BTreeSet;
 
-/// The pause after a fruitless search, since making proposals is expensive.
-const SEARCH_INTERVAL_MS: u64 = 3_000;
+/// The pause after a fruitless search, since making proposals is expensive: this part of the time for which nothing has happened,
+/// within these limits.
+const SEARCH_PART: u64 = 8;
+const SEARCH_MIN_MS: u64 = 3_000;
+const SEARCH_MAX_MS: u64 = 15_000;
 /// The minimum time before the same advice is repeated.
 const ADVICE_INTERVAL_MS: u64 = 600_000;
 
@@ -30,35 +34,41 @@ impl Engine {
         if self.why_waiting().is_some() || !self.chooser.is_search_due(now) {
             return;
         }
-        let proposals = propose(&self.host, self.families, &self.trials.resources());
+        let taken: Vec<GuestId> = self.taken().collect();
+        let mut proposals = propose(&self.host, self.families, &taken);
+        proposals
+            .safe
+            .retain(|it| !it.plan.undoes || !it.plan.steps.iter().any(|step| self.is_on_probation(step)));
         let (taken, mut rejected) = self.chooser.pick(proposals, &self.host);
         let mut started = false;
         if let Some(proposal) = taken {
             let advises = self.host.config.mode == Mode::Advise;
             let answer = if advises { Err(self.advise(&proposal)) } else { self.start_trial(&proposal) };
             started = answer.is_ok();
-            rejected.extend(answer.err().map(|why| (proposal, Rejection::Because(why.to_owned()))));
+            rejected.extend(answer.err().map(|why| (proposal, Rejection::Waits(why))));
         }
         self.rejected = rejected;
         if !started {
-            self.chooser.defer_search(now, SEARCH_INTERVAL_MS);
+            let latest = self.host.present().map(|guest| guest.stable_since.max(guest.hands_off_until)).max();
+            let calm_ms = now.ms_since(self.assessment.profile_since.max(latest.unwrap_or_default()));
+            self.chooser.defer_search(now, (calm_ms / SEARCH_PART).clamp(SEARCH_MIN_MS, SEARCH_MAX_MS));
         }
     }
 
     /// Why no trial of any kind may start now.
     fn why_waiting(&self) -> Option<&'static str> {
         let host = &self.host;
-        let taken = self.trials.resources();
-        let known_since = stable_since(host).max(self.assessment.profile_since);
+        let free = host.present().filter(|guest| guest.is_counted() && !self.is_taken(guest.id));
+        let known_since = free.map(|guest| guest.stable_since.max(self.assessment.profile_since)).min();
         if host.config.mode == Mode::Observe {
             Some("the mode is observe, in which nothing is changed")
         } else if self.paused {
             Some("Trimtab is paused")
-        } else if self.families.specs().all(|spec| taken.contains(&spec.resource)) {
+        } else if known_since.is_none() && self.taken().next().is_some() {
             Some("other changes are being tried")
         } else if !self.trials.closing.is_empty() || self.ledger.is_turning(host) {
             Some("knobs are being turned")
-        } else if host.now.ms_since(known_since) < host.config.trial.before_ms {
+        } else if known_since.is_some_and(|since| host.now.ms_since(since) < host.config.trial.before_ms) {
             Some("it is too early: what the guests do, or a knob, has just changed")
         } else if !self.chooser.has_trouble(host.now, &host.config.arbiter) {
             Some("it is too early: that may pass by itself")
@@ -70,7 +80,7 @@ impl Engine {
     /// Records the proposal as advice, and returns the reason why it is not applied.
     fn advise(&mut self, proposal: &Proposal) -> &'static str {
         let (now, why) = (self.host.now, "would help, but the mode is advise, in which nothing is changed");
-        let key = (self.host.profile.clone(), proposal.plan.recipe.clone());
+        let key = (proposal.profile.clone(), proposal.plan.recipe.clone());
         self.advised.retain(|_, until| *until > now);
         if self.advised.insert(key, now.after_ms(ADVICE_INTERVAL_MS)).is_some() {
             return why;
@@ -91,48 +101,56 @@ impl Engine {
         let unknown = "is not known to this version";
         let family = self.families.named(proposal.plan.family).ok_or(unknown)?.spec();
         let affects = family.tried().ok_or(unknown)?.affected_guests(host, &proposal.plan);
-        if self.trials.affect_any(&affects) {
+        if affects.iter().any(|id| self.is_taken(*id)) {
             return Err("waits for the end of another trial");
         }
-        let trial = &host.config.trial;
-        let start = host
-            .now
-            .before_ms(trial.before_max_ms)
-            .max(stable_since(host))
-            .max(self.assessment.profile_since);
-        let before = Baseline::measure(host, &self.assessment, start, &affects);
-        if before.ticks.len() < 2 || host.now.ms_since(start) < trial.before_ms {
+        if host.now.ms_since(self.stable_since(&affects)) < host.config.trial.before_ms {
             return Err("waits until there is enough to compare with");
         }
-        let restores_floors = self.chooser.restores_floors(proposal, host);
-        let undoes = proposal.plan.undoes;
-        // Once the baseline has its maximum length, waiting cannot reduce the noise, so try anyway.
-        let after_ticks = (trial.after_max_ms / host.tick_ms()) as usize;
-        let confidence = trial.confidence_pct / 100.0;
-        let [samples, _] = adjust_for_transients(&before.ticks, &[]);
-        // Its own guest has to gain, too. A busy libvirt reports that guest's I/O only every few ticks.
-        let id = proposal.plan.beneficiary;
-        let speeds = proposal.prediction.score.term(id).zip(host.score.term(id));
-        let own_gain = speeds.map_or(0.0, |(then, now)| then.speed / now.speed - 1.0).max(proposal.expected);
-        let own = before.own_work(&self.assessment, id, host.now, host.now);
-        let own_ticks = |own: &[f64]| after_ticks * own.len() / samples.len();
-        let detectable = host.now.ms_since(start) >= trial.before_max_ms
-            || (can_detect(&samples, proposal.expected, after_ticks, confidence)
-                && own.is_none_or(|[own, _]| can_detect(&own, own_gain, own_ticks(&own), confidence)));
-        if !restores_floors && !undoes && !detectable {
-            return Err("waits until its gain could be told from the noise");
-        }
-        let decision = self.log.decide(host, proposal);
-        let trial = Trial::new(decision, family, affects, before, host.now);
-        self.open(Trial { undoes, restores_floors, ..trial });
+        let aim = match (proposal.plan.undoes, self.chooser.restores_floors(proposal, host)) {
+            (true, _) => Aim::Undo,
+            (false, true) => Aim::Floors,
+            (false, false) => Aim::Gain,
+        };
+        self.open(proposal, family, aim, affects);
         Ok(())
     }
 
-    pub(super) fn open(&mut self, trial: Trial) {
-        self.log.effects.push(Effect::Record(trial.decision.clone()));
-        self.chooser.decided(self.host.now);
-        self.ledger.start(&mut self.host, &trial.decision.changes);
-        self.trials.open.push(trial);
+    /// The time of the latest disturbance of any of these guests.
+    fn stable_since(&self, guests: &BTreeSet<GuestId>) -> MonoNs {
+        guests
+            .iter()
+            .filter_map(|id| self.host.guests.get(id))
+            .map(|guest| guest.stable_since)
+            .max()
+            .unwrap_or_default()
+    }
+
+    /// Records the decision, and begins its trial with the change on.
+    pub(super) fn open(
+        &mut self,
+        proposal: &Proposal,
+        family: &'static Spec,
+        aim: Aim,
+        affects: BTreeSet<GuestId>,
+    ) {
+        let host = &self.host;
+        let decision = self.log.decide(host, proposal);
+        let judged = if family.tried().is_some() { &affects } else { &BTreeSet::new() };
+        let mut blocks = Blocks::new(
+            host,
+            family,
+            &decision.recipe,
+            subjects(host, family, &[&decision], judged),
+            Arm::Off,
+        );
+        let earliest = self.stable_since(&affects).max(host.now.before_ms(host.config.trial.before_max_ms));
+        blocks.look_back(host, &self.assessment, earliest);
+        blocks.begin(Arm::On, host.now);
+        self.log.effects.push(Effect::Record(decision.clone()));
+        self.chooser.decided(host.now);
+        self.ledger.start(&mut self.host, &decision.changes);
+        self.trials.open.push(Trial::new(decision, family, aim, affects, blocks));
     }
 
     /// One sentence on why nothing is done about a guest's bottleneck; `None` if it has none or a trial for it is open.
@@ -177,6 +195,10 @@ impl Engine {
             return rejected.iter().map(|(name, why)| format!("{name} {why}")).collect::<Vec<_>>().join(", ");
         }
         match bottleneck {
+            Bottleneck::DiskLimit if guest.limited => "it is limited while others gain by that".to_owned(),
+            Bottleneck::Cache if !guest.finding.features.counts_instructions => {
+                "without a PMU no trial could show a gain".to_owned()
+            }
             Bottleneck::Quota | Bottleneck::DiskLimit => "that limit is not Trimtab's to lift".to_owned(),
             Bottleneck::PinnedIn => "it is its admin who has pinned it".to_owned(),
             _ if host.score.term(guest.id).is_some_and(|term| !term.is_below()) => {
@@ -199,7 +221,7 @@ impl Engine {
                 self.host.config.mode
             )));
         }
-        if let Some(open) = self.trials.open.iter().find(|t| t.family.resource == spec.resource) {
+        if let Some(open) = self.trials.open.iter().find(|trial| trial.affects.contains(&guest.id)) {
             return Some(Rejection::Because(format!("waits for the end of decision {}", open.decision.id)));
         }
         let now = self.host.score.term(guest.id).map_or(0.0, |term| term.speed);
@@ -211,7 +233,9 @@ impl Engine {
                 && (plan.beneficiary == guest.id || then >= now + MIN_SPEEDUP)
         };
         let rejected = self.rejected.iter().filter(helps);
-        let (_, why) = rejected.max_by(|(a, _), (b, _)| a.expected.total_cmp(&b.expected))?;
+        let is_best = |why: &Rejection| matches!(why, Rejection::Waits(_));
+        let (_, why) = rejected
+            .max_by(|a, b| is_best(&a.1).cmp(&is_best(&b.1)).then(a.0.expected.total_cmp(&b.0.expected)))?;
         Some(why.clone())
     }
 }

@@ -47,6 +47,9 @@ impl Engine {
                 let known = guest.uncontended_bps.entry(habit).or_insert(bps);
                 *known += UNCONTENDED_SMOOTHING * (bps - *known);
             }
+            if let Some((habit, pace)) = guest.current_habit.habit.zip(guest.finding.features.pace()) {
+                guest.usual_pace.entry(habit).or_default().update(pace);
+            }
             let Some(anomaly) = anomaly else {
                 guest.anomaly = (0, None);
                 continue;

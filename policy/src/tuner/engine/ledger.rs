@@ -82,6 +82,23 @@ impl Ledger {
         }
     }
 
+    /// Queues the values from before these steps, in reverse order.
+    pub(super) fn take_back(&mut self, host: &mut Host, steps: &[Step]) {
+        for step in steps.iter().rev() {
+            self.put_back(host, step.guest, step.knob, &step.from);
+        }
+    }
+
+    /// Queues the lifting of these steps' knobs, in reverse order.
+    pub(super) fn lift(&mut self, host: &mut Host, steps: &[Step]) {
+        for step in steps.iter().rev() {
+            if let Some(guest) = host.guests.get_mut(&step.guest) {
+                guest.knobs.lift(step.knob);
+                self.enqueue(step.guest);
+            }
+        }
+    }
+
     /// Queues an earlier value for a knob. Returns the step, or `None` if the knob is not held.
     pub(super) fn put_back(
         &mut self,

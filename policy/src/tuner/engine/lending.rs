@@ -1,11 +1,10 @@
-//! Starts the plans of lent families. They help the host rather than a guest, so their trials have no baseline and only
-//! watch for harm.
+//! Starts the plans of lent families. They help the host rather than a guest, so their trials are one block, which only
+//! watches for harm.
 
 use super::Engine;
-use super::measure::Baseline;
-use super::trials::Trial;
+use super::verdict::Aim;
 use crate::mode::Mode;
-use crate::tuner::model::Prediction;
+use crate::tuner::family::Spec;
 use crate::tuner::propose::Proposal;
 use crate::units::GuestId;
 use std::collections::BTreeSet;
@@ -21,21 +20,17 @@ impl Engine {
         if self.chooser.why_rate_limited(host.now, &host.config.arbiter).is_some() {
             return;
         }
-        let taken = self.trials.resources();
-        let mut free = self.families.specs().filter(|spec| !taken.contains(&spec.resource));
+        let is_tried = |spec: &Spec| self.trials.open.iter().any(|trial| trial.family.name == spec.name);
+        let mut free = self.families.specs().filter(|spec| !is_tried(spec));
         let Some((family, plan)) = free.find_map(|spec| Some((spec, spec.lent()?.next_loan(host)?))) else {
             return;
         };
         let affects: BTreeSet<GuestId> = plan.steps.iter().map(|step| step.guest).collect();
-        if self.trials.affect_any(&affects) {
+        if affects.iter().any(|id| self.is_taken(*id)) {
             return;
         }
         let mut score = host.score.clone();
         score.terms.retain(|term| affects.contains(&term.guest));
-        let (why, prediction) = (plan.what.clone(), Prediction { score });
-        let proposal = Proposal { plan, prediction, expected: 0.0, why };
-        let decision = self.log.decide(host, &proposal);
-        let trial = Trial::new(decision, family, affects, Baseline::default(), host.now);
-        self.open(trial);
+        self.open(&Proposal::without_gain(host, plan, score), family, Aim::Gain, affects);
     }
 }

@@ -23,11 +23,11 @@ impl Log {
 
     /// Creates a pending decision with the next number.
     pub(super) fn decide(&mut self, host: &Host, proposal: &Proposal) -> Decision {
-        let Proposal { plan, expected, why, prediction } = proposal;
+        let Proposal { plan, expected, why, prediction, profile, .. } = proposal;
         let speed = |then: &Term| {
             let (guest, name) = (then.guest, then.name.clone());
-            let before = host.score.term(guest)?.speed;
-            Some(GuestSpeed { guest, name, before, expected: then.speed, after: None })
+            let before = host.score.term(guest)?.net_speed();
+            Some(GuestSpeed { guest, name, before, expected: then.net_speed(), after: None })
         };
         let id = self.next_decision;
         self.next_decision += 1;
@@ -41,7 +41,7 @@ impl Log {
             changes: steps.clone(),
             why: why.clone(),
             guests: prediction.score.terms.iter().filter_map(speed).collect(),
-            profile: host.profile.clone(),
+            profile: profile.clone(),
             recipe: recipe.clone(),
             expected: *expected,
             before: None,

@@ -8,6 +8,7 @@
 //!   assessment: what is going on       v                            |                     |
 //!   rules: what the admin wants        |                            |                     |
 //!   trials: a verdict?  <-- every step made?                        |                     |
+//!   probation: lift, or revert?                                     |                     |
 //!   chooser: the next trial?                                        |                     |
 //!        +-----------------------------+----------------------------+---------------------+--> Vec<Effect>
 //! ```
@@ -15,16 +16,20 @@
 //! This file connects the parts, each of which has its own state. `next_timeout` says when to call `wake`.
 
 mod assessment;
+mod blocks;
 mod chooser;
 mod closing;
 mod command;
 mod decide;
+mod fitting;
+mod gains;
 mod guests;
 mod habits;
+mod harm;
 mod ledger;
 mod lending;
 mod log;
-mod measure;
+mod probation;
 pub mod recording;
 mod refit;
 mod rejection;
@@ -32,16 +37,20 @@ pub mod replay;
 mod rules;
 mod soft_scaling;
 mod trials;
+mod verdict;
+mod work;
 mod yielding;
 
 pub use command::{Answer, Command, CommandError};
 
 use crate::mode::Mode;
 use crate::tuner::config::PolicyConfig;
-use crate::tuner::decision::{Decision, DecisionId, Effect, Lesson, Outcome, Step, Turn, Verdict};
+use crate::tuner::decision::{Decision, DecisionId, Effect, Lesson, Outcome, Turn, Verdict};
 use crate::tuner::family::{Families, Family};
-use crate::tuner::host::{Guest, Host};
+use crate::tuner::gain::Account;
+use crate::tuner::host::Host;
 use crate::tuner::identify::habits::Habits;
+use crate::tuner::knob::Knob;
 use crate::tuner::knowledge::Knowledge;
 use crate::tuner::model::{CpuUse, cpu_uses};
 use crate::tuner::propose::Proposal;
@@ -50,13 +59,15 @@ use crate::tuner::rules::{Rules, Watch};
 use crate::tuner::sample::{Sample, Wanted};
 use crate::units::{GuestId, MonoNs, UnixMs};
 use assessment::{Assessment, mark_disturbed};
+use blocks::Blocks;
 use chooser::Chooser;
 use guests::GuestEvent;
 use ledger::{Ledger, Refusal};
 use log::Log;
+use probation::Probation;
 use rejection::Rejection;
-use std::collections::BTreeMap;
-use trials::{Blame, Closing, End, Phase, Trial, Trials};
+use std::collections::{BTreeMap, BTreeSet};
+use trials::{Blame, Closing, End, Trials};
 
 /// A guest's cgroup limits are reread for this long, or two ticks, after a knob change, which may have altered them.
 const REREAD_LIMITS_MS: u64 = 2_000;
@@ -97,6 +108,10 @@ pub struct Engine {
     assessment: Assessment,
     ledger: Ledger,
     trials: Trials,
+    probations: Vec<Probation>,
+    /// Knobs whose lift is over, and which go back in force as soon as their guests may be tuned.
+    lifted: Vec<(GuestId, Knob)>,
+    accounts: BTreeMap<GuestId, Account>,
     chooser: Chooser,
     /// The proposals rejected in the last search, with the reasons.
     rejected: Vec<(Proposal, Rejection)>,
@@ -108,7 +123,8 @@ pub struct Engine {
     /// Mode of the last configuration; a command may have set another since.
     configured_mode: Mode,
     paused: bool,
-    soft_scaling: soft_scaling::SoftScaling,
+    /// When idle guests may next be gathered.
+    gather_at: MonoNs,
     /// When placements that span the host are next fitted to the load.
     next_refit_at: MonoNs,
     /// Until this time, outside changes to knobs are not treated as overrides, and rules are suspended.
@@ -134,10 +150,11 @@ impl Engine {
                 decision.verdict = Verdict::Reverted;
                 "reverted: trimtabd stopped while measuring; what was still in force went back at the next start"
                     .clone_into(&mut decision.outcome);
-                trials.closing.push(Closing { decision, blame: Blame::Nothing, gain: None });
+                trials.closing.push(Closing { decision, blame: Blame::Nothing, worth: None });
             }
         }
-        Self {
+        let kept: Vec<DecisionId> = trials.kept.keys().copied().collect();
+        let mut engine = Self {
             families: start.families,
             configured_mode: start.config.mode,
             host: Host { config: start.config, ..Host::default() },
@@ -147,7 +164,9 @@ impl Engine {
             rules: start.rules,
             habits: start.habits,
             ..Self::default()
-        }
+        };
+        kept.into_iter().for_each(|id| engine.admit(id, gains::Outcomes::default()));
+        engine
     }
 
     /// Processes one sample, which leads to at most one decision.
@@ -171,7 +190,10 @@ impl Engine {
         self.update_habits(&rates);
         self.chooser.update(&self.host);
         self.finish_closing();
+        self.account(rates.dt_s.unwrap_or_default());
         self.step_trials(rates.dt_s.is_none());
+        self.step_probations(rates.dt_s);
+        self.start_check_blocks();
         self.fit();
         self.refit_placement();
         self.scale_softly(&rates);
@@ -194,8 +216,11 @@ impl Engine {
         for (guest, event) in guests::update(&mut self.host, sample) {
             self.on_guest_event(guest, event);
         }
+        if *sample.host.topology != *self.host.topology {
+            self.end_checks();
+        }
         if let Some(text) = self.ledger.update_topology(&mut self.host, sample) {
-            mark_disturbed(&mut self.host, sample.at);
+            mark_disturbed(&mut self.host, None, sample.at);
             self.end_all_trials(&End::interrupted(text.clone()));
             self.log.note(None, text);
         }
@@ -211,6 +236,7 @@ impl Engine {
         if matches!(event, GuestEvent::Restarted | GuestEvent::Gone) {
             self.assessment.forget(id);
             self.ledger.forget(id);
+            self.close_account(id);
         }
         match event {
             GuestEvent::Renamed(old) => self.log.note(Some(id), format!("{old} is called {name} now")),
@@ -239,56 +265,43 @@ impl Engine {
         let fits = self.host.guests.get(&turn.guest).is_some_and(|guest| guest.knobs.is_fitted(&turn.steps));
         let done = self.ledger.turned(&mut self.host, turn, saved, outcomes);
         if !done.turned.is_empty() && !fits {
-            mark_disturbed(&mut self.host, now);
+            let only = self
+                .measured()
+                .map(|(_, guests)| guests)
+                .find(|guests| guests.contains(&turn.guest))
+                .cloned();
+            mark_disturbed(&mut self.host, only.as_ref(), now);
         }
         for Refusal { step, why, retry } in done.refused {
-            match retry {
-                None => {
-                    let why = format!("{} of {} was refused: {why}", step.knob, step.guest_name);
-                    let turns = |trial: &Trial| trial.decision.changes.contains(&step);
-                    self.end_trials(turns, &End::Revert { why, blame: Blame::Recipe });
-                }
-                Some(true) => {
-                    let text = format!(
-                        "{} of {} could not be set to {}: {why}; tried again",
-                        step.knob, step.guest_name, step.to
-                    );
-                    self.log.note(Some(step.guest), text);
-                }
-                Some(false) => {}
+            if retry == Some(true) {
+                let text = format!(
+                    "{} of {} could not be set to {}: {why}; tried again",
+                    step.knob, step.guest_name, step.to
+                );
+                self.log.note(Some(step.guest), text);
             }
+            let why = format!("{} of {} was refused: {why}", step.knob, step.guest_name);
+            self.end_trials(|trial| trial.turns(&step), &End::failed(why));
         }
-        if !fits {
-            self.abort_disturbed_trials(&done.turned);
-        }
-        let Self { trials, host, .. } = self;
-        let mut measures = false;
-        for trial in &mut trials.open {
-            measures |= trial.turned(host);
-        }
-        if measures {
-            let until = trials
-                .open
-                .iter()
-                .filter_map(|t| if let Phase::Measuring(from) = t.phase { Some(from) } else { None });
-            if let Some(until) = until.max() {
-                mark_disturbed(host, until);
-            }
-        }
+        self.start_blocks();
+        self.start_check_blocks();
         self.finish_closing();
         self.flush()
     }
 
-    /// Aborts trials whose measurement was spoiled by an unrelated step, such as a delayed restore or a rule.
-    fn abort_disturbed_trials(&mut self, turned: &[Step]) {
-        for step in turned {
-            let measures = |t: &Trial| t.phase != Phase::Turning && t.affects.contains(&step.guest);
-            let guest = self.host.guests.get(&step.guest);
-            let ruled = guest.is_some_and(|guest| guest.from_rules.knobs.contains_key(&step.knob));
-            let how = if ruled { "was turned by a rule" } else { "went back" };
-            let text = format!("{} of {} {how} while measuring", step.knob, step.guest_name);
-            self.end_trials(measures, &End::interrupted(text));
-        }
+    /// The blocks of each open trial and check, with the guests that it affects.
+    fn measured(&self) -> impl Iterator<Item = (&Blocks, &BTreeSet<GuestId>)> {
+        let trials = self.trials.open.iter().map(|trial| (&trial.blocks, &trial.affects));
+        trials.chain(self.probations.iter().filter_map(Probation::checking))
+    }
+
+    /// The guests that an open trial or check affects.
+    fn taken(&self) -> impl Iterator<Item = GuestId> {
+        self.measured().flat_map(|(_, guests)| guests).copied()
+    }
+
+    fn is_taken(&self, guest: GuestId) -> bool {
+        self.measured().any(|(_, guests)| guests.contains(&guest))
     }
 
     /// Handles timeouts. Call it at the time given by `next_timeout`.
@@ -312,78 +325,14 @@ impl Engine {
             let outcome = Outcome::Unknown("no answer came".to_owned());
             let outcomes = vec![outcome; turn.steps.len()];
             let done = self.ledger.turned(&mut self.host, &turn, false, &outcomes);
-            for refusal in done.refused.into_iter().filter(|refusal| refusal.retry.is_none()) {
+            for refusal in done.refused {
                 let text = format!("{} of {} was not answered", refusal.step.knob, refusal.step.guest_name);
-                self.end_trials(
-                    |trial| trial.decision.changes.contains(&refusal.step),
-                    &End::interrupted(text),
-                );
+                self.end_trials(|trial| trial.turns(&refusal.step), &End::interrupted(text));
             }
         }
         let turns = self.ledger.flush(&mut self.host);
         self.log.effects.extend(turns.into_iter().map(Effect::Turn));
         std::mem::take(&mut self.log.effects)
-    }
-
-    fn step_trials(&mut self, gap: bool) {
-        let Self { trials, host, assessment, .. } = self;
-        let ended: Vec<(DecisionId, End)> = trials
-            .open
-            .iter_mut()
-            .filter_map(|t| Some((t.decision.id, t.step(host, assessment, gap)?)))
-            .collect();
-        if trials.watched.as_ref().is_some_and(|trial| trial.is_over(host)) {
-            trials.watched = None;
-        }
-        let quiet = trials.open.is_empty();
-        let harm =
-            trials.watched.as_mut().filter(|_| quiet).and_then(|trial| trial.step(host, assessment, gap));
-        for (id, end) in ended {
-            self.end_trials(|trial| trial.decision.id == id, &end);
-        }
-        if let Some(End::Revert { why, .. }) = harm {
-            self.revert_watched(&why);
-        }
-    }
-
-    /// Adjusts held limits to the current load. This continues while paused, so that a limit is lifted once it is not
-    /// needed.
-    fn fit(&mut self) {
-        if self.host.config.mode != Mode::Enforce {
-            return;
-        }
-        let tried = |step: &Step| {
-            self.trials
-                .open
-                .iter()
-                .any(|t| t.decision.changes.iter().any(|s| (s.guest, s.knob) == (step.guest, step.knob)))
-        };
-        // Skip knobs with a pending write, unless that is a failed fit, which the new value replaces.
-        let is_free = |step: &Step| {
-            let replaces = |guest: &Guest| {
-                !self.ledger.is_in_flight(guest.id) && guest.knobs.is_fitted(std::slice::from_ref(step))
-            };
-            let free = |guest: &Guest| {
-                guest.knobs.goal(step.knob).is_none_or(|goal| *goal != step.to && replaces(guest))
-            };
-            self.host.guests.get(&step.guest).is_some_and(free)
-        };
-        let fitted = self.families.specs().filter_map(|spec| spec.fitted);
-        let mut steps: Vec<Step> = fitted.flat_map(|family| family.fit(&self.host)).collect();
-        steps.retain(|step| !tried(step) && is_free(step));
-        let is_large = |step: &&Step| match (step.from.number(), step.to.number()) {
-            (Some(from), Some(to)) => {
-                from <= 0 || to <= 0 || !(0.5..2.0).contains(&(to as f64 / from as f64))
-            }
-            _ => true,
-        };
-        for Step { guest, guest_name, knob, from, to } in steps.iter().filter(is_large) {
-            self.log.note(
-                Some(*guest),
-                format!("{knob} of {guest_name}: {from} -> {to}, fitted to what the guests want now"),
-            );
-        }
-        self.ledger.fit(&mut self.host, &steps);
     }
 
     /// The current state of the host and its guests.
@@ -399,7 +348,9 @@ impl Engine {
     /// Which optional measurements the guest's next sample needs.
     pub fn wanted(&self, guest: GuestId, at: MonoNs) -> Wanted {
         let Some(guest) = self.host.guests.get(&guest) else { return Wanted::default() };
-        let tried = guest.meta.gang && self.trials.open.iter().any(|trial| trial.concerns(guest.id));
+        let tried = self
+            .measured()
+            .any(|(blocks, _)| blocks.subjects.get(&guest.id).is_some_and(work::Subject::is_watched));
         Wanted {
             thread_io: guest.finding.role.does_io(),
             together: tried

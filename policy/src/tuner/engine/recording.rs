@@ -77,7 +77,7 @@ pub struct RecordedTick {
 pub struct Control {
     /// The engine's time, which is after the sample's if a turn ended while the sample waited for libvirt.
     pub(super) now: MonoNs,
-    /// Whether a trial was open or knobs were being turned.
+    /// Whether a trial or a check was open, or knobs were being turned.
     pub(super) is_trying: bool,
     pub(super) service_cpus: CpuSet,
     pub(super) guests: BTreeMap<GuestId, GuestControl>,
@@ -186,7 +186,7 @@ fn control(engine: &Engine) -> Control {
     };
     Control {
         now: host.now,
-        is_trying: !trials.open.is_empty() || !trials.closing.is_empty() || ledger.is_turning(host),
+        is_trying: engine.taken().next().is_some() || !trials.closing.is_empty() || ledger.is_turning(host),
         service_cpus: host.service_cpus.clone(),
         guests: host.guests.values().map(|guest| (guest.id, of(guest))).collect(),
     }

@@ -48,10 +48,10 @@ impl Engine {
         }
     }
 
-    /// Whether it is time for a refit, which must not disturb a trial. If so, the next pause begins.
+    /// Whether it is time for a refit, which must not disturb a trial or a check. If so, the next pause begins.
     fn is_refit_due(&mut self) -> bool {
         let is_due = self.host.now >= self.next_refit_at
-            && self.trials.open.is_empty()
+            && self.taken().next().is_none()
             && !self.ledger.is_turning(&self.host);
         if is_due {
             self.next_refit_at =
@@ -95,8 +95,7 @@ impl Engine {
     pub(super) fn end_service_cores(&mut self, why: &str) {
         let kept: Vec<_> =
             self.trials.kept.extract_if(.., |_, it| it.recipe == service_cores::RECIPE).collect();
-        for (id, decision) in kept {
-            self.trials.watched.take_if(|trial| trial.decision.id == id);
+        for (_, decision) in kept {
             self.end_all_trials(&End::interrupted(why));
             let outcome = format!("reverted: {why}{BEFORE_THAT}{}", decision.outcome);
             self.revert(decision, &outcome, Blame::Nothing, None);

@@ -8,6 +8,8 @@ use std::fmt;
 pub(super) enum Rejection {
     /// Its proposal is acceptable, but lost to a better one.
     NotTheBest,
+    /// Its proposal is the best, but cannot be tried now.
+    Waits(&'static str),
     /// Something speaks against it.
     Because(String),
 }
@@ -16,6 +18,7 @@ impl fmt::Display for Rejection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::NotTheBest => NOT_THE_BEST,
+            Self::Waits(why) => why,
             Self::Because(why) => why,
         })
     }

@@ -114,7 +114,7 @@ impl Replay {
         let mut new = Vec::new();
         for effect in std::mem::take(&mut engine.log.effects) {
             let Effect::Record(decision) = effect else { continue };
-            engine.chooser.closed(now, 0, true, trial.settle_ms + trial.after_ms + arbiter.cool_down_ms);
+            engine.chooser.closed(now, 0.0, 2 * (trial.settle_ms + trial.after_ms) + arbiter.cool_down_ms);
             let key = (decision.profile.clone(), decision.recipe.clone());
             if *self.reported.entry(key).or_insert(now) == now {
                 new.push(Decision { verdict: Verdict::Advised, ..decision });

@@ -63,6 +63,7 @@ impl Engine {
             settings.by.insert(name);
             settings.weight = rule.weight.or(settings.weight);
             settings.memory_min_mib = rule.memory_min_mib.or(settings.memory_min_mib);
+            settings.independent = rule.independent.or(settings.independent);
             for family in families.0 {
                 let of = family.spec().name;
                 if rule.exclude.contains(&of) {

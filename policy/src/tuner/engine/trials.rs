@@ -1,43 +1,30 @@
-//! The life of a trial, from its first step until a minute after the verdict.
+//! The life of a trial, from its first step to its verdict.
 //!
 //! ```text
-//!   Turning --every step made--> Measuring --kept--> Watched --a minute later--> over
-//!      |                            |                   |
-//!      +-- refused, guest lost, load changed, floor broken, command --> the steps go back
+//!   on --> a pair --> a pair --> ... --kept--> on for good: `probation`
+//!    |        |          |
+//!    +--------+----------+-- no gain, harm, refused, guest lost, command --> the steps go back
 //! ```
 //!
-//! Several trials may be open at once if they share neither a resource nor a guest.
+//! The time before the trial is the block without the change of the first pair. In each further pair the order is random. Several trials
+//! may be open at once if they affect no guest in common.
 
-use super::assessment::{Assessment, WATCH_WINDOW_MS};
-use super::measure::{Baseline, Floor, became_unresponsive};
+use super::Engine;
+use super::assessment::{Assessment, mark_disturbed};
+use super::blocks::{Arm, Blocks, Compared, Progress};
+use super::gains::Outcomes;
+use super::verdict::{Aim, Case, Ruling};
+use super::work::Side;
 use crate::tuner::decision::{Decision, DecisionId, Step};
-use crate::tuner::family::{Kind, Spec, soft_scaling};
+use crate::tuner::family::{Families, Spec};
 use crate::tuner::host::{Guest, Host};
-use crate::tuner::knobs::Knobs;
-use crate::tuner::trial::{Criteria, Judgement, adjust_for_transients, judge, look_due};
+use crate::tuner::trial::{FIRST_PAIRS, look_due};
 use crate::units::{GuestId, MonoNs};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Consecutive ticks with a different workload profile before the load counts as changed.
-const OTHER_PROFILE_TICKS: u32 = 2;
 /// A guest that is unresponsive for this long ends its trial. Healthy guests can miss two or three samples when qemu's
 /// monitor thread runs on a crowded CPU.
-const UNRESPONSIVE_MAX_MS: u64 = 5_000;
-/// How long a kept decision is watched for harm.
-const WATCH_MS: u64 = 60_000;
-/// Tolerance for tick jitter, so that an evaluation is not postponed by a whole tick.
-const TICK_SLACK_MS: u64 = 250;
-
-/// The stage of a trial.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Phase {
-    /// The steps are being applied.
-    Turning,
-    /// All steps are applied, and samples count from the given time.
-    Measuring(MonoNs),
-    /// Kept at `since`. Samples up to `silent` are ignored, because a guest was unresponsive.
-    Watched { since: MonoNs, silent: MonoNs },
-}
+pub(super) const UNRESPONSIVE_MAX_MS: u64 = 5_000;
 
 /// What a reverted trial counts against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,25 +55,35 @@ impl End {
     }
 }
 
+/// What a trial needs next.
+enum Next {
+    Nothing,
+    Switch(Arm),
+    End(End),
+}
+
 /// A decision that is being applied or measured.
 #[derive(Clone)]
 pub(super) struct Trial {
     pub(super) decision: Decision,
     pub(super) family: &'static Spec,
-    pub(super) undoes: bool,
-    /// Whether the aim is to bring guests back to their floors, which then matters more than the objective.
-    pub(super) restores_floors: bool,
-    pub(super) opened: MonoNs,
-    pub(super) phase: Phase,
+    pub(super) aim: Aim,
+    opened: MonoNs,
+    /// The guests whose work it may change. No other trial or check may affect them meanwhile.
     pub(super) affects: BTreeSet<GuestId>,
-    pub(super) before: Baseline,
-    pub(super) other_profile: u32,
+    pub(super) blocks: Blocks,
+    compared: Vec<Compared>,
     /// The number of evaluations so far.
-    pub(super) looks: u64,
-    /// Gain measured so far and its standard error.
-    pub(super) gain: Option<(f64, f64)>,
-    /// Whether it passed its family's own check instead of the statistical test.
+    looks: u64,
+    /// The steps that stand in for going back, in a block without a change that cannot be undone.
+    stand_ins: Vec<Step>,
+    /// The summary of a change that has proved itself, and is kept once it is on again.
+    proved: Option<String>,
+    /// What it is worth, as far as measured, and the standard error of that.
+    pub(super) worth: Option<(f64, f64)>,
+    /// Whether it meets its family's own goal rather than raising the objective.
     pub(super) accepted: bool,
+    pub(super) tallies: Outcomes,
 }
 
 impl Trial {
@@ -94,224 +91,243 @@ impl Trial {
     pub(super) fn new(
         decision: Decision,
         family: &'static Spec,
+        aim: Aim,
         affects: BTreeSet<GuestId>,
-        before: Baseline,
-        opened: MonoNs,
+        blocks: Blocks,
     ) -> Self {
         Self {
             decision,
             family,
-            undoes: false,
-            restores_floors: false,
-            opened,
-            phase: Phase::Turning,
+            aim,
+            opened: blocks.switched,
             affects,
-            before,
-            other_profile: 0,
+            tallies: Outcomes::of(&blocks.subjects),
+            blocks,
+            compared: Vec::new(),
             looks: 0,
-            gain: None,
+            stand_ins: Vec::new(),
+            proved: None,
+            worth: None,
             accepted: false,
         }
     }
 
-    /// Whether the trial changes or measures this guest.
+    /// Whether the trial is for this guest or changes it.
     pub(super) fn concerns(&self, guest: GuestId) -> bool {
-        self.before.includes(guest) || self.decision.changes.iter().any(|step| step.guest == guest)
+        self.decision.guest == guest || self.decision.changes.iter().any(|step| step.guest == guest)
     }
 
-    /// Whether the step's knob has disappeared, so that only a part of the plan is in force. One that was reset may do that.
-    fn has_lost(&self, host: &Host, step: &Step) -> bool {
-        !self.undoes
-            && host.guests.get(&step.guest).is_some_and(|guest| !guest.knobs.values.contains_key(&step.knob))
+    /// Whether a write belongs to the trial, in either direction.
+    pub(super) fn turns(&self, write: &Step) -> bool {
+        let mut steps = self.decision.changes.iter().chain(&self.stand_ins);
+        steps.any(|step| (step.guest, step.knob) == (write.guest, write.knob))
     }
 
-    /// Whether every step has been applied, as far as its knob still exists.
+    /// Whether the knobs have the values of the present block, as far as they still exist.
     fn is_applied(&self, host: &Host) -> bool {
-        let made = |step: &Step| {
-            let there = |knobs: &Knobs| knobs.values.get(&step.knob).is_none_or(|value| *value == step.to);
-            let knobs = host.guests.get(&step.guest).map(|guest| &guest.knobs);
-            knobs.is_some_and(|knobs| knobs.goal(step.knob).is_none() && there(knobs))
+        let is_on = self.blocks.arm == Arm::On;
+        let is_written =
+            |step: &Step| host.guests.get(&step.guest).is_some_and(|it| it.knobs.goal(step.knob).is_none());
+        let is_there = |step: &Step| {
+            let value = host.guests.get(&step.guest).and_then(|guest| guest.knobs.values.get(&step.knob));
+            !is_on || value.is_none_or(|value| *value == step.to)
         };
-        self.decision.changes.iter().all(made)
+        self.decision.changes.iter().all(|step| is_written(step) && is_there(step))
+            && self.stand_ins.iter().all(is_written)
     }
 
-    /// Starts measuring if all steps have been applied. Returns whether it did so.
-    pub(super) fn turned(&mut self, host: &Host) -> bool {
-        let ready = self.phase == Phase::Turning && self.is_applied(host);
-        if ready {
-            let settle_ms = self.family.settle_ms.max(host.config.trial.settle_ms);
-            self.phase = Phase::Measuring(host.now.after_ms(settle_ms));
+    /// Advances the trial by one tick. `gap` means that the tick has no measurements.
+    fn step(&mut self, host: &Host, assessment: &Assessment, gap: bool) -> Next {
+        if let Some(end) = self.interruption(host, gap) {
+            return Next::End(end);
         }
-        ready
+        self.blocks.count(host);
+        if self.silent(host).next().is_some() || self.proved.is_some() {
+            return Next::Nothing;
+        }
+        if let Some(lent) = self.family.lent() {
+            self.accepted = true;
+            return match lent.check_harmless(host, &self.decision.changes) {
+                Err(harm) => Next::End(End::failed(harm)),
+                Ok(summary) if self.blocks.measured_ms() >= host.config.trial.after_ms => {
+                    Next::End(End::Keep(summary))
+                }
+                Ok(_) => Next::Nothing,
+            };
+        }
+        if let Some(harm) = self.blocks.starving(host, assessment).filter(|_| self.aim != Aim::Undo) {
+            if let Some(compared) = self.blocks.cut_short(host, assessment) {
+                self.add(host, compared);
+            }
+            return Next::End(End::failed(harm));
+        }
+        match self.blocks.advance(host, assessment) {
+            Progress::Measuring => Next::Nothing,
+            Progress::Halfway(arm) => Next::Switch(arm),
+            Progress::Paired(compared) => {
+                self.add(host, compared);
+                self.judge(host)
+            }
+        }
     }
 
-    /// Advances the trial by one tick and returns its end, if reached. `gap` means that the tick has no measurements.
-    pub(super) fn step(&mut self, host: &Host, assessment: &Assessment, gap: bool) -> Option<End> {
-        if let Phase::Watched { since, silent } = self.phase {
-            return self.watch(host, assessment, since, silent);
-        }
+    /// The guests of the trial that have stopped answering since it began.
+    fn silent<'h>(&self, host: &'h Host) -> impl Iterator<Item = (&'h Guest, MonoNs)> {
+        let silent = host.guests.values().filter_map(|guest| Some((guest, guest.unresponsive_since?)));
+        silent.filter(|(guest, since)| *since >= self.opened && self.concerns(guest.id))
+    }
+
+    fn interruption(&self, host: &Host, gap: bool) -> Option<End> {
         if gap {
             return Some(End::interrupted("the samples have a gap (suspended host or stalled daemon)"));
         }
-        let long_silent = |guest: &&Guest| {
-            let since = guest.unresponsive_since.filter(|&since| since >= self.opened);
-            since.is_some_and(|since| host.now.ms_since(since) >= UNRESPONSIVE_MAX_MS)
-                && self.concerns(guest.id)
-        };
-        if let Some(guest) = host.guests.values().find(long_silent) {
+        if let Some((guest, _)) =
+            self.silent(host).find(|(_, since)| host.now.ms_since(*since) >= UNRESPONSIVE_MAX_MS)
+        {
             return Some(End::interrupted(format!("{} does not answer", guest.name)));
         }
-        if let Some(Err(harm)) =
-            self.family.lent().map(|lent| lent.check_harmless(host, &self.decision.changes))
-        {
-            return Some(End::failed(harm));
-        }
-        if let Some(step) = self.decision.changes.iter().find(|step| self.has_lost(host, step)) {
+        // Without one of its knobs, only a part of the plan is in force. One that was reset may disappear.
+        let is_lost = |step: &&Step| {
+            host.guests.get(&step.guest).is_some_and(|it| !it.knobs.values.contains_key(&step.knob))
+        };
+        if let Some(step) = self.decision.changes.iter().find(is_lost).filter(|_| self.aim != Aim::Undo) {
             return Some(End::interrupted(format!("{} has no {} any more", step.guest_name, step.knob)));
         }
-        let same = host.profile == self.decision.profile
-            || self.before.ticks.is_empty()
-            || self.family.changes_profile;
-        self.other_profile = if same { 0 } else { self.other_profile + 1 };
-        if self.other_profile >= OTHER_PROFILE_TICKS {
-            let came = |guest: &&Guest| {
-                let window_start = self.opened.before_ms(host.config.identify.window_ms);
-                guest.is_counted() && guest.arrived_at.is_some_and(|at| at >= window_start)
-            };
-            if let Some(guest) = host.present().find(came) {
-                let why = format!("{} came while measuring", guest.name);
-                return Some(End::Revert { why, blame: Blame::Host });
-            }
-            let (was, is) = (&self.decision.profile, &host.profile);
-            // Blame the recipe: it may have caused the change, and must not be retried endlessly.
-            return Some(End::failed(format!("the load changed while measuring, from '{was}' to '{is}'")));
-        }
-        match self.phase {
-            Phase::Measuring(from) if self.decision.recipe != soft_scaling::RECIPE => {
-                self.judge(host, assessment, from)
-            }
-            _ => None,
-        }
+        let mut gainers = self.blocks.subjects.iter().filter(|(_, it)| it.side == Side::Gains).peekable();
+        let rests = |id: &GuestId| host.guests.get(id).is_none_or(|guest| !guest.finding.role.is_active());
+        (self.aim != Aim::Undo && gainers.peek().is_some() && gainers.all(|(id, _)| rests(id))).then(|| {
+            let why = format!("{} stopped working while measuring", self.decision.guest_name);
+            End::Revert { why, blame: Blame::Host }
+        })
     }
 
-    fn judge(&mut self, host: &Host, assessment: &Assessment, from: MonoNs) -> Option<End> {
-        if became_unresponsive(host, self.opened, |id| self.concerns(id)) {
-            return None;
-        }
-        let config = &host.config.trial;
-        let look = look_due(host.now.ms_since(from) + TICK_SLACK_MS, self.looks, config);
-        let turned: BTreeSet<GuestId> = self.decision.changes.iter().map(|step| step.guest).collect();
-        let verdict = match self.family.kind {
-            Kind::Tried(tried) => {
-                tried.custom_verdict(&self.before.work(assessment, &turned, from, host.now))
-            }
-            Kind::Lent(lent) => Some(lent.check_harmless(host, &self.decision.changes)),
-        };
-        if let Some(verdict) = verdict {
-            let helps = self.helps(host, assessment, from, look?);
-            self.looks += 1;
-            return match (verdict, helps) {
-                (Err(summary), _) => Some(End::failed(format!("it does not help: {summary}"))),
-                (Ok(summary), Judgement::Revert) => Some(self.no_help(&summary)),
-                (Ok(_), Judgement::Undecided) => None,
-                (Ok(summary), Judgement::Keep) => {
-                    self.accepted = true;
-                    Some(End::Keep(summary))
-                }
-            };
-        }
-        let floor = self.before.floor(host, assessment, from);
-        if let Floor::Starving(harm) = floor {
-            return Some(End::failed(harm));
-        }
-        let last_look = look?;
-        let criteria = Criteria {
-            undoes: self.undoes,
-            floors_restored: floor == Floor::Kept
-                && self.restores_floors
-                && self.before.floors_restored(host, assessment, from),
-            ..criteria(host, last_look)
-        };
-        let after = self.before.objective(assessment, from, host.now);
-        let [before, after] = adjust_for_transients(&self.before.ticks, &after);
-        let Some((judgement, evidence)) = judge(&before, &after, &criteria) else {
-            return last_look.then(|| End::interrupted("nothing could be measured after the change"));
-        };
-        self.looks += 1;
-        let (before, after) = evidence.objective();
-        (self.decision.before, self.decision.after) = (Some(before), Some(after));
+    fn case<'a>(&'a self, host: &'a Host) -> Case<'a> {
+        let (family, beneficiary) = (self.family, self.decision.guest_name.as_str());
+        Case { host, family, aim: self.aim, beneficiary, was_kept: false, compared: &self.compared }
+    }
+
+    /// Adds a pair, and brings the decision's figures up to date.
+    fn add(&mut self, host: &Host, compared: Compared) {
+        self.tallies.add(&compared);
+        self.compared.push(compared);
+        let case = self.case(host);
+        let ratios: BTreeMap<GuestId, f64> =
+            case.means().into_iter().map(|(id, (.., pair))| (id, pair.on / pair.off.max(1e-9))).collect();
+        let (objective, worth) = (case.objective(), case.worth());
+        (self.decision.before, self.decision.after) = objective.unzip();
+        self.worth = worth;
         for guest in &mut self.decision.guests {
-            guest.after = self.before.speed(assessment, guest.guest, from, host.now);
+            guest.after = ratios.get(&guest.guest).map(|ratio| (guest.before * ratio).min(1.0));
         }
-        self.gain = Some((evidence.gain, evidence.error()));
-        let summary = self.before.summary(host, assessment, from, &evidence);
-        match (floor, judgement, self.helps(host, assessment, from, last_look)) {
-            (Floor::Broken(harm), ..) if !self.undoes => Some(End::failed(format!("{harm}; {summary}"))),
-            (Floor::Doubtful(harm), Judgement::Keep, _) if !self.undoes => {
-                last_look.then(|| End::failed(format!("{harm}; {summary}")))
+    }
+
+    fn judge(&mut self, host: &Host) -> Next {
+        let config = &host.config.trial;
+        let measured_ms = self.compared.len() as u64 * config.after_ms / FIRST_PAIRS as u64;
+        let look = look_due(measured_ms, self.looks, config);
+        self.looks += u64::from(look.is_some());
+        let case = self.case(host);
+        let ruling = match look {
+            Some(last_look) => case.look(last_look),
+            None => case.alarm().map_or(Ruling::Undecided, Ruling::Revert),
+        };
+        match ruling {
+            Ruling::Undecided => Next::Switch(Arm::toss(host.now, self.decision.id)),
+            Ruling::Revert(why) => Next::End(End::failed(format!("{why}: {}", case.summary()))),
+            Ruling::Keep => {
+                let own_goal = case.family_verdict().and_then(Result::ok);
+                let summary = match &own_goal {
+                    Some(goal) => format!("{goal}; {}", case.summary()),
+                    None => case.summary(),
+                };
+                (self.accepted, self.proved) = (own_goal.is_some(), Some(summary));
+                Next::Switch(Arm::On)
             }
-            (_, Judgement::Revert, _) => Some(End::failed(format!("no gain beyond the noise: {summary}"))),
-            (_, _, Judgement::Revert) => Some(self.no_help(&summary)),
-            (_, Judgement::Keep, Judgement::Keep) if criteria.floors_restored => {
-                Some(End::Keep(format!("guests are back at their floors; {summary}")))
-            }
-            (_, Judgement::Keep, Judgement::Keep) => Some(End::Keep(summary)),
-            _ => None,
         }
     }
 
-    /// Whether the guest that the plan was made for does more of its own work. What its neighbours gain does not count: they gain
-    /// from anything that slows it. Loans, and plans that only undo others, are not made for a gain.
-    fn helps(&self, host: &Host, assessment: &Assessment, from: MonoNs, last_look: bool) -> Judgement {
-        if self.undoes || self.family.lent().is_some() {
-            return Judgement::Keep;
-        }
-        let work = self.before.own_work(assessment, self.decision.guest, from, host.now);
-        let judged = work.and_then(|[before, after]| judge(&before, &after, &criteria(host, last_look)));
-        let unmeasured = if last_look { Judgement::Revert } else { Judgement::Undecided };
-        judged.map_or(unmeasured, |(judgement, _)| judgement)
-    }
-
-    fn no_help(&self, summary: &str) -> End {
-        End::failed(format!(
-            "no gain beyond the noise for {}, which it was for: {summary}",
-            self.decision.guest_name
-        ))
-    }
-
-    /// Checks whether a recently kept decision has pushed a guest below its floor, in which case it is reverted at
-    /// once.
-    fn watch(&mut self, host: &Host, assessment: &Assessment, since: MonoNs, silent: MonoNs) -> Option<End> {
-        let is_silent = became_unresponsive(host, since, |id| self.concerns(id));
-        let silent = if is_silent { host.now } else { silent };
-        self.phase = Phase::Watched { since, silent };
-        // Wait for a full window after another trial or an unresponsive guest.
-        let start = host.now.before_ms(WATCH_WINDOW_MS);
-        if start < since.max(silent).max(super::assessment::stable_since(host)) {
-            return None;
-        }
-        match self.before.floor(host, assessment, start) {
-            Floor::Kept | Floor::Doubtful(_) => None,
-            Floor::Broken(harm) | Floor::Starving(harm) => Some(End::failed(harm)),
-        }
-    }
-
-    /// Whether the watch has expired or the load has changed.
-    pub(super) fn is_over(&self, host: &Host) -> bool {
-        let Phase::Watched { since, .. } = self.phase else { return false };
-        host.now.ms_since(since) > WATCH_MS || host.profile != self.decision.profile
+    /// Why the change may not be made again: in a block without it, Trimtab holds no knob that an exclusion would take back.
+    fn why_blocked(&self, host: &Host, families: Families) -> Option<String> {
+        self.decision.changes.iter().find_map(|step| {
+            let guest = host.guests.get(&step.guest)?;
+            let why = host.why_blocked(guest, self.family.name);
+            let owner = families.of(step.knob).map(|family| family.spec().name);
+            let why = why.or_else(|| host.why_blocked(guest, owner?));
+            let is_moved = !self.family.is_one_way
+                && guest.knobs.values.get(&step.knob).is_some_and(|it| *it != step.from);
+            let why = why.or_else(|| is_moved.then(|| format!("its {} has changed", step.knob)))?;
+            Some(format!("{} is not to be tuned: {why}", guest.name))
+        })
     }
 }
 
-/// The configured criteria for a gain.
-fn criteria(host: &Host, last_look: bool) -> Criteria {
-    Criteria {
-        tick_ms: host.tick_ms(),
-        min_gain: host.config.arbiter.min_gain_pct / 100.0,
-        confidence: host.config.trial.confidence_pct / 100.0,
-        last_look,
-        undoes: false,
-        floors_restored: false,
+/// The step that cancels `step` where the guest cannot undo it.
+pub(super) fn stand_in(host: &Host, families: Families, step: &Step) -> Option<Step> {
+    families.of(step.knob)?.spec().fitted?.revert_fallback(host, step)
+}
+
+impl Engine {
+    /// Advances the open trials by one tick.
+    pub(super) fn step_trials(&mut self, gap: bool) {
+        let Self { trials, host, assessment, .. } = self;
+        let each = trials.open.iter_mut().map(|trial| (trial.decision.id, trial.step(host, assessment, gap)));
+        for (id, next) in each.collect::<Vec<_>>() {
+            let end = match next {
+                Next::Nothing => None,
+                Next::Switch(arm) => self.switch(id, arm).err().map(End::interrupted),
+                Next::End(end) => Some(end),
+            };
+            if let Some(end) = end {
+                self.end_trials(|trial| trial.decision.id == id, &end);
+            }
+        }
+        self.start_blocks();
+    }
+
+    /// Begins a trial's next block, or says why it cannot.
+    fn switch(&mut self, id: DecisionId, arm: Arm) -> Result<(), String> {
+        let Self { trials, host, ledger, families, .. } = self;
+        let Some(trial) = trials.open.iter_mut().find(|trial| trial.decision.id == id) else { return Ok(()) };
+        if arm == Arm::On
+            && trial.blocks.arm == Arm::Off
+            && let Some(why) = trial.why_blocked(host, *families)
+        {
+            return Err(why);
+        }
+        if !trial.blocks.begin(arm, host.now) {
+            return Ok(());
+        }
+        let steps = &trial.decision.changes;
+        match (arm, trial.family.is_one_way) {
+            (Arm::On, false) => ledger.start(host, steps),
+            (Arm::Off, false) => ledger.take_back(host, steps),
+            (Arm::On, true) => ledger.take_back(host, &trial.stand_ins),
+            (Arm::Off, true) => {
+                let stand_ins: Option<Vec<Step>> =
+                    steps.iter().map(|it| stand_in(host, *families, it)).collect();
+                trial.stand_ins = stand_ins.ok_or("it cannot be measured without the change any more")?;
+                ledger.fit(host, &trial.stand_ins);
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts to measure the blocks whose knobs are all turned, and keeps the changes that only waited for that.
+    pub(super) fn start_blocks(&mut self) {
+        let Self { trials, host, .. } = self;
+        let mut proved = Vec::new();
+        for trial in &mut trials.open {
+            if trial.blocks.is_turning() && trial.is_applied(host) {
+                let settled = trial.blocks.turned(host.now);
+                mark_disturbed(host, Some(&trial.affects), settled);
+            }
+            if !trial.blocks.is_turning() {
+                proved.extend(trial.proved.clone().map(|summary| (trial.decision.id, summary)));
+            }
+        }
+        for (id, summary) in proved {
+            self.end_trials(|trial| trial.decision.id == id, &End::Keep(summary));
+        }
     }
 }
 
@@ -320,28 +336,14 @@ fn criteria(host: &Host, last_look: bool) -> Criteria {
 pub(super) struct Closing {
     pub(super) decision: Decision,
     pub(super) blame: Blame,
-    pub(super) gain: Option<(f64, f64)>,
+    pub(super) worth: Option<(f64, f64)>,
 }
 
 /// The decisions that the engine still tracks.
 #[derive(Clone, Default)]
 pub(super) struct Trials {
     pub(super) open: Vec<Trial>,
-    /// The latest kept decision, while it is being watched for harm.
-    pub(super) watched: Option<Trial>,
     pub(super) closing: Vec<Closing>,
-    /// Kept decisions of which a knob is still held, so that a `restore` can close them.
+    /// Kept decisions of which a knob is still held.
     pub(super) kept: BTreeMap<DecisionId, Decision>,
-}
-
-impl Trials {
-    /// The resources that have an open trial.
-    pub(super) fn resources(&self) -> Vec<&'static str> {
-        self.open.iter().map(|trial| trial.family.resource).collect()
-    }
-
-    /// Whether an open trial affects one of these guests.
-    pub(super) fn affect_any(&self, guests: &BTreeSet<GuestId>) -> bool {
-        self.open.iter().any(|trial| !trial.affects.is_disjoint(guests))
-    }
 }

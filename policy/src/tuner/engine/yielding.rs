@@ -109,6 +109,7 @@ impl Engine {
 
 /// Whether a decision holds the knob, and it is not on its way back.
 fn is_tuned(guest: &Guest, knob: Knob) -> bool {
-    let stays = guest.knobs.held(knob).is_some_and(|held| held.restore_to.as_ref() != Some(&held.original));
+    let stays = guest.knobs.held(knob).is_some_and(|held| held.restore_to.as_ref() != Some(&held.original))
+        || guest.knobs.lasting(knob).is_some_and(|value| Some(value) != guest.knobs.original(knob));
     stays && !guest.from_rules.knobs.contains_key(&knob)
 }

@@ -58,8 +58,6 @@ const UNREACHABLE_LIMIT: i64 = 1_000_000_000_000;
 
 /// A guest with this many requests in flight on average is disk-bound.
 const BUSY_IN_FLIGHT: f64 = 0.7;
-/// A guest that waits for CPUs this fraction of the time would do more I/O if it could.
-const CPU_WAIT_MIN: f64 = 0.1;
 /// The sum of the limits relative to the measured throughput. Less would waste bandwidth; more would not enforce the
 /// weights.
 const HEADROOM: f64 = 1.05;
@@ -73,8 +71,11 @@ const MIN_LIMIT_USE: f64 = 0.6;
 const MIN_DEVIATION: f64 = 0.15;
 /// A limit is rewritten only if it is off by more than this fraction.
 const REFIT_TOLERANCE: f64 = 0.03;
-/// The fraction of the total throughput that a trial must preserve.
-const MIN_THROUGHPUT_KEPT: f64 = 0.9;
+/// The fraction of the total throughput that the limits must preserve.
+const MIN_THROUGHPUT_KEPT: f64 = 0.92;
+/// A guest below this fraction of its limit cannot use its share, and the others get what it leaves of `MIN_THROUGHPUT_FITTED`.
+const SHARE_USED: f64 = 0.8;
+const MIN_THROUGHPUT_FITTED: f64 = 0.96;
 /// The time from one fit to the next.
 const REFIT_INTERVAL_MS: u64 = 2_000;
 
@@ -87,10 +88,25 @@ pub fn target(knob: &Knob) -> Option<(&str, Limit)> {
 struct DiskUser<'h> {
     guest: &'h Guest,
     knob: Knob,
-    /// Throughput, in bytes per second.
+    /// Throughput and its limit, in bytes per second.
     rate: f64,
+    limit: i64,
     /// Whether it would use more bandwidth if it could.
     wants_more: bool,
+}
+
+impl DiskUser<'_> {
+    /// The part of its limit that it uses, if it has one that can be reached.
+    fn limit_use(&self) -> Option<f64> {
+        (self.limit > NO_LIMIT && self.limit < UNREACHABLE_LIMIT).then(|| self.rate / self.limit as f64)
+    }
+
+    /// The part of its throughput that Trimtab's limit costs it, while it reaches that.
+    fn lost_to_limit(&self) -> Option<f64> {
+        let (unlimited, _) =
+            self.guest.disks.unlimited_bps.filter(|_| self.limit_use() >= Some(NEAR_LIMIT))?;
+        Some((1.0 - self.rate / unlimited.max(1.0)).max(0.0))
+    }
 }
 
 /// The disk family.
@@ -152,15 +168,25 @@ impl Tried for Disk {
         plans
     }
 
-    /// The CPU model does not apply. Use the largest deviation from the weighted shares.
+    /// The CPU model does not apply. Assume that the guest it is for gets its weighted share.
     fn expected_gain(&self, host: &Host, plan: &Plan, _modelled: f64) -> f64 {
         let devices = devices(host);
         let users = devices.values().find(|users| users.iter().any(|user| user.guest.id == plan.beneficiary));
-        users.map_or(0.0, |users| deviation(&shares(users)))
+        let share = host.score.term(plan.beneficiary).map_or(0.0, |term| term.worth() / host.score.worth());
+        users.map_or(0.0, |users| share * deviation(&shares(users)))
     }
 
-    fn affected_guests(&self, _host: &Host, plan: &Plan) -> BTreeSet<GuestId> {
-        plan.steps.iter().map(|step| step.guest).collect()
+    /// Everybody on the same device.
+    fn affected_guests(&self, host: &Host, plan: &Plan) -> BTreeSet<GuestId> {
+        let mut guests: BTreeSet<GuestId> = plan.steps.iter().map(|step| step.guest).collect();
+        let changed = guests.iter().filter_map(|id| host.guests.get(id)?.disks.main());
+        let devices: BTreeSet<&str> = changed.map(|disk| disk.device.as_str()).collect();
+        let is_on =
+            |guest: &&Guest| guest.disks.main().is_some_and(|disk| devices.contains(disk.device.as_str()));
+        guests.extend(
+            host.present().filter(|guest| guest.finding.role.does_io()).filter(is_on).map(|guest| guest.id),
+        );
+        guests
     }
 
     fn custom_verdict(&self, work: &[Throughput]) -> Option<Result<String, String>> {
@@ -171,7 +197,7 @@ impl Tried for Disk {
         let (before, after) = (off(|w| w.before), off(|w| w.after));
         let left = sum(|w| w.after) / sum(|w| w.before).max(1.0);
         let summary = format!(
-            "the guests' parts of the disk are off their weights by {:.0} % at most, {:.0} % before; together they get {:.0} % of before",
+            "the guests' parts of the disk are off their weights by {:.0} % at most, {:.0} % without limits; together they get {:.0} % of what they get without",
             after * 100.0,
             before * 100.0,
             left * 100.0
@@ -190,7 +216,10 @@ impl Fitted for Disk {
         let left =
             host.present().filter(|guest| guest.disks.main().is_none() && host.may_tune(guest, SPEC.name));
         let devices = devices(host);
-        let shared = devices.values().filter(|users| users.iter().any(is_held));
+        // Just after a switch, the rates are not those of the limits.
+        let is_settled = |user: &DiskUser<'_>| user.guest.stable_since < host.sampled_at;
+        let shared =
+            devices.values().filter(|users| users.iter().any(is_held) && users.iter().all(is_settled));
         left.flat_map(|guest| restore_steps(guest, self))
             .chain(shared.flat_map(|users| limit_steps(users)))
             .collect()
@@ -203,15 +232,44 @@ impl Monitor for Disk {
         for (id, rates) in rates.guests.iter().filter(|(_, rates)| !rates.disks.is_empty()) {
             host.guests.entry(*id).and_modify(|guest| guest.disks.update(&rates.disks, dt_s));
         }
+        let (mut free, mut limited) = (Vec::new(), Vec::new());
+        for users in devices(host).values() {
+            let total: f64 = users.iter().map(|user| user.rate).sum();
+            if users.iter().all(|user| user.limit == NO_LIMIT) {
+                free.extend(users.iter().map(|user| (user.guest.id, user.rate, total)));
+            }
+            limited.extend(users.iter().filter_map(|user| Some((user.guest.id, user.lost_to_limit()?))));
+        }
+        for (id, own, total) in free {
+            let Some(guest) = host.guests.get_mut(&id) else { continue };
+            let (was_own, was_total) = guest.disks.unlimited_bps.unwrap_or((own, total));
+            guest.disks.unlimited_bps = Some((f64::midpoint(was_own, own), f64::midpoint(was_total, total)));
+        }
+        for (id, lost) in limited {
+            host.guests.entry(id).and_modify(|guest| guest.finding.slow_by(lost));
+        }
     }
 
-    fn bottlenecks(&self, host: &Host) -> Vec<(GuestId, Bottleneck)> {
+    fn bottlenecks(&self, host: &Host) -> Vec<(GuestId, Bottleneck, f64)> {
         let limited = host.present().filter(|guest| reaches_a_limit(guest));
-        let mut found: Vec<_> = limited.map(|guest| (guest.id, Bottleneck::DiskLimit)).collect();
-        for users in devices(host).values().filter(|users| is_unfair(users)) {
-            found.extend(
-                users.iter().filter(|user| user.wants_more).map(|user| (user.guest.id, Bottleneck::Disk)),
-            );
+        let mut found: Vec<_> = limited
+            .map(|guest| (guest.id, Bottleneck::DiskLimit, guest.finding.features.blocked()))
+            .collect();
+        for users in devices(host).values() {
+            let (total, is_unfair) = (users.iter().map(|user| user.rate).sum::<f64>(), is_unfair(users));
+            for user in users {
+                let (id, to_others) =
+                    (user.guest.id, user.guest.finding.features.blocked() * (1.0 - user.rate / total));
+                match user.lost_to_limit().filter(|lost| lost * 100.0 >= host.config.identify.contention_pct)
+                {
+                    Some(lost) => found.push((id, Bottleneck::DiskLimit, lost)),
+                    None => found.extend((is_unfair && user.wants_more).then_some((
+                        id,
+                        Bottleneck::Disk,
+                        to_others,
+                    ))),
+                }
+            }
         }
         found
     }
@@ -245,11 +303,8 @@ fn user_of(guest: &Guest) -> Option<DiskUser<'_>> {
     let rate = rates.bytes_per_s();
     let uses = limit == NO_LIMIT || limit >= UNREACHABLE_LIMIT || rate >= MIN_LIMIT_USE * limit as f64;
     let waits = rates.in_flight.is_some_and(|requests| requests >= BUSY_IN_FLIGHT);
-    let features = &guest.finding.features;
-    let lacks_cpu =
-        guest.finding.role.does_io() && features.wait >= CPU_WAIT_MIN * (features.run + features.wait);
     let bound = limit > NO_LIMIT && rate >= NEAR_LIMIT * limit as f64;
-    Some(DiskUser { guest, knob, rate, wants_more: uses && (waits || lacks_cpu || bound) && rate > 0.0 })
+    Some(DiskUser { guest, knob, rate, limit, wants_more: uses && (waits || bound) && rate > 0.0 })
 }
 
 /// The guests that may be limited, by device. Those with a limit set by the admin are omitted.
@@ -290,24 +345,36 @@ fn is_unfair(users: &[DiskUser<'_>]) -> bool {
     shares.len() > 1 && deviation(&shares) >= MIN_DEVIATION
 }
 
-/// Steps that limit each competing guest to its weighted share. Guests that want no more stay unlimited.
+/// Steps that limit each competing guest to its weighted share. Guests that want no more stay unlimited, and what a guest cannot use
+/// of its share goes to the others.
 fn limit_steps(users: &[DiskUser<'_>]) -> Vec<Step> {
-    let competing = users.iter().filter(|user| user.wants_more).count() > 1;
-    let wanting = |user: &&DiskUser<'_>| user.wants_more && competing;
-    let weights: f64 = users.iter().filter(wanting).map(|user| f64::from(user.guest.weight())).sum();
-    let delivered: f64 = users.iter().filter(wanting).map(|user| user.rate).sum();
-    let gets_all = |user: &DiskUser<'_>| {
-        let limit = user.guest.knobs.number(user.knob).unwrap_or(NO_LIMIT);
-        limit > NO_LIMIT && limit < UNREACHABLE_LIMIT && user.rate >= AT_LIMIT * limit as f64
-    };
-    let above = if users.iter().filter(wanting).all(gets_all) { GROWTH } else { HEADROOM };
+    let wanting: Vec<&DiskUser<'_>> = users.iter().filter(|user| user.wants_more).collect();
+    let weight = |user: &DiskUser<'_>| f64::from(user.guest.weight());
+    let weights: f64 = wanting.iter().map(|user| weight(user)).sum();
+    let delivered: f64 = wanting.iter().map(|user| user.rate).sum();
+    let above = if wanting.iter().all(|user| user.limit_use() >= Some(AT_LIMIT)) { GROWTH } else { HEADROOM };
+    // The limits must not follow a total downwards that they have caused themselves.
+    let unlimited =
+        users.iter().filter_map(|user| user.guest.disks.unlimited_bps).fold(0.0, |most, it| it.1.max(most));
+    let mut spare =
+        MIN_THROUGHPUT_FITTED * unlimited - users.iter().map(|user| user.rate).sum::<f64>() + delivered;
+    let (level, mut able) = ((delivered * above).max(spare) / weights.max(1.0), weights);
+    let is_unable = |user: &DiskUser<'_>| user.limit_use().is_some_and(|used| used < SHARE_USED);
+    for user in wanting.iter().filter(|user| is_unable(user)) {
+        (spare, able) = (spare - user.rate, able - weight(user));
+    }
     let limit = |user: &DiskUser<'_>| {
-        let share = delivered * above * f64::from(user.guest.weight()) / weights.max(1.0);
-        if user.wants_more && competing { (share as i64).max(1) } else { UNREACHABLE_LIMIT }
+        let level = if is_unable(user) { level } else { level.max(spare / able.max(1.0)) };
+        if user.wants_more && wanting.len() > 1 {
+            ((level * weight(user)) as i64).max(1)
+        } else {
+            UNREACHABLE_LIMIT
+        }
     };
     let fits = |user: &DiskUser<'_>, to: i64| {
-        let now = user.guest.knobs.number(user.knob).unwrap_or(NO_LIMIT);
-        is_held(user) && now > NO_LIMIT && (to as f64 / now as f64 - 1.0).abs() <= REFIT_TOLERANCE
+        is_held(user)
+            && user.limit > NO_LIMIT
+            && (to as f64 / user.limit as f64 - 1.0).abs() <= REFIT_TOLERANCE
     };
     let to =
         |user: &DiskUser<'_>| Some(limit(user)).filter(|limit| !fits(user, *limit)).map(KnobValue::Number);

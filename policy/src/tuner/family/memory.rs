@@ -1,11 +1,12 @@
-//! Memory: when the host is short of memory, guests lend it what they have not used lately (docs/internals/algorithms/memory.md).
+//! Memory: when the host is short of memory, idle guests lend it what they have not used lately (docs/internals/algorithms/memory.md).
 //!
 //! | recipe | change |
 //! |---|---|
 //! | `lend-memory` | balloons take half of what was free throughout the last 10 s, above a reserve |
 //! | `give-memory` | a guest that lacks memory gets all that its definition allows |
 //!
-//! A guest gets everything back at the first sign of a shortage. Only balloons with autodeflate are used, since others
+//! A guest gets everything back when it begins to work, or at the first sign of a shortage. A balloon splits the host's huge pages, and
+//! deflating it does not join them, so no block without it could show what it costs a guest that works. Only balloons with autodeflate are used, since others
 //! have caused OOM kills. The family is off unless `memory.reclaim` is set.
 
 use super::{Family, Fitted, Kind, Lent, Monitor, Plan, Spec, Undo, step};
@@ -13,8 +14,8 @@ use crate::mode::Mode;
 use crate::topology::CpuSet;
 use crate::tuner::decision::Step;
 use crate::tuner::host::{Guest, Host};
-use crate::tuner::identify::Bottleneck;
 use crate::tuner::identify::memory::RESERVE;
+use crate::tuner::identify::{Bottleneck, GuestRole};
 use crate::tuner::knob::{Knob, KnobValue, Name};
 use crate::tuner::rates::Rates;
 use crate::tuner::sample::MemoryStats;
@@ -42,6 +43,9 @@ const TOLERANCE_KIB: i64 = MIB;
 /// Memory is returned voluntarily only if the host stays this many percentage points above the threshold, so that it is
 /// not taken again at once.
 const HYSTERESIS_PCT: f64 = 2.0;
+
+/// A guest that has been active for this long works. A step of its balloon keeps it busy for some seconds, too.
+const WORKS_AFTER_MS: u64 = 15_000;
 
 /// The memory family.
 #[derive(Clone, Copy, Debug)]
@@ -93,7 +97,7 @@ impl Lent for Memory {
         let steps: Vec<Step> = host.present().filter(free).filter_map(|guest| shrink(host, guest)).collect();
         let names: Vec<&str> = steps.iter().map(|step| step.guest_name.as_str()).collect();
         let what = format!(
-            "The host has {available:.0} % of its memory available: {} lend what they did not use for 10 s, and get it back as soon as they need it.",
+            "The host has {available:.0} % of its memory available: {} lend what they did not use for 10 s, and get it back as soon as they work or need it.",
             names.join(", ")
         );
         plan("lend-memory", steps, what)
@@ -130,9 +134,9 @@ impl Monitor for Memory {
         }
     }
 
-    fn bottlenecks(&self, host: &Host) -> Vec<(GuestId, Bottleneck)> {
+    fn bottlenecks(&self, host: &Host) -> Vec<(GuestId, Bottleneck, f64)> {
         let shortage = host.present().filter(|guest| guest.memory_use.shortage().is_some());
-        shortage.map(|guest| (guest.id, Bottleneck::Memory)).collect()
+        shortage.map(|guest| (guest.id, Bottleneck::Memory, guest.finding.features.blocked())).collect()
     }
 }
 
@@ -178,12 +182,13 @@ fn grow(host: &Host, guest: &Guest) -> Option<Step> {
         .then(|| step(guest, KNOB, KnobValue::Number(max)))?
 }
 
-/// A step that takes half of the guest's spare memory.
+/// A step that takes half of an idle guest's spare memory.
 fn shrink(host: &Host, guest: &Guest) -> Option<Step> {
     let (now, (free, total)) = (kib(guest)?, guest.memory_use.min_free_kib(host.now)?);
     let spare = free as f64 - RESERVE * total as f64;
     let to = (now - (spare / 2.0) as i64).max(min_kib(guest)) / MIB * MIB;
-    (now - to >= STEP_MIN).then(|| step(guest, KNOB, KnobValue::Number(to)))?
+    (now - to >= STEP_MIN && guest.finding.role == GuestRole::Idle)
+        .then(|| step(guest, KNOB, KnobValue::Number(to)))?
 }
 
 /// The next adjustment for a guest whose balloon is held.
@@ -193,7 +198,8 @@ fn refit(host: &Host, guest: &Guest) -> Option<Step> {
     let back = || step(guest, KNOB, held.original.clone());
     let watched = guest.memory_use.has_fresh_stats(host.now) && !is_pinned(guest);
     let uncontrolled = !host.config.memory.reclaim || !watched;
-    if now < original && (uncontrolled || guest.memory_use.shortage().is_some()) {
+    let works = guest.active_since.is_some_and(|since| host.now.ms_since(since) >= WORKS_AFTER_MS);
+    if now < original && (uncontrolled || works || guest.memory_use.shortage().is_some()) {
         return back();
     }
     if uncontrolled {

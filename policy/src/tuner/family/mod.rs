@@ -8,9 +8,11 @@ pub mod gang;
 pub mod memory;
 pub mod placement;
 pub mod priority;
+pub(crate) mod reach;
 mod traits;
 pub mod vcpus;
 
+pub(crate) use placement::vcpu as vcpu_affinity;
 pub use placement::{home_node, service_cores, soft_scaling};
 pub(crate) use priority::original_weight;
 pub use traits::{Family, Fitted, Kind, Lent, Monitor, Spec, Throughput, Tried, Undo};
@@ -32,8 +34,6 @@ pub const FAMILIES: [&dyn Family; 6] =
 
 /// The most guests that a plan's description names.
 const MAX_NAMED: usize = 6;
-/// See [`counted_writes`].
-const HOST_WIDE_WRITES: usize = 5;
 
 /// A change that a family suggests.
 #[derive(Clone, Debug, PartialEq)]
@@ -201,13 +201,6 @@ fn names<'h>(mut guests: impl Iterator<Item = &'h Guest>) -> String {
         0 => named.join(", "),
         more => format!("{} and {more} more", named.join(", ")),
     }
-}
-
-/// The knob writes that count against a plan. Those of a plan that spans the host grow with the host, and so does what a
-/// per cent of gain is worth.
-pub(crate) fn counted_writes(recipe: &str, steps: usize) -> usize {
-    let spans_host = [service_cores::RECIPE, home_node::RECIPE].contains(&recipe);
-    if spans_host { steps.min(HOST_WIDE_WRITES) } else { steps }
 }
 
 /// The held-back guest with the largest weighted loss.

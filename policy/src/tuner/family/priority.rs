@@ -52,7 +52,9 @@ impl Family for Priority {
     }
 
     fn addresses(&self, guest: &Guest) -> bool {
-        matches!(guest.finding.bottleneck, Bottleneck::Cpu | Bottleneck::IoService)
+        let has_other_cure =
+            matches!(guest.finding.bottleneck, Bottleneck::PinnedIn | Bottleneck::CoScheduling);
+        guest.finding.waits_for_cpus && !has_other_cure
     }
 
     fn owns(&self, knob: Knob) -> bool {
@@ -86,9 +88,13 @@ impl Tried for Priority {
             plans
                 .extend(BOOSTS.map(|times| boost(host, io, times)).into_iter().find(|p| favours_io(host, p)));
         }
-        let limit = host.config.arbiter.changes_per_decision as usize;
+        let limit = host.max_changes();
         plans.retain(|p| !p.steps.is_empty() && p.steps.len() <= limit);
         plans
+    }
+
+    fn is_local(&self) -> bool {
+        true
     }
 }
 

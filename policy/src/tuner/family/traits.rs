@@ -9,7 +9,7 @@
 //! | gang, disk, vcpus | tried | yes | yes |
 //! | memory | lent | yes | yes |
 
-use super::{Plan, Scheduling};
+use super::{Plan, Scheduling, reach};
 use crate::mode::Mode;
 use crate::topology::CpuSet;
 use crate::tuner::decision::Step;
@@ -45,7 +45,7 @@ pub enum Kind {
 pub struct Spec {
     /// The name used in `<exclude>NAME</exclude>` and in decisions.
     pub name: FamilyName,
-    /// The shared resource that the knobs control. Only one trial per resource runs at a time.
+    /// The shared resource that the knobs control.
     pub resource: &'static str,
     /// When the knobs are restored on exit.
     pub undo: Undo,
@@ -66,8 +66,10 @@ pub struct Spec {
     pub borrows: Option<Knob>,
     /// Whether a held knob is forgotten once it disappears from the guest. Otherwise it is restored if it reappears.
     pub forgets_missing: bool,
-    /// Whether the family's own steps change the workload profile, which would otherwise abort the trial.
-    pub changes_profile: bool,
+    /// Whether a guest may be unable to undo a step. [`Fitted::revert_fallback`] then stands in for the blocks without the change.
+    pub is_one_way: bool,
+    /// Whether its steps move threads to other cores, caches or memory nodes, which changes what a CPU second is worth.
+    pub moves_threads: bool,
 }
 
 impl Spec {
@@ -85,7 +87,8 @@ impl Spec {
             conflict: |_| None,
             borrows: None,
             forgets_missing: false,
-            changes_profile: false,
+            is_one_way: false,
+            moves_threads: false,
         }
     }
 
@@ -135,14 +138,14 @@ pub trait Family: Sync {
     }
 }
 
-/// One guest's throughput before and after a change.
+/// One guest's throughput without and with a change.
 #[derive(Clone, Copy, Debug)]
 pub struct Throughput {
     /// The guest's weight.
     pub weight: u32,
-    /// Work per second before the change.
+    /// Work per second without the change.
     pub before: f64,
-    /// Work per second after the change.
+    /// Work per second with the change.
     pub after: f64,
 }
 
@@ -161,13 +164,20 @@ pub trait Tried: Sync {
         modelled
     }
 
-    /// The guests whose work the plan may change. The trial measures them, and no other trial may touch them meanwhile.
-    fn affected_guests(&self, host: &Host, _plan: &Plan) -> BTreeSet<GuestId> {
-        host.present().filter(|guest| guest.is_counted()).map(|guest| guest.id).collect()
+    /// Whether its plans are made for each part of the host whose guests share no cache with others, so that trials can run side by side.
+    fn is_local(&self) -> bool {
+        false
     }
 
-    /// Replaces the test of the objective if that is not the goal: `Ok` accepts the change, provided that the plan's
-    /// beneficiary gains, and `Err` reverts it, each with a summary.
+    /// The guests whose work the plan may change. The trial measures them, and no other trial may touch them meanwhile.
+    fn affected_guests(&self, host: &Host, plan: &Plan) -> BTreeSet<GuestId> {
+        let mut guests = reach::neighbours(host, &plan.steps);
+        guests.insert(plan.beneficiary);
+        guests
+    }
+
+    /// Replaces the floors and the weighing of gains against losses, where CPU time is not what is shared. `Ok` accepts the change,
+    /// provided that those it is for gain, and `Err` speaks against it, each with a summary.
     fn custom_verdict(&self, _guests: &[Throughput]) -> Option<Result<String, String>> {
         None
     }
@@ -206,8 +216,8 @@ pub trait Monitor: Sync {
     /// Updates the family's per-guest statistics from the latest rates.
     fn observe(&self, _host: &mut Host, _rates: &Rates) {}
 
-    /// Bottlenecks that only this family detects. They apply to guests that have no CPU bottleneck.
-    fn bottlenecks(&self, _host: &Host) -> Vec<(GuestId, Bottleneck)> {
+    /// Bottlenecks that only this family detects. Each comes with the part of its speed that the guest loses to it.
+    fn bottlenecks(&self, _host: &Host) -> Vec<(GuestId, Bottleneck, f64)> {
         Vec::new()
     }
 

@@ -4,8 +4,8 @@
 //! |---|---|
 //! | `plug-vcpu` | one more vCPU, live, up to what metadata and definition allow |
 //!
-//! A vCPU cannot always be unplugged, so a revert also sets a quota equal to the previous vCPU count. Guests must opt
-//! in through their metadata.
+//! A vCPU cannot always be unplugged, so a quota equal to the previous vCPU count stands in for that in blocks without the change, and
+//! after a revert. Guests must opt in through their metadata.
 
 use super::gang::{self, NO_LIMIT, PERIOD_US, QUOTA};
 use super::{Family, Fitted, Kind, Monitor, Plan, Spec, Tried, Undo, step};
@@ -22,7 +22,7 @@ pub static SPEC: Spec = Spec {
     fitted: Some(&Vcpus),
     monitor: Some(&Vcpus),
     settle_ms: 3_000,
-    changes_profile: true,
+    is_one_way: true,
     ..Spec::new("vcpus", "vcpus", Undo::AtFinalStop, Kind::Tried(&Vcpus))
 };
 
@@ -50,6 +50,12 @@ impl Family for Vcpus {
         guest.finding.bottleneck == Bottleneck::Vcpus
     }
 
+    fn why_unsuitable(&self, host: &Host, guest: &Guest) -> Option<String> {
+        let why =
+            "another vCPU could not be taken back or measured, because Trimtab may not limit its CPU time";
+        (guest.meta.vcpus_max.is_some() && !may_limit(host, guest)).then(|| why.to_owned())
+    }
+
     fn owns(&self, knob: Knob) -> bool {
         knob == KNOB
     }
@@ -66,13 +72,14 @@ impl Tried for Vcpus {
             let steps = vec![step(guest, KNOB, KnobValue::Number(vcpus + 1))?];
             Some(Plan::new(&SPEC, "plug-vcpu", guest.id, steps, format!("it gets one more than its {vcpus}")))
         };
-        candidates(host).filter_map(plan).collect()
+        candidates(host).filter(|(guest, _)| may_limit(host, guest)).filter_map(plan).collect()
     }
 
     /// The CPU model does not apply. Assume that the guest scales linearly.
     fn expected_gain(&self, host: &Host, plan: &Plan, _modelled: f64) -> f64 {
         let vcpus = host.guests.get(&plan.beneficiary).and_then(|guest| guest.vcpus);
-        vcpus.map_or(0.0, |vcpus| 1.0 / f64::from(vcpus.max(1)))
+        let share = host.score.term(plan.beneficiary).map_or(0.0, |term| term.worth() / host.score.worth());
+        vcpus.map_or(0.0, |vcpus| share / f64::from(vcpus.max(1)))
     }
 
     fn affected_guests(&self, _host: &Host, plan: &Plan) -> BTreeSet<GuestId> {
@@ -81,13 +88,11 @@ impl Tried for Vcpus {
 }
 
 impl Fitted for Vcpus {
-    /// Limits the guest to its previous vCPU count. Gangs are skipped, since the gang family manages their quota.
+    /// Limits the guest to its previous vCPU count.
     fn revert_fallback(&self, host: &Host, undone: &Step) -> Option<Step> {
-        let guest = host.guests.get(&undone.guest).filter(|guest| !guest.meta.gang)?;
+        let guest = host.guests.get(&undone.guest).filter(|guest| may_limit(host, guest))?;
         let before = undone.from.number().filter(|before| undone.to.number() > Some(*before))?;
-        let is_free = guest.admin_value(QUOTA) == Some(&KnobValue::Number(NO_LIMIT));
-        (is_free && host.may_tune(guest, gang::SPEC.name))
-            .then(|| step(guest, QUOTA, KnobValue::Number(before * PERIOD_US)))?
+        step(guest, QUOTA, KnobValue::Number(before * PERIOD_US))
     }
 
     /// Lifts the fallback quota once the vCPU is unplugged or the guest becomes idle.
@@ -102,9 +107,15 @@ impl Fitted for Vcpus {
 }
 
 impl Monitor for Vcpus {
-    fn bottlenecks(&self, host: &Host) -> Vec<(GuestId, Bottleneck)> {
-        candidates(host).map(|(guest, _)| (guest.id, Bottleneck::Vcpus)).collect()
+    fn bottlenecks(&self, host: &Host) -> Vec<(GuestId, Bottleneck, f64)> {
+        candidates(host).map(|(guest, _)| (guest.id, Bottleneck::Vcpus, 0.0)).collect()
     }
+}
+
+/// Whether the guest can get the fallback quota. That of a gang is the gang family's.
+fn may_limit(host: &Host, guest: &Guest) -> bool {
+    let is_free = guest.admin_value(QUOTA) == Some(&KnobValue::Number(NO_LIMIT));
+    is_free && !guest.meta.gang && host.may_tune(guest, gang::SPEC.name)
 }
 
 /// The fallback quota in CPUs, if the guest has one.

@@ -22,6 +22,8 @@ pub struct Disks {
     used: BTreeMap<String, f64>,
     /// The most recent rates of each disk.
     latest: BTreeMap<String, DiskRates>,
+    /// The bytes per second of its main disk, and of all guests on that device, when Trimtab last limited none of them.
+    pub unlimited_bps: Option<(f64, f64)>,
 }
 
 impl Disks {

@@ -3,6 +3,7 @@
 //! Ticks without rates are omitted, so that they do not dilute an average. A window can be cut off at the last knob
 //! change, since earlier ticks are no longer representative.
 
+use super::cache::{Pace, SIBLING_SPEED, UsualPace};
 use crate::tuner::rates::{GuestRates, Rates, by_role};
 use crate::tuner::sample::ThreadRole;
 use crate::tuner::trial::mean;
@@ -13,6 +14,9 @@ use std::collections::{BTreeMap, VecDeque};
 /// vCPUs that overlap for less than this fraction of their run time are badly co-scheduled. Measured: 0.3 beside a busy
 /// neighbour, 0.8 when taking turns with it (docs/internals/algorithms/gang.md).
 const LOW_OVERLAP: f64 = 0.6;
+
+/// A vCPU that is runnable for this fraction of the time never sleeps. The kernel books a wait only when it ends, hence the slack.
+const ALWAYS_BUSY: f64 = 0.85;
 
 /// Run and wait of one role in CPUs.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
@@ -58,6 +62,12 @@ pub struct Point {
     pub in_flight: Option<f64>,
     /// Instructions per second, if known.
     pub instructions_per_s: Option<f64>,
+    /// Cycles per second, if known.
+    pub cycles_per_s: Option<f64>,
+    /// Misses of the last-level cache per second, if known.
+    pub misses_per_s: Option<f64>,
+    /// When the interval of the disks' and the network's rates began.
+    pub stats_from: Option<MonoNs>,
     /// Network bytes per second, if known.
     pub net_bps: Option<f64>,
     /// Time throttled by a quota, in CPUs.
@@ -80,6 +90,9 @@ impl Point {
             ops_per_s: rates.disk.map(|d| d.ops_per_s),
             in_flight: rates.disk.and_then(|d| d.in_flight),
             instructions_per_s: rates.perf.instructions,
+            cycles_per_s: rates.perf.cycles,
+            misses_per_s: rates.perf.llc_misses,
+            stats_from: rates.stats_from,
             net_bps: rates.net_bps.map(|(received, sent)| received + sent),
             throttled: rates.throttled.unwrap_or(0.0),
             together: rates.together,
@@ -120,9 +133,44 @@ pub struct Features {
     pub counts_instructions: bool,
     /// The disk throughput of the same load without contention, if that has been observed.
     pub uncontended_bps: Option<f64>,
+    /// Instructions per second, if they were counted in every tick.
+    pub instructions_per_s: Option<f64>,
+    /// Cycles per second, where known.
+    pub cycles_per_s: Option<f64>,
+    /// Misses of the last-level cache per second, where known.
+    pub misses_per_s: Option<f64>,
+    /// The pace of the same load at other times, if that has been observed.
+    pub usual_pace: Option<UsualPace>,
+    /// The part of its CPU time in which another thread ran on the same core, beyond what it would cause alone.
+    pub shared_cores: f64,
 }
 
 impl Features {
+    /// How well its code runs; `None` without a PMU.
+    pub fn pace(&self) -> Option<Pace> {
+        let instructions = self.instructions_per_s.filter(|it| *it > 0.0)?;
+        Some(Pace {
+            ipc: instructions / self.cycles_per_s.filter(|it| *it > 0.0)?,
+            misses: self.misses_per_s? / instructions,
+        })
+    }
+
+    /// The part of its speed that it loses to more cache misses than usual.
+    pub fn lost_to_misses(&self) -> f64 {
+        self.usual_pace.zip(self.pace()).map_or(0.0, |(usual, now)| usual.lost(now))
+    }
+
+    /// The part of its speed that it loses to other threads on its cores.
+    pub fn lost_to_siblings(&self) -> f64 {
+        self.shared_cores * (1.0 - SIBLING_SPEED)
+    }
+
+    /// The part of the time in which its requests wait for a disk rather than for a CPU.
+    pub fn blocked(&self) -> f64 {
+        let in_flight = self.in_flight.unwrap_or(1.0);
+        (1.0 - (self.run + self.wait) / in_flight.max(1.0)).clamp(0.0, in_flight.clamp(0.0, 1.0))
+    }
+
     /// The disk throughput relative to the same load without contention.
     pub fn uncontended_ratio(&self) -> Option<f64> {
         Some(self.disk_bps? / self.uncontended_bps.filter(|alone| *alone > 0.0)?)
@@ -167,6 +215,12 @@ impl Features {
     pub fn busiest_vcpu(&self) -> f64 {
         self.roles.iter().filter(|r| !r.role.is_service()).map(|r| r.run + r.wait).fold(0.0, f64::max)
     }
+    /// Whether it has several vCPUs, and each is runnable or throttled nearly all the time.
+    pub fn all_vcpus_busy(&self) -> bool {
+        let vcpus = || self.roles.iter().filter(|r| !r.role.is_service());
+        let count = vcpus().count();
+        count > 1 && vcpus().all(|r| r.run + r.wait + self.throttled / count as f64 >= ALWAYS_BUSY)
+    }
     /// Whether the measured vCPU overlap is far below the vCPUs' run time.
     pub fn vcpus_rarely_overlap(&self) -> bool {
         let vcpus = self.roles.iter().filter(|role| !role.role.is_service()).count().max(1) as f64;
@@ -189,6 +243,7 @@ impl Features {
             sum.wait += load.wait / n as f64;
         }
         let known = |f: fn(&Point) -> Option<f64>| mean(points.iter().filter_map(|p| f(p)));
+        let counts_instructions = points.iter().all(|p| p.instructions_per_s.is_some());
         Some(Self {
             points: n,
             run: roles.iter().map(|r| r.run).sum(),
@@ -202,8 +257,11 @@ impl Features {
             throttled: points.iter().map(|p| p.throttled).sum::<f64>() / n as f64,
             together: known(|p| p.together),
             uncounted_disk: points.iter().any(|p| p.uncounted_disk),
-            counts_instructions: points.iter().all(|p| p.instructions_per_s.is_some()),
-            uncontended_bps: None,
+            counts_instructions,
+            instructions_per_s: known(|p| p.instructions_per_s).filter(|_| counts_instructions),
+            cycles_per_s: known(|p| p.cycles_per_s),
+            misses_per_s: known(|p| p.misses_per_s),
+            ..Self::default()
         })
     }
 }

@@ -71,7 +71,7 @@ impl Window {
         let half = |value: f64, half: f64| value / (value + half);
         let latency = f.in_flight.map_or(0.0, |flying| flying / requests.max(1.0));
         let losses = [
-            1.0 - finding.speed.unwrap_or(1.0),
+            1.0 - finding.cpu_speed().unwrap_or(1.0),
             half(f.throttled, f.run),
             half(latency, SLOW_REQUEST_S),
             half(faults, FAULTS),

@@ -1,17 +1,20 @@
 //! Classifies each guest's load and finds its bottleneck.
 //!
-//! The role comes from the features, with hysteresis. The speed is estimated as in docs/internals/algorithms/objective.md, and
-//! the bottleneck follows from both.
+//! The role comes from the features, with hysteresis. The speed is estimated as in docs/internals/algorithms/objective.md.
+//! The bottleneck is the resource to which the guest loses most.
 
+pub mod cache;
 pub mod disks;
 pub mod features;
 pub mod habits;
+pub mod lost;
 pub mod memory;
 pub mod profile;
 
 use crate::tuner::config::IdentifyConfig;
 use crate::tuner::sample::ThreadRole;
 use features::{Features, RoleLoad};
+use lost::Lost;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -74,7 +77,7 @@ pub enum Bottleneck {
     CoScheduling,
     /// It shares a device with other guests, and their throughputs do not match their weights.
     Disk,
-    /// The limit that the admin has set on its disk.
+    /// A limit on its disk.
     DiskLimit,
     /// It is short of memory and pages data back in.
     Memory,
@@ -82,6 +85,8 @@ pub enum Bottleneck {
     Vcpus,
     /// It is throttled by a CPU quota that is not Trimtab's to lift.
     Quota,
+    /// It shares cores or a last-level cache with other threads, and gets less done in its CPU time.
+    Cache,
 }
 
 impl fmt::Display for Bottleneck {
@@ -98,6 +103,7 @@ impl fmt::Display for Bottleneck {
             Self::Memory => "memory",
             Self::Vcpus => "vcpus",
             Self::Quota => "quota",
+            Self::Cache => "cache",
         })
     }
 }
@@ -128,7 +134,7 @@ pub fn role(features: &Features, was: GuestRole, config: &IdentifyConfig) -> Gue
     }
 }
 
-/// The estimated speed relative to running alone, 0.01..=1 (docs/internals/algorithms/objective.md).
+/// The speed relative to running alone as far as it follows from waiting for CPUs, 0.01..=1 (docs/internals/algorithms/objective.md).
 ///
 /// `cpus` is the number of host CPUs, which limits a guest even when it runs alone.
 pub fn speed(features: &Features, role: GuestRole, cpus: usize) -> Option<f64> {
@@ -162,7 +168,13 @@ pub struct Finding {
     pub role: GuestRole,
     /// Estimated speed relative to running alone, 0.01..=1; absent unless active.
     pub speed: Option<f64>,
-    /// Where it loses time.
+    /// The part of its speed that it loses although it has a CPU: to shared cores and caches, and to Trimtab's limit on its disk.
+    pub other_loss: f64,
+    /// Whether it loses enough to waiting for CPUs that something may be done about it.
+    pub waits_for_cpus: bool,
+    /// What it loses to each resource.
+    pub lost: Lost,
+    /// Where it loses most.
     pub bottleneck: Bottleneck,
     /// Means over the window.
     pub features: Features,
@@ -203,25 +215,75 @@ impl Finding {
         let role = role(&features, was, config);
         let speed = speed(&features, role, cpus);
         let waits = speed.is_some_and(|s| (1.0 - s) * 100.0 >= config.contention_pct);
-        let limited =
-            features.throttled > 0.0 && features.throttled * 100.0 >= config.contention_pct * features.run;
         let idle_elsewhere = if waits { idle_elsewhere(&features, role, idle_outside) } else { 0.0 };
         let bottleneck = match speed {
             None if role == GuestRole::Idle => Bottleneck::None,
             None => Bottleneck::Unknown,
-            Some(_) if !waits && limited => Bottleneck::Quota,
             Some(_) if !waits => Bottleneck::None,
             Some(_) if idle_elsewhere >= IDLE_ELSEWHERE_MIN => Bottleneck::PinnedIn,
             Some(_) if features.vcpus_rarely_overlap() => Bottleneck::CoScheduling,
             Some(_) if role == GuestRole::Io => Bottleneck::IoService,
             Some(_) => Bottleneck::Cpu,
         };
-        Self { role, speed, bottleneck, features, idle_elsewhere }
+        let lost = Lost { cpu: 1.0 - speed.unwrap_or(1.0), ..Lost::default() };
+        let mut finding = Self {
+            role,
+            speed,
+            other_loss: 0.0,
+            waits_for_cpus: waits,
+            lost,
+            bottleneck,
+            features,
+            idle_elsewhere,
+        };
+        if speed.is_some() {
+            let Features { throttled, run, wait, .. } = finding.features;
+            let quota = throttled / (throttled + run + wait).max(1e-9);
+            // Instructions per cycle show what siblings cost, too.
+            let cache = finding.features.lost_to_misses().max(finding.features.lost_to_siblings());
+            for (bottleneck, lost) in [(Bottleneck::Quota, quota), (Bottleneck::Cache, cache)] {
+                if lost * 100.0 >= config.contention_pct {
+                    finding.blame(bottleneck, lost);
+                }
+            }
+            (finding.lost.quota, finding.lost.cache) = (quota, cache);
+            finding.slow_by(0.0);
+        }
+        finding
+    }
+
+    /// Notes what the guest loses to a cause other than waiting for CPUs, which becomes its bottleneck if it loses to nothing more.
+    pub fn blame(&mut self, bottleneck: Bottleneck, lost: f64) {
+        if self.bottleneck == Bottleneck::None
+            || (self.bottleneck != Bottleneck::Unknown && lost > self.lost.largest())
+        {
+            self.bottleneck = bottleneck;
+        }
+        let part = match bottleneck {
+            Bottleneck::Disk | Bottleneck::DiskLimit => &mut self.lost.disk,
+            Bottleneck::Memory => &mut self.lost.memory,
+            Bottleneck::Quota => &mut self.lost.quota,
+            Bottleneck::Cache => &mut self.lost.cache,
+            _ => return,
+        };
+        *part = part.max(lost);
+    }
+
+    /// Takes shared cores and caches into the speed, and the part of it that Trimtab's limit on its disk costs.
+    pub fn slow_by(&mut self, limit: f64) {
+        let cpu_speed = self.cpu_speed();
+        self.other_loss = (1.0 - (1.0 - self.lost.cache) * (1.0 - limit)).min(0.99);
+        self.speed = cpu_speed.map(|speed| speed * (1.0 - self.other_loss));
+    }
+
+    /// Its speed as far as it follows from waiting for CPUs.
+    pub fn cpu_speed(&self) -> Option<f64> {
+        self.speed.map(|speed| speed / (1.0 - self.other_loss))
     }
 
     /// Explains the finding with its figures, worded to follow the guest's name.
     pub fn reason(&self) -> String {
-        let Some(speed) = self.speed else {
+        let Some(speed) = self.cpu_speed() else {
             return if self.role == GuestRole::Idle { "is idle" } else { "is not known well enough yet" }
                 .to_owned();
         };
@@ -254,6 +316,10 @@ impl Finding {
             Bottleneck::PinnedIn => {
                 format!("{waits} though {:.1} CPUs that it may not use there are idle", self.idle_elsewhere)
             }
+            Bottleneck::Cache => format!(
+                "loses {:.0} % of its speed to the cores and caches that it shares",
+                self.lost.cache * 100.0
+            ),
             Bottleneck::Cpu | Bottleneck::Unknown => waits,
         }
     }

@@ -37,6 +37,9 @@ const UNAVOIDABLE_WAIT: f64 = 0.2;
 /// 0.3 with 4 or 8 times the shares.
 const SINGLE_CPU_FACTOR: f64 = 0.6;
 
+/// On at least this many CPUs that only serve I/O, a woken thread mostly finds an idle one.
+const SERVING_MIN: f64 = 4.0;
+
 /// The predicted effect of a plan.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Prediction {
@@ -75,8 +78,10 @@ struct Class {
     runnable: f64,
     /// The number of thread roles in the class.
     threads: f64,
-    /// Whether a vCPU is among them.
-    has_vcpu: bool,
+    /// Whether a vCPU is among them that runs for whole time slices.
+    computes: bool,
+    /// Whether it waits for CPUs, and takes any that it may use as soon as that is idle.
+    fills: bool,
 }
 
 /// A guest-wide CPU quota.
@@ -185,7 +190,7 @@ fn evaluate(
     let speeds: Vec<f64> = (0..subjects.len())
         .map(|g| {
             let now = reference.map_or(competition[g], |r| r[g]);
-            slowed(subjects[g].finding.speed.unwrap_or(1.0), now, competition[g])
+            slowed(subjects[g].finding.cpu_speed().unwrap_or(1.0), now, competition[g])
         })
         .collect();
     let claims: Vec<Claim> = classes
@@ -195,7 +200,7 @@ fn evaluate(
             let demand = if is_elastic(s) {
                 c.runnable * (limits[c.guest].cpus / runnable[c.guest].max(1e-9)).min(1.0)
             } else {
-                c.run / s.finding.speed.unwrap_or(1.0).clamp(0.01, 1.0) * speeds[c.guest]
+                c.run / s.finding.cpu_speed().unwrap_or(1.0).clamp(0.01, 1.0) * speeds[c.guest]
             };
             Claim {
                 affinity: c.affinity.clone(),
@@ -262,16 +267,18 @@ fn classes(
             let set = scheduling.cpus_of(role).map(|set| set.and(&usable)).filter(|set| !set.is_empty());
             set.unwrap_or_else(|| usable.clone())
         };
+        let fills = is_elastic(subject) && subject.finding.waits_for_cpus;
         let mut add = |role: ThreadRole, run: f64, runnable: f64| {
-            let (affinity, has_vcpu) = (affinity(role), !role.is_service());
+            let (affinity, computes) =
+                (affinity(role), !role.is_service() && subject.finding.role != GuestRole::Io);
             match classes.iter_mut().rev().take_while(|c| c.guest == guest).find(|c| c.affinity == affinity) {
                 Some(class) => {
                     class.run += run;
                     class.runnable += runnable;
                     class.threads += 1.0;
-                    class.has_vcpu |= has_vcpu;
+                    class.computes |= computes;
                 }
-                None => classes.push(Class { guest, affinity, run, runnable, threads: 1.0, has_vcpu }),
+                None => classes.push(Class { guest, affinity, run, runnable, threads: 1.0, computes, fills }),
             }
         };
         if subject.finding.role == GuestRole::Unknown {
@@ -289,18 +296,21 @@ fn classes(
 
 /// Runnable competitors that each guest's threads meet, weighted by how much each thread runs.
 ///
-/// With `service_cores`, CPUs without vCPUs are told apart: a thread waits there for a short stage, not for a time slice.
+/// With `service_cores`, or if there are several, CPUs on which nobody computes are told apart: a thread waits there for a short stage, not for a time slice.
 fn competition(classes: &[Class], spread: &spread::Spread, weights: &[f64], service_cores: bool) -> Vec<f64> {
     let guests = weights.len();
     // For each group that only serves I/O, how busy its CPUs are.
-    let mut serving = vec![service_cores.then_some(0.0); spread.sizes.len()];
+    let may_serve = |size: &f64| (service_cores || *size >= SERVING_MIN).then_some(0.0);
+    let mut serving: Vec<Option<f64>> = spread.sizes.iter().map(may_serve).collect();
     // by_guest[guest][group]: the guest's runnable threads per CPU of the group.
     let mut by_guest = vec![vec![0.0; spread.sizes.len()]; guests];
+    let filling = filling(classes, spread);
     for (class, parts) in classes.iter().zip(&spread.parts) {
         for &(g, f) in parts {
-            by_guest[class.guest][g] += class.runnable * f / spread.sizes[g];
+            by_guest[class.guest][g] +=
+                class.runnable * f / spread.sizes[g] * if class.fills { filling[g] } else { 1.0 };
             serving[g] =
-                serving[g].filter(|_| !class.has_vcpu).map(|busy| busy + class.run * f / spread.sizes[g]);
+                serving[g].filter(|_| !class.computes).map(|busy| busy + class.run * f / spread.sizes[g]);
         }
     }
     // A guest whose threads are all confined to the same single CPU.
@@ -335,6 +345,24 @@ fn competition(classes: &[Class], spread: &spread::Spread, weights: &[f64], serv
         *sum /= f64::max(ran, 1e-9);
     }
     result
+}
+
+/// For each group, by how much more than `spread` says busy vCPUs are found there: the kernel leaves no CPU idle while one of them waits,
+/// however much weight others have there.
+fn filling(classes: &[Class], spread: &spread::Spread) -> Vec<f64> {
+    let (mut busy, mut idle) = (vec![0.0; spread.sizes.len()], spread.sizes.clone());
+    let mut able = vec![0.0; spread.sizes.len()];
+    for (class, parts) in classes.iter().zip(&spread.parts) {
+        for &(g, f) in parts {
+            if class.fills {
+                busy[g] += class.runnable * f;
+                able[g] += class.runnable;
+            } else {
+                idle[g] -= class.run * f;
+            }
+        }
+    }
+    (0..busy.len()).map(|g| (f64::min(idle[g], able[g]) / f64::max(busy[g], 1e-12)).max(1.0)).collect()
 }
 
 /// For each guest, the mean number of other runnable threads that its threads find on their CPU, weighted by their

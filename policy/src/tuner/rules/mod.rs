@@ -49,6 +49,9 @@ pub struct Rule {
     /// The memory below which a guest is never ballooned, 1..=1000000000.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory_min_mib: Option<u64>,
+    /// Whether the vCPUs of each guest never spin while they wait for each other, so that their CPU time is work.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub independent: Option<bool>,
     /// The families that must not tune these guests.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub exclude: Vec<FamilyName>,
@@ -67,6 +70,7 @@ impl Default for Rule {
             disk_mb_per_s: None,
             disk_iops: None,
             memory_min_mib: None,
+            independent: None,
             exclude: Vec::new(),
         }
     }
@@ -102,6 +106,8 @@ pub struct RuleSettings {
     pub weight: Option<u32>,
     /// The memory below which it is never ballooned.
     pub memory_min_mib: Option<u64>,
+    /// Whether its vCPUs are independent of each other.
+    pub independent: Option<bool>,
     /// The knob values that rules set.
     pub knobs: BTreeMap<Knob, KnobValue>,
     /// Knob families that are not tuned, and why.

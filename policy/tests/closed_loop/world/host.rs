@@ -1,11 +1,13 @@
 //! A simulated host: a small time-stepped fair scheduler, CPU burners, and writers whose requests pass serially through
 //! vCPU, IOThread, worker and device. It is realistic enough to close the loop, but its absolute numbers mean nothing.
 
+mod draw;
 mod large;
 mod sample;
 mod scheduler;
 
-pub(crate) use large::Large;
+pub(crate) use draw::Draw;
+pub(crate) use large::{Changes, Constants, Large, Phases, Program, Traits, Truth};
 
 use super::ram::Ram;
 use std::collections::BTreeMap;
@@ -17,7 +19,7 @@ use trimtab_policy::family::placement::{self, EMULATOR, iothread, vcpu};
 use trimtab_policy::family::priority::{NICE, SHARES};
 use trimtab_policy::family::{memory, vcpus};
 use trimtab_policy::knob::{Knob, KnobValue, Name};
-use trimtab_policy::sample::{GuestMeta, GuestState, ThreadRole};
+use trimtab_policy::sample::{GuestMeta, GuestState, PerfEvents, ThreadRole};
 use trimtab_policy::topology::{CpuSet, Topology};
 use trimtab_policy::tuners::Tuner;
 use trimtab_policy::units::GuestId;
@@ -58,8 +60,8 @@ struct Thread {
     slices: u64,
     /// Whether it was runnable all the time since the last sample without being scheduled.
     starved: bool,
-    /// Its instructions, where they are counted.
-    instructions: Option<f64>,
+    /// Its hardware events, where they are counted.
+    perf: Option<PerfEvents>,
 }
 
 impl Thread {
@@ -81,7 +83,7 @@ impl Thread {
             booked_wait_ns: 0,
             slices: 0,
             starved: false,
-            instructions: None,
+            perf: None,
         }
     }
 }
@@ -138,6 +140,7 @@ pub(crate) struct Guest {
     queued: Option<(u64, u64)>,
     pub(crate) bytes: u64,
     pub(crate) requests: u64,
+    pub(crate) program: Program,
 }
 
 impl Guest {
@@ -179,8 +182,8 @@ pub(crate) struct Host {
     seed: u64,
     /// The scheduler's time step. Tests that assert figures need a small one.
     pub(crate) step_ns: u64,
-    /// Disables load balancing, except to enforce affinities.
-    pub(crate) blind: bool,
+    /// The CPU on which a broken load balancer puts every thread that may run there.
+    crowded: Option<u32>,
     /// Relative size of the noise on device times.
     pub(crate) noise: f64,
     /// The bytes per second of a disk that serves all guests serially. If `None`, each guest has its own.
@@ -220,7 +223,7 @@ impl Host {
             next_tid: 100,
             seed: seed.wrapping_mul(2) + 1,
             step_ns: 250_000,
-            blind: false,
+            crowded: None,
             noise: 0.2,
             books_late: false,
             shared_disk: None,
@@ -295,6 +298,7 @@ impl Host {
             queued: None,
             bytes: 0,
             requests: 0,
+            program: Program::default(),
         };
         self.guests.insert(id, guest);
         self.set_load(id, load);
@@ -402,26 +406,8 @@ impl Host {
         self.wall_ms += ms as i64;
     }
 
-    /// All cumulative counters, in an order that depends only on the guests and CPUs.
-    pub(crate) fn counters(&mut self) -> Vec<&mut u64> {
-        for cpu in &self.topology.cpus {
-            self.busy_ns.entry(cpu.cpu).or_default();
-        }
-        let mut all: Vec<&mut u64> = self.busy_ns.values_mut().collect();
-        for guest in self.guests.values_mut() {
-            all.extend([&mut guest.bytes, &mut guest.requests]);
-            all.extend(guest.threads.iter_mut().flat_map(|t| [&mut t.run_ns, &mut t.wait_ns, &mut t.slices]));
-        }
-        all
-    }
-
-    /// The CPU of every thread.
-    pub(crate) fn places(&mut self) -> Vec<&mut u32> {
-        self.guests.values_mut().flat_map(|guest| &mut guest.threads).map(|thread| &mut thread.cpu).collect()
-    }
-
     /// Advances the clocks by one second without scheduling.
-    pub(crate) fn skip_second(&mut self) {
+    fn skip_second(&mut self) {
         self.now_ns += 1_000_000_000;
         self.wall_ms += 1000;
     }

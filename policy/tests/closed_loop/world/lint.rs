@@ -80,11 +80,10 @@ impl Lint {
             self.check((mode == Mode::Advise) == (d.verdict == Verdict::Advised), || {
                 format!("{mode:?}: {d:?}")
             });
-            // Trials may overlap if they share neither a resource nor a guest.
-            let resource = |d: &Decision| Families::default().named(d.knob).map(|of| of.spec().resource);
+            // Trials may overlap if they share no guest.
             let clashes = |o: &&Decision| {
                 let same = |change: &Step| d.changes.iter().any(|other| other.guest == change.guest);
-                o.verdict == Verdict::Pending && (resource(o) == resource(d) || o.changes.iter().any(same))
+                o.verdict == Verdict::Pending && o.changes.iter().any(same)
             };
             let others = self.decisions.values().filter(clashes).count();
             self.check(others == 0, || format!("decision {} while another is open", d.id));
@@ -172,7 +171,11 @@ impl Lint {
                 c.knob == gang::QUOTA && before.map(|vcpus| vcpus * gang::PERIOD_US) == c.to.number()
             };
             let instead = self.decisions.values().flat_map(|d| &d.changes).any(limits);
-            let decided = planned || fitted || instead || self.ruled.contains(&c.knob);
+            // A kept change comes back after it was lifted.
+            let mut kept =
+                self.decisions.values().filter(|d| d.verdict.is_in_force()).flat_map(|d| &d.changes);
+            let resumed = kept.any(|was| (was.guest, was.knob, &was.to) == (c.guest, c.knob, &c.to));
+            let decided = planned || resumed || fitted || instead || self.ruled.contains(&c.knob);
             self.check(decided, || format!("nobody decided {c:?}"));
             self.check(mode == Mode::Enforce, || format!("turned in {mode:?}"));
             self.check(!g.meta.excluded && g.state == GuestState::Running, || {

@@ -3,7 +3,6 @@
 pub(crate) mod host;
 pub(crate) mod lint;
 pub(crate) mod ram;
-mod replay;
 mod tape;
 
 use host::{Host, Large, Load};
@@ -23,7 +22,6 @@ use trimtab_policy::units::{GuestId, MonoNs, UnixMs};
 
 pub(crate) use host::Priorities;
 pub(crate) use lint::family;
-pub(crate) use replay::Replay;
 pub(crate) use tape::Tape;
 pub(crate) use trimtab_policy::family::gang::QUOTA;
 pub(crate) use trimtab_policy::family::placement::{EMULATOR, iothread, vcpu};
@@ -65,8 +63,8 @@ pub(crate) struct World {
     /// Gives the host an energy counter: 100 W, noise, and this much for each CPU that a guest may wake.
     pub(crate) watts_per_cpu: Option<f64>,
     joules: f64,
-    /// Replays cached seconds instead of simulating them.
-    pub(crate) replay: Option<Replay>,
+    /// Leaves out the tape, which takes longer than the engine.
+    pub(crate) is_long: bool,
     /// Computes steady states instead of simulating the scheduler.
     pub(crate) large: Option<Large>,
     /// Records the engine, and fails if the replay differs.
@@ -101,7 +99,7 @@ impl World {
             watts_per_cpu: None,
             sensing: |_, _| (),
             joules: 0.0,
-            replay: None,
+            is_long: false,
             large: None,
             tape: None,
         }
@@ -114,8 +112,11 @@ impl World {
         self.lint.ruled.extend(knobs);
     }
 
+    /// Starts a guest whose admin has given it a weight, and marked it as independent unless it runs ranks.
     pub(crate) fn guest(&mut self, name: &str, load: Load, vcpus: u32, weight: u32) -> GuestId {
-        self.guest_with(name, load, vcpus, GuestMeta { weight: Some(weight), ..GuestMeta::default() })
+        let meta =
+            GuestMeta { weight: Some(weight), independent: load != Load::Ranks, ..GuestMeta::default() };
+        self.guest_with(name, load, vcpus, meta)
     }
 
     pub(crate) fn guest_with(&mut self, name: &str, load: Load, vcpus: u32, meta: GuestMeta) -> GuestId {
@@ -160,6 +161,7 @@ impl World {
             let meta = GuestMeta {
                 weight: Some(weight),
                 excluded_knobs: excluded_knobs.clone(),
+                independent: true,
                 ..GuestMeta::default()
             };
             w.guest_with(name, load, 2, meta)
@@ -196,10 +198,9 @@ impl World {
     /// Time passes without Trimtab.
     pub(crate) fn pass(&mut self, seconds: u32) {
         for _ in 0..seconds {
-            match (&mut self.replay, &mut self.large) {
-                (Some(replay), _) => replay.second(&mut self.host),
-                (_, Some(large)) => large.second(&mut self.host),
-                _ => self.host.run_ms(1000),
+            match &mut self.large {
+                Some(large) => large.second(&mut self.host),
+                None => self.host.run_ms(1000),
             }
         }
     }
@@ -222,7 +223,7 @@ impl World {
             guest.together = guest.together.filter(|_| self.engine.wanted(*id, at).together);
         }
         // Every scenario checks replays on the way, unless it is long or large.
-        if self.ticks == 4 && self.tape.is_none() && self.replay.is_none() && self.host.guests.len() <= 16 {
+        if self.ticks == 4 && self.tape.is_none() && !self.is_long && self.host.guests.len() <= 16 {
             self.tape = Some(Tape::new(&self.engine));
         }
         self.last = match &mut self.tape {

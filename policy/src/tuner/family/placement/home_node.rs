@@ -8,6 +8,7 @@ use crate::tuner::decision::Step;
 use crate::tuner::family::{Plan, names, step};
 use crate::tuner::host::{Guest, Host};
 use crate::tuner::knob::KnobValue;
+use crate::tuner::objective::Term;
 use crate::tuner::trial::mean;
 use crate::units::GuestId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +29,7 @@ pub(super) fn plan(host: &Host, seats: &Seats) -> Option<Plan> {
         strays.extend((gain > 0.0).then_some((guest, steps, gain)));
     }
     strays.sort_by(|a, b| b.2.total_cmp(&a.2));
-    let (limit, mut changes) = (host.config.arbiter.changes_per_decision as usize, 0);
+    let (limit, mut changes) = (host.max_changes(), 0);
     strays.retain(|(_, steps, _)| {
         let fits = changes + steps.len() <= limit;
         changes += if fits { steps.len() } else { 0 };
@@ -51,16 +52,20 @@ fn confine(guest: &Guest, home: &CpuSet, usable: &CpuSet) -> Vec<Step> {
 /// stays the same, so it only shows in throughput or instructions.
 pub(super) fn gain(host: &Host, steps: &[Step]) -> f64 {
     let mut nearer: BTreeMap<GuestId, f64> = BTreeMap::new();
-    for step in steps.iter().filter(|it| role(it.knob).is_some_and(|r| !r.is_service())) {
+    let vcpus: Vec<&Step> =
+        steps.iter().filter(|it| role(it.knob).is_some_and(|r| !r.is_service())).collect();
+    for alike in vcpus.chunk_by(|a, b| (a.guest, &a.from, &a.to) == (b.guest, &b.from, &b.to)) {
+        let step = alike[0];
         let Some(guest) = host.guests.get(&step.guest).filter(|it| home_node(it).is_some()) else { continue };
         if guest.finding.role.does_io() || guest.finding.features.counts_instructions {
             let near = |value: &KnobValue| value.cpus().map_or(0.0, |cpus| nearness(host, guest, cpus));
             let vcpus = f64::from(guest.vcpus.unwrap_or(1).max(1));
-            *nearer.entry(guest.id).or_default() += (near(&step.to) - near(&step.from)) / vcpus;
+            *nearer.entry(guest.id).or_default() +=
+                (near(&step.to) - near(&step.from)) * alike.len() as f64 / vcpus;
         }
     }
-    let worth = |id: GuestId| host.score.term(id).map_or(0.0, |term| f64::from(term.weight) * term.speed);
-    let all: f64 = host.score.terms.iter().map(|term| f64::from(term.weight) * term.speed).sum();
+    let worth = |id: GuestId| host.score.term(id).map_or(0.0, Term::worth);
+    let all = host.score.worth();
     REMOTE_COST * nearer.into_iter().map(|(id, part)| part * worth(id)).sum::<f64>() / all.max(1e-9)
 }
 
@@ -70,12 +75,10 @@ fn nearness(host: &Host, guest: &Guest, cpus: &CpuSet) -> f64 {
     mean(cpus.map(|cpu| guest.nearness(cpu.node))).unwrap_or_default()
 }
 
-/// Whether the plan would be worth a trial. Guests that run far from their memory wait for nothing, so no bottleneck
+/// Whether there is a plan. Guests that run far from their memory wait for nothing, so no bottleneck
 /// reveals them.
 pub(crate) fn is_worthwhile(host: &Host) -> bool {
-    let plan = || plan(host, &Seats::of(host));
-    host.present().any(|guest| home_node(guest).is_some())
-        && plan().is_some_and(|plan| gain(host, &plan.steps) >= host.config.arbiter.min_gain_pct / 100.0)
+    host.present().any(|guest| home_node(guest).is_some()) && plan(host, &Seats::of(host)).is_some()
 }
 
 /// Those of a kept decision's steps whose guest no longer fits on that node, or has its memory elsewhere now.

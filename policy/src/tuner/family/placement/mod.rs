@@ -12,6 +12,7 @@
 //! | `pin-all` | every busy vCPU on a core of its own, a guest's cores in one LLC, else one node, where it fits | same |
 //! | `home-node` | on the NUMA node of their card or memory, where they fit (`home_node.rs`) | same |
 //! | `service-cores` | service threads on a few cores, vCPUs on the others (`service_cores.rs`) | vCPUs on the others |
+//! | `own-cache`, `own-cores` | a guest that loses to shared caches or cores gets its own (`own_cache.rs`) | off those |
 //! | `unpin` | back to where they were before Trimtab | same |
 //!
 //! All burners are treated alike, because the kernel's group shares do not compensate for uneven pins: confining only
@@ -19,10 +20,13 @@
 //! affinity.
 
 pub mod home_node;
+mod own_cache;
 mod packing;
 pub(crate) mod seats;
 pub mod service_cores;
 pub mod soft_scaling;
+
+pub use super::reach::{EMULATOR, role};
 
 use super::{Family, Kind, Plan, Scheduling, Spec, Tried, Undo, names, neediest, restore_steps, step};
 use crate::topology::{Cpu, CpuSet};
@@ -32,6 +36,7 @@ use crate::tuner::identify::{Bottleneck, GuestRole};
 use crate::tuner::knob::{Knob, KnobValue, Name};
 use crate::tuner::sample::ThreadRole;
 use crate::tuner::tuners::Tuner;
+use crate::units::GuestId;
 use seats::{Seats, dedicated};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,11 +44,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Static description of the placement family.
 pub static SPEC: Spec = Spec {
     conflict: Tuner::places_threads,
+    moves_threads: true,
     ..Spec::new("placement", "cpu", Undo::AtFinalStop, Kind::Tried(&Placement))
 };
-
-/// Affinity of the emulator threads.
-pub const EMULATOR: Knob = Name::new("emulator.affinity");
 
 /// Affinity of vCPU `n`.
 pub fn vcpu(n: u32) -> Knob {
@@ -60,13 +63,6 @@ const PLACEMENT_TOLERANCE: f64 = 0.02;
 /// A NUMA node with at least this fraction of a guest's memory counts as a home node.
 const HOME_NODE_SHARE: f64 = 0.25;
 
-/// The thread role whose affinity the knob sets.
-pub fn role(knob: Knob) -> Option<ThreadRole> {
-    let vcpu = || knob.number("vcpu", ".affinity").map(ThreadRole::Vcpu);
-    let iothread = || knob.number("iothread", ".affinity").map(ThreadRole::Iothread);
-    (knob == EMULATOR).then_some(ThreadRole::Emulator).or_else(vcpu).or_else(iothread)
-}
-
 /// Each affinity of the guest: the knob, its threads and its CPUs.
 fn affinities(guest: &Guest) -> impl Iterator<Item = (Knob, ThreadRole, &CpuSet)> {
     guest.knobs.values.iter().filter_map(|(knob, value)| Some((*knob, role(*knob)?, value.cpus()?)))
@@ -82,10 +78,7 @@ impl Family for Placement {
     }
 
     fn addresses(&self, guest: &Guest) -> bool {
-        matches!(
-            guest.finding.bottleneck,
-            Bottleneck::Cpu | Bottleneck::IoService | Bottleneck::PinnedIn | Bottleneck::CoScheduling
-        )
+        guest.finding.waits_for_cpus || guest.finding.bottleneck == Bottleneck::Cache
     }
 
     fn owns(&self, knob: Knob) -> bool {
@@ -118,7 +111,12 @@ impl Tried for Placement {
             return plans;
         }
         let seats = Seats::of(host);
-        if let Some(partition) = Partition::of(host) {
+        let limit = host.max_changes();
+        let service = service_cores::plan(host, &seats);
+        // An admin who has asked for service cores gets those, which follow the load.
+        if let Some(partition) =
+            Partition::of(host).filter(|_| service.as_ref().is_none_or(|it| it.steps.len() > limit))
+        {
             for keep in partition.sizes() {
                 plans.extend(partition.shapes(&keep));
             }
@@ -129,17 +127,17 @@ impl Tried for Placement {
         if host.topology.cpus.len() > 2 && seats.open != host.cpus() {
             plans.iter_mut().for_each(|plan| spare_dedicated(host, &seats, &mut plan.steps));
         }
+        plans.extend(own_cache::plans(host, &seats));
         plans.extend(home_node::plan(host, &seats));
         plans.extend(unpin(host));
-        let limit = host.config.arbiter.changes_per_decision as usize;
         plans.retain(|p| !p.steps.is_empty() && p.steps.len() <= limit);
-        plans.retain(|p| p.undoes || p.steps.iter().all(|step| !is_worse_place(host, step)));
-        plans.extend(service_cores::plan(host, &seats));
+        plans.retain(|p| p.undoes || strays(host, &p.steps).next().is_none());
+        plans.extend(service);
         plans
     }
 
     fn objection(&self, host: &Host, plan: &Plan) -> Option<String> {
-        let (steps, limit) = (plan.steps.len(), host.config.arbiter.changes_per_decision as usize);
+        let (steps, limit) = (plan.steps.len(), host.max_changes());
         (steps > limit).then(|| {
             format!("needs {steps} changes for service cores, and policy.arbiter.changes_per_decision allows {limit}")
         })
@@ -147,7 +145,11 @@ impl Tried for Placement {
 
     fn expected_gain(&self, host: &Host, plan: &Plan, modelled: f64) -> f64 {
         let goes_home = [home_node::RECIPE, service_cores::RECIPE].contains(&plan.recipe.as_str());
-        if goes_home { modelled + home_node::gain(host, &plan.steps) } else { modelled }
+        modelled + if goes_home { home_node::gain(host, &plan.steps) } else { own_cache::gain(host, plan) }
+    }
+
+    fn is_local(&self) -> bool {
+        true
     }
 }
 
@@ -164,7 +166,7 @@ fn spare_dedicated(host: &Host, seats: &Seats, steps: &mut Vec<Step>) {
 /// Narrows the steps of each guest that they would take to a worse place to the CPUs near its memory, if it fits there.
 /// Otherwise one such guest would rule out the whole plan.
 fn keep_near(host: &Host, steps: &mut Vec<Step>) {
-    let strays: BTreeSet<_> = steps.iter().filter(|it| is_worse_place(host, it)).map(|it| it.guest).collect();
+    let strays: BTreeSet<_> = strays(host, steps).collect();
     for guest in strays.iter().filter_map(|id| host.guests.get(id)) {
         let near = near_memory(host, guest);
         if guest.vcpus.is_none_or(|vcpus| vcpus as usize > host.topology.cores_in(&near)) {
@@ -177,6 +179,14 @@ fn keep_near(host: &Host, steps: &mut Vec<Step>) {
         }
     }
     steps.retain(|step| step.to != step.from);
+}
+
+/// The guests that these steps take to a worse place. A guest's vCPUs mostly make the same move, which is looked at once.
+fn strays<'s>(host: &'s Host, steps: &'s [Step]) -> impl Iterator<Item = GuestId> + 's {
+    let mut vcpus: Vec<&Step> =
+        steps.iter().filter(|it| role(it.knob).is_some_and(|it| !it.is_service())).collect();
+    vcpus.dedup_by(|a, b| (a.guest, &a.from, &a.to) == (b.guest, &b.from, &b.to));
+    vcpus.into_iter().filter(|step| is_worse_place(host, step)).map(|step| step.guest)
 }
 
 /// Whether a step would move a vCPU to slower CPUs or away from its card or memory. CPU time would not show that.
@@ -230,7 +240,7 @@ impl<'a> Partition<'a> {
     fn of(host: &'a Host) -> Option<Self> {
         let mut io: Vec<&Guest> = host
             .present()
-            .filter(|s| matches!(s.finding.role, GuestRole::Io | GuestRole::Mixed) && s.is_held_back())
+            .filter(|s| s.finding.role.does_io() && s.is_held_back() && s.finding.waits_for_cpus)
             .collect();
         io.sort_by(|a, b| b.loss().total_cmp(&a.loss()).then(a.id.cmp(&b.id)));
         let mut rivals: Vec<&Guest> = host
@@ -242,11 +252,11 @@ impl<'a> Partition<'a> {
         (!io.is_empty() && cores.len() >= 2).then_some(Self { host, io, rivals, cores })
     }
 
-    /// The candidates for K: one core, enough for the I/O guests' demand, and enough for their entitlement.
+    /// The candidates for K: one core, enough for the I/O guests' demand, and enough for what they claim of their entitlement.
     fn sizes(&self) -> Vec<CpuSet> {
         let terms: Vec<_> = self.io.iter().filter_map(|s| self.host.score.term(s.id)).collect();
         let want: f64 = terms.iter().map(|t| t.want).sum();
-        let entitled: f64 = terms.iter().map(|t| t.entitled).sum();
+        let entitled: f64 = terms.iter().map(|t| t.entitled.min(t.claim())).sum();
         let mut counts = vec![1, self.cores_for(want), self.cores_for(entitled)];
         counts.sort_unstable();
         counts.dedup();
@@ -270,7 +280,18 @@ impl<'a> Partition<'a> {
     fn shapes(&self, keep: &CpuSet) -> Vec<Plan> {
         let rest = union(&self.cores).minus(keep);
         let io = || self.io.iter().filter(|s| self.host.may_tune(s, SPEC.name));
-        let io_on = || -> Vec<Step> { io().flat_map(|s| place(s, |_| Some(keep))).collect() };
+        let near = |guest| {
+            Some(near_memory(self.host, guest).and(keep))
+                .filter(|it| !it.is_empty())
+                .unwrap_or_else(|| keep.clone())
+        };
+        let io_on = || -> Vec<Step> {
+            io().flat_map(|s| {
+                let own = near(s);
+                place(s, |_| Some(&own))
+            })
+            .collect()
+        };
         let io_services_on = || -> Vec<Step> {
             io().flat_map(|s| place_or_restore(s, |role| role.is_service().then_some(keep))).collect()
         };
@@ -317,12 +338,17 @@ impl<'a> Partition<'a> {
     }
 }
 
-/// The unreserved physical cores: first those that the I/O guests are already pinned to, then those nearest to the
-/// neediest of them, then by node and cache.
+/// The unreserved physical cores: first those that the I/O guests are already pinned to, then from the nodes of their memory in
+/// proportion to what they want there, cache by cache.
 fn cores(host: &Host, io: &[&Guest]) -> Vec<CpuSet> {
-    let (usable, reserved) = (host.cpus(), reserved(host, io));
+    let reserved = reserved(host, io);
+    let of_node = |node: u32| {
+        host.topology.cpus.iter().filter(|it| it.node == node).map(|it| it.cpu).collect::<CpuSet>()
+    };
+    let nodes: BTreeSet<u32> = host.topology.cpus.iter().map(|it| it.node).collect();
+    let nodes: Vec<CpuSet> = nodes.into_iter().map(of_node).collect();
     let confined =
-        |value: &KnobValue| value.cpus().filter(|set| set.and(&usable).len() < usable.len()).cloned();
+        |value: &KnobValue| value.cpus().filter(|set| !nodes.iter().any(|node| node.is_subset(set))).cloned();
     let held: CpuSet = io
         .iter()
         .flat_map(|guest| guest.knobs.values.values())
@@ -331,10 +357,23 @@ fn cores(host: &Host, io: &[&Guest]) -> Vec<CpuSet> {
     let mut by_core: BTreeMap<_, CpuSet> = BTreeMap::new();
     let preferred = host.topology.whole_cores(&held);
     for &Cpu { cpu, core, llc, node, .. } in &host.topology.cpus {
-        let nearness = Reverse(io.first().map(|guest| (1000.0 * guest.nearness(node)) as u32));
-        by_core.entry((!preferred.contains(cpu), nearness, node, llc, core)).or_default().extend([cpu]);
+        by_core.entry((node, !preferred.contains(cpu), llc, core)).or_default().extend([cpu]);
     }
-    by_core.into_values().filter(|core| core.and(&reserved).is_empty()).collect()
+    by_core.retain(|_, core| core.and(&reserved).is_empty());
+    let want = |guest: &Guest| host.score.term(guest.id).map_or(0.0, |term| term.want);
+    // Without a guest whose memory has been located, one node is filled after the other.
+    let wanted =
+        |node: u32| io.iter().filter(|it| seats::home_node(it) == Some(node)).map(|it| want(it)).sum::<f64>();
+    let mut taken: BTreeMap<u32, (f64, f64)> = BTreeMap::new();
+    let mut cores = Vec::new();
+    for ((node, is_new, ..), core) in by_core {
+        let (count, wanted) = taken.entry(node).or_insert_with(|| (0.0, wanted(node)));
+        let nearness = io.first().map_or(0.0, |guest| guest.nearness(node));
+        cores.push(((is_new, if *wanted > 0.0 { *count / *wanted } else { f64::MAX }, -nearness), core));
+        *count += 1.0;
+    }
+    cores.sort_by(|(a, _), (b, _)| a.0.cmp(&b.0).then(a.1.total_cmp(&b.1)).then(a.2.total_cmp(&b.2)));
+    cores.into_iter().map(|(_, core)| core).collect()
 }
 
 fn union(sets: &[CpuSet]) -> CpuSet {

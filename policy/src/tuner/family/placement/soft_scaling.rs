@@ -1,6 +1,6 @@
 //! The plan of the placement family that gathers idle guests on few cores, so that the others can sleep deeply.
 //!
-//! It saves energy, not time, so `engine/soft_scaling.rs` starts and judges it.
+//! It saves energy, not time, so `engine/soft_scaling.rs` starts it.
 
 use super::{SPEC, affinities, near_memory};
 use crate::topology::{Cpu, CpuSet};
@@ -22,7 +22,7 @@ pub(crate) fn plan(host: &Host) -> Option<Plan> {
     let idle = host.present().filter(|it| !it.finding.role.is_active() && !it.is_mpi());
     let idle = idle.filter(|it| host.may_tune(it, SPEC.name) && is_free(it)).take_while(|it| {
         changes += affinities(it).count();
-        changes <= host.config.arbiter.changes_per_decision as usize
+        changes <= host.max_changes()
     });
     let mut idle: Vec<&Guest> = idle.collect();
     let pins = host.present().flat_map(affinities).filter(|(.., cpus)| !all.is_subset(cpus));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use trimtab_policy::family::memory;
 use trimtab_policy::knob::KnobValue;
 use trimtab_policy::sample::{
-    BlockSample, CpuGroups, CpuTimes, Definition, DiskPlace, GuestSample, HostSample, PerfEvents, Sample,
+    BlockSample, CpuGroups, CpuTimes, Definition, DiskPlace, GuestSample, HostSample, NetSample, Sample,
     ThreadSample,
 };
 use trimtab_policy::units::{MonoNs, UnixMs};
@@ -60,6 +60,12 @@ impl Guest {
     ) -> GuestSample {
         let (sampled, then) = std::mem::replace(&mut self.together_sampled, (self.together_ns, now_ns));
         let together = (self.together_ns - sampled) as f64 / now_ns.saturating_sub(then).max(1) as f64;
+        let nets = self.program.traits.sends.then(|| NetSample {
+            name: "vnet0".to_owned(),
+            rx_bytes: Some(0),
+            tx_bytes: Some(self.program.sent),
+            ..NetSample::default()
+        });
         let threads = self.threads.iter_mut().map(|t| ThreadSample {
             guest_ns: None,
             tid: t.tid,
@@ -72,9 +78,7 @@ impl Guest {
             last_cpu: Some(t.cpu),
             read_bytes: None,
             write_bytes: None,
-            perf: t
-                .instructions
-                .map(|count| PerfEvents { instructions: Some(count), ..PerfEvents::default() }),
+            perf: t.perf,
         });
         let names = &["vda", "vdb"][..(self.disks + u32::from(self.has_seed)).min(2) as usize];
         GuestSample {
@@ -85,6 +89,7 @@ impl Guest {
             vcpus: Some(self.vcpus),
             threads: threads.collect(),
             blocks: self.blocks(names, shared_disk),
+            nets: nets.into_iter().collect(),
             stats_at: Some(MonoNs(now_ns)),
             job_active: self.job_active,
             unresponsive: self.unresponsive,

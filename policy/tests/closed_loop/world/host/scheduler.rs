@@ -72,7 +72,12 @@ impl Host {
                 self.migrate(id, i, to);
             }
         }
-        if self.blind {
+        if let Some(to) = self.crowded {
+            let others =
+                self.topology.cpus.iter().filter(|it| it.cpu != to).flat_map(|it| self.queue(it.cpu));
+            for (id, i) in others.filter(|&(id, i)| self.allowed(id, i).contains(to)).collect::<Vec<_>>() {
+                self.migrate(id, i, to);
+            }
             return;
         }
         let load = |h: &Self, cpu: u32| h.queue(cpu).map(|(g, _)| h.thread_weight(g)).sum::<f64>();
@@ -108,9 +113,9 @@ impl Host {
         }
     }
 
-    /// Puts every thread on one CPU, where a blind balancer leaves it.
+    /// Puts every thread on one CPU, to which it returns whenever its affinity allows that.
     pub(crate) fn crowd(&mut self, cpu: u32) {
-        self.blind = true;
+        self.crowded = Some(cpu);
         self.current.clear();
         self.guests.values_mut().flat_map(|g| &mut g.threads).for_each(|t| t.cpu = cpu);
     }
@@ -127,6 +132,17 @@ impl Host {
     pub(super) fn step(&mut self) {
         let step_ns = self.step_ns;
         if self.now_ns % 100_000_000 < step_ns {
+            // A guest that was throttled rejoins its queues without a claim to the time that it missed.
+            let throttled: Vec<GuestId> =
+                self.guests.iter().filter(|(_, g)| g.is_throttled()).map(|(id, _)| *id).collect();
+            for id in throttled {
+                for i in 0..self.guests[&id].threads.len() {
+                    let others = self.queue(self.guests[&id].threads[i].cpu).filter(|(g, _)| *g != id);
+                    let least = others.map(|t| self.vruntime(t)).reduce(f64::min).unwrap_or(0.0);
+                    let thread = &mut self.guests.get_mut(&id).unwrap().threads[i];
+                    thread.vruntime = thread.vruntime.max(least - 3e6);
+                }
+            }
             self.guests.values_mut().for_each(|g| g.spent_ns = 0);
         }
         for cpu in Arc::clone(&self.topology).cpus.iter().map(|c| c.cpu) {

@@ -1,0 +1,169 @@
+//! A kept decision is lifted now and then, and reverted if it no longer helps. Whatever happens during a lift, no knob is left behind.
+
+use super::world::host::{Load, guest_id};
+use super::world::{World, vcpu};
+use trimtab_policy::decision::Verdict;
+use trimtab_policy::engine::Command;
+use trimtab_policy::knob::KnobValue;
+use trimtab_policy::sample::{GuestMeta, GuestState};
+use trimtab_policy::topology::CpuSet;
+use trimtab_policy::units::GuestId;
+
+/// Runs until a decision is kept.
+fn until_kept(mut w: World) -> World {
+    for _ in 0..60 {
+        w.tick();
+        if w.count(Verdict::Kept) > 0 {
+            return w;
+        }
+    }
+    panic!("nothing was kept\n{}", w.story());
+}
+
+/// A world with a fresh kept decision, and one of its two burners.
+fn kept() -> (World, GuestId) {
+    let (w, _, _, b) = World::pinned_neighbours();
+    (until_kept(w), b)
+}
+
+fn taken_back(w: &World) -> bool {
+    w.decisions().any(|d| d.outcome.contains("before that, kept"))
+}
+
+/// Makes the guest lose nearly all its CPU time to the others.
+fn starve(w: &mut World, guest: GuestId) {
+    w.host.guests.get_mut(&guest).unwrap().luck = 0.1;
+}
+
+/// A world whose kept decision is lifted, and one of its two burners.
+fn lifted() -> (World, GuestId) {
+    let (mut w, b) = kept();
+    for _ in 0..400 {
+        w.tick();
+        if w.at_originals() {
+            return (w, b);
+        }
+    }
+    panic!("nothing was lifted\n{}", w.story());
+}
+
+#[test]
+fn what_helps_stays_and_is_lifted_only_with_the_key() {
+    for (percent, lifts) in [(3.0, 1..=27), (0.0, 0..=0)] {
+        let (mut w, _) = kept();
+        w.config.trial.probation_pct = percent;
+        w.command(Command::Reconfigure(Box::new(w.config.clone())));
+        let seconds = (0..900).filter(|_| {
+            w.tick();
+            w.at_originals()
+        });
+        let seconds = seconds.count();
+        assert!(lifts.contains(&seconds) && !taken_back(&w), "{seconds} s\n{}", w.story());
+        w.assert_clean();
+    }
+}
+
+#[test]
+fn what_no_longer_helps_goes_back_even_after_a_restart() {
+    for restarts in [false, true] {
+        let (mut w, _) = kept();
+        if restarts {
+            w.stop(true);
+            w.crash();
+        }
+        // The writer now waits for its device, and hardly for a CPU.
+        w.host.guests.get_mut(&guest_id("writer")).unwrap().device = 50.0;
+        w.seconds(400);
+        let first = w.decisions().next().unwrap();
+        assert!(first.outcome.starts_with("reverted on probation: ") && taken_back(&w), "{}", w.story());
+        w.assert_clean();
+    }
+}
+
+#[test]
+fn what_was_for_a_guest_that_rests_goes_back() {
+    let (mut w, _) = kept();
+    w.host.set_load(guest_id("writer"), Load::Idle);
+    w.seconds(30);
+    assert!(w.at_originals() && w.story().contains("no longer work"), "{}", w.story());
+    w.assert_clean();
+}
+
+#[test]
+fn a_lift_ends_with_a_pause_or_a_restart() {
+    let ends: [fn(&mut World); 2] = [|w| drop(w.command(Command::Pause)), |w| w.stop(true)];
+    for end in ends {
+        let (mut w, _) = lifted();
+        end(&mut w);
+        let changes = &w.decisions().next().unwrap().changes;
+        assert!(changes.iter().all(|it| w.host.guests[&it.guest].knobs[&it.knob] == it.to), "{}", w.story());
+        w.assert_clean();
+    }
+}
+
+#[test]
+fn every_way_out_of_a_lift_leaves_the_originals() {
+    let ways: [fn(&mut World); 6] = [
+        World::crash,
+        |w| w.stop(false),
+        |w| w.restore(None),
+        |w| w.revert_kept(0),
+        |w| drop(w.command(Command::PauseAndRestore)),
+        |w| {
+            for guest in w.host.guests.values_mut() {
+                guest.meta = GuestMeta { excluded: true, ..GuestMeta::clone(&guest.meta) }.into();
+            }
+        },
+    ];
+    for (n, way) in ways.into_iter().enumerate() {
+        let (mut w, _) = lifted();
+        way(&mut w);
+        w.seconds(5);
+        assert!(w.at_originals() && w.holds_nothing(), "way {n}: {}\n{}", w.differences(), w.story());
+        w.assert_clean();
+    }
+}
+
+#[test]
+fn the_admins_change_during_a_lift_stays_and_a_paused_guest_waits() {
+    let (mut w, b) = lifted();
+    let (a, own) = (guest_id("burner-a"), KnobValue::Cpus(CpuSet::one(0)));
+    w.admin_sets(a, vcpu(0), own.clone());
+    w.host.guests.get_mut(&b).unwrap().state = GuestState::Paused;
+    w.seconds(4);
+    let pin = |w: &World| w.host.guests[&b].knobs[&vcpu(0)].to_string();
+    assert_eq!((&w.host.guests[&a].knobs[&vcpu(0)], pin(&w).as_str()), (&own, "0-1"), "{}", w.story());
+    w.host.guests.get_mut(&b).unwrap().state = GuestState::Running;
+    w.seconds(1);
+    assert_eq!(pin(&w), "1", "{}", w.story());
+    w.assert_clean();
+}
+
+#[test]
+fn nothing_goes_back_by_itself_while_control_is_paused() {
+    let ends: [&dyn Fn(&mut World); 2] = [&|w| drop(w.command(Command::Pause)), &|w| w.stop(true)];
+    for (n, end) in ends.into_iter().enumerate() {
+        let (mut w, b) = kept();
+        end(&mut w);
+        let writes = w.writes;
+        starve(&mut w, b);
+        w.seconds(70);
+        assert!(w.writes == writes && w.count(Verdict::Kept) > 0, "end {n}\n{}", w.story());
+        w.assert_clean();
+    }
+}
+
+#[test]
+fn a_guest_is_not_judged_by_what_it_did_while_it_hung() {
+    let (mut w, b) = kept();
+    w.seconds(16);
+    // Its qemu hangs for ten seconds and then recovers.
+    starve(&mut w, b);
+    w.host.guests.get_mut(&b).unwrap().unresponsive = true;
+    w.seconds(10);
+    let guest = w.host.guests.get_mut(&b).unwrap();
+    (guest.luck, guest.unresponsive) = (1.0, false);
+    w.seconds(40);
+    assert!(!taken_back(&w), "{}", w.story());
+    w.assert_clean();
+}

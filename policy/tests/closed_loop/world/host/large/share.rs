@@ -1,0 +1,97 @@
+//! What threads, guests and the host get done in a second.
+
+use super::tenant::Tenant;
+use crate::world::host::{Host, Load};
+
+/// What a thread gets in a second.
+#[derive(Clone, Copy, Default)]
+pub(super) struct ThreadShare {
+    pub(super) run: f64,
+    /// With the time for which it is throttled, as in schedstat.
+    pub(super) wait: f64,
+    pub(super) slices: f64,
+    /// Its instructions, as the time that they would take on a core and a cache of its own.
+    pub(super) retired: f64,
+    /// The time in which it waits for data that others have displaced from the cache.
+    pub(super) stalled: f64,
+}
+
+/// What a guest gets in a second.
+#[derive(Clone, Default)]
+pub(super) struct Share {
+    pub(super) threads: Vec<ThreadShare>,
+    /// Its work relative to running alone, near its memory and on whole cores.
+    pub(super) speed: f64,
+    /// The speed that it would have if it never spun.
+    pub(super) unspun: f64,
+    pub(super) together: f64,
+    pub(super) throttled: f64,
+    pub(super) requests: f64,
+    /// The sum of its requests' latencies.
+    pub(super) in_flight: f64,
+}
+
+impl Share {
+    pub(super) fn run(&self) -> f64 {
+        self.threads.iter().map(|thread| thread.run).sum()
+    }
+
+    /// Adds `time` of another share, after a `gap` in which its threads wait.
+    pub(super) fn add(&mut self, other: &Self, time: f64, gap: f64) {
+        for (sum, it) in self.threads.iter_mut().zip(&other.threads) {
+            sum.run += time * it.run;
+            sum.wait += time * it.wait + gap * (it.run + it.wait);
+            sum.slices += time * it.slices;
+            sum.retired += time * it.retired;
+            sum.stalled += time * it.stalled;
+        }
+        self.speed += time * other.speed;
+        self.unspun += time * other.unspun;
+        self.together += time * other.together;
+        self.throttled += time * other.throttled;
+        self.requests += time * other.requests;
+        self.in_flight += time * other.in_flight;
+    }
+
+    /// Adds a time in which the guest is throttled. Each thread that has work gets as far as being runnable.
+    pub(super) fn throttle(&mut self, tenant: &Tenant, time: f64) {
+        let working = self.threads.iter().filter(|thread| thread.run > 0.0).count() as f64;
+        let each = if tenant.guest.load == Load::Writer { time / working } else { time };
+        self.threads.iter_mut().filter(|thread| thread.run > 0.0).for_each(|thread| thread.wait += each);
+        self.throttled += each * working;
+    }
+}
+
+/// What a host does in a second.
+#[derive(Clone, Default)]
+pub(super) struct Steady {
+    /// In the order of the host's guests.
+    pub(super) guests: Vec<Share>,
+    /// In the order of its CPUs.
+    pub(super) busy: Vec<f64>,
+}
+
+impl Steady {
+    /// A second that begins with `time` of an earlier state.
+    pub(super) fn after(&self, earlier: &Self, time: f64) -> Self {
+        let share = |(now, then): (&Share, &Share)| {
+            let mut sum =
+                Share { threads: vec![ThreadShare::default(); now.threads.len()], ..Share::default() };
+            sum.add(then, time, 0.0);
+            sum.add(now, 1.0 - time, 0.0);
+            sum
+        };
+        Self {
+            guests: self.guests.iter().zip(&earlier.guests).map(share).collect(),
+            busy: self.busy.iter().zip(&earlier.busy).map(|(now, then)| now + time * (then - now)).collect(),
+        }
+    }
+
+    pub(super) fn idle(tenants: &[Tenant], host: &Host) -> Self {
+        let idle = |tenant: &Tenant| Share {
+            threads: vec![ThreadShare::default(); tenant.setting.threads.len()],
+            ..Share::default()
+        };
+        Self { guests: tenants.iter().map(idle).collect(), busy: vec![0.0; host.topology.cpus.len()] }
+    }
+}

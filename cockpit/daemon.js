@@ -33,7 +33,11 @@ const GAP = 30_000;
  */
 function unwrap(dict) {
     /** @param {Variant} variant */
-    const value = ({ t, v }) => (t === "aa{sv}" ? v.map(unwrap) : v);
+    const value = ({ t, v }) => {
+        if (t === "a{sv}")
+            return unwrap(v);
+        return t === "aa{sv}" ? v.map(unwrap) : v;
+    };
     return Object.fromEntries(Object.entries(dict).map(([key, variant]) => [key, value(variant)]));
 }
 

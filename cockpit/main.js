@@ -131,7 +131,7 @@ const hostChart = new Chart();
 /** @type {(name: string, ...texts: string[]) => HTMLElement} Axis or column labels, hidden from screen readers. */
 const labels = (name, ...texts) => h("span", { class: name, "aria-hidden": "true" }, ...texts.map(text => h("span", {}, text)));
 const filter = h("input", { type: "search", placeholder: "Filter by name or reason", "aria-label": "Filter guests", input: () => draw() });
-const columns = labels("columns", "", "Name", "Speed", "Last hour", "What holds it back");
+const columns = labels("columns", "", "Name", "Speed", "Gain by Trimtab", "Last hour", "What holds it back");
 const noGuests = h("p", { class: "empty" });
 const guests = new Rows(h("ul", { class: "guests" }), () => new GuestRow(daemon));
 const noDecisions = h("p", { class: "empty" });

@@ -3,7 +3,7 @@
 import { Chart } from "./chart.js";
 import { cpuTime } from "./cpu-time.js";
 import { fill, h, setText, show } from "./dom.js";
-import { VERDICTS, localTime, gain, heldBack, percent, rate } from "./text.js";
+import { VERDICTS, duration, localTime, gain, heldBack, interval, losses, percent, rate } from "./text.js";
 
 /** @typedef {{ guest: Guest, points: Point[], events: import("./chart.js").Mark[], now: number }} GuestItem */
 /** @typedef {{ decision: Decision, allowed: boolean }} DecisionItem */
@@ -57,6 +57,16 @@ class Row {
     }
 }
 
+/** @param {Gain | undefined} measured */
+function describeGain(measured) {
+    if (!measured)
+        return ["no trial has measured it"];
+    return [
+        `${gain(measured.mean)} work against untouched (95 % interval: ${interval(measured)})`,
+        `in ${duration(measured.seconds)} of work since ${localTime(measured.since)}, with failed trials and probation as cost`,
+    ];
+}
+
 /** How often an expanded row asks why nothing is being done for its guest and where its CPU time goes, in ms. */
 const POLL_EVERY = 5000;
 
@@ -64,11 +74,13 @@ const POLL_EVERY = 5000;
 export class GuestRow extends Row {
     /** @param {import("./daemon.js").Daemon} daemon asked for what has no signal, while the row is expanded */
     constructor(daemon) {
-        const [name, speed, held] = ["name", "speed", "held"].map(name => h("span", { class: name }));
+        const [name, speed, mean, range, held] = ["name", "speed", "mean", "range", "held"].map(name => h("span", { class: name }));
         const chart = new Chart();
-        super([name, speed, chart.element, held]);
+        super([name, speed, h("span", { class: "gain" }, mean, range), chart.element, held]);
         this.name = name;
         this.speed = speed;
+        this.mean = mean;
+        this.range = range;
         this.held = held;
         this.chart = chart;
         this.daemon = daemon;
@@ -91,6 +103,10 @@ export class GuestRow extends Row {
         const { guest } = item;
         setText(this.name, guest.Name);
         setText(this.speed, guest.Speed === undefined && guest.Profile === "idle" ? "idle" : percent(guest.Speed));
+        setText(this.mean, guest.Gain ? gain(guest.Gain.mean) : "–");
+        setText(this.range, guest.Gain ? interval(guest.Gain) : "");
+        this.mean.classList.toggle("gains", (guest.Gain?.low ?? 0) > 0);
+        this.mean.classList.toggle("loses", (guest.Gain?.high ?? 0) < 0);
         setText(this.held, heldBack(guest));
         this.chart.update({ ...item, name: guest.Name });
         super.update(item);
@@ -111,6 +127,8 @@ export class GuestRow extends Row {
             ["Reads", rate(guest.ReadBytesPerSecond)],
             ["Writes", rate(guest.WriteBytesPerSecond)],
             ...(guest.Job ? [["Job", guest.Job]] : []),
+            ...(guest.Lost ? [["Loses of its speed", ...losses(guest.Lost)]] : []),
+            ["Gain by Trimtab", ...describeGain(guest.Gain)],
             ["Changed by Trimtab", ...(turned.length ? turned : ["nothing"])],
         ];
     }
@@ -139,7 +157,7 @@ export class DecisionRow extends Row {
         setText(this.why, decision.why);
         setText(this.verdict, VERDICTS[verdict] ?? verdict);
         this.verdict.className = `verdict label ${verdict}`;
-        setText(this.effect, before && after ? `${gain(after / before - 1)} measured` : `${gain(decision.expected)} expected`);
+        setText(this.effect, before && after ? `${gain(after / before - 1)} in its trial` : `${gain(decision.expected)} expected`);
         this.button.setAttribute("aria-label", `Undo decision ${decision.id}`);
         show(this.button, allowed && ["kept", "accepted", "pending"].includes(verdict));
         super.update(item);
@@ -147,8 +165,8 @@ export class DecisionRow extends Row {
 
     /** @param {DecisionItem} item */
     describe({ decision }) {
-        const speeds = decision.guests.map(guest => `${guest.guest_name}: ${percent(guest.before)} before, ${percent(guest.expected)} expected, ` +
-            `${percent(guest.after)} after`);
+        const speeds = decision.guests.map(guest => `${guest.guest_name}: ${percent(guest.before)} without the change, ` +
+            `${percent(guest.expected)} expected, ${percent(guest.after)} with it`);
         const changes = decision.changes.map(([, guest, knob, from, to]) => `${guest} ${knob}: ${from} → ${to}`);
         return [
             ["Decision", `${decision.id}, for ${decision.guest_name}`],

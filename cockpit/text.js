@@ -31,11 +31,41 @@ export function rate(bytes) {
 }
 
 /**
- * Formats 0.12 as `+12 %`.
+ * Formats 0.12 as `+12 %`, and 0.012 as `+1.2 %`.
  * @param {number} share
  */
 export function gain(share) {
-    return `${share < 0 ? "−" : "+"}${Math.abs(Math.round(share * 100))} %`;
+    const size = Math.abs(share * 100);
+    return `${share < 0 ? "−" : "+"}${size.toFixed(size < 9.95 ? 1 : 0)} %`;
+}
+
+/**
+ * Formats a gain's confidence interval as `+8.0 % to +16 %`.
+ * @param {Gain} measured
+ */
+export function interval({ low, high }) {
+    return `${gain(low)} to ${gain(high)}`;
+}
+
+/**
+ * Formats a length of time in its largest sensible unit.
+ * @param {number} seconds
+ */
+export function duration(seconds) {
+    if (seconds < 120)
+        return `${Math.round(seconds)} s`;
+    return seconds < 7200 ? `${Math.round(seconds / 60)} min` : `${Math.round(seconds / 3600)} h`;
+}
+
+/**
+ * Lists what a guest loses to each resource, the most first.
+ * @param {NonNullable<Guest["Lost"]>} lost
+ */
+export function losses({ cpu, quota, disk, memory, cache }) {
+    /** @type {[part: number, to: string][]} */
+    const parts = [[cpu, "CPUs"], [quota, "its quota"], [disk, "disks"], [memory, "memory"], [cache, "shared cores and caches"]];
+    const lines = parts.filter(([part]) => part >= 0.005).sort(([a], [b]) => b - a).map(([part, to]) => `${percent(part)} to ${to}`);
+    return lines.length ? lines : ["nothing"];
 }
 
 /**
@@ -66,6 +96,7 @@ export function heldBack(guest) {
     case "memory": return "It has too little memory";
     case "vcpus": return "Its vCPUs are all busy, and the host has idle CPUs";
     case "quota": return "Its quota of CPU time";
+    case "cache": return "It shares cores or caches, and gets less done (tested only in simulation)";
     case "unknown": return "Not known yet";
     default: return guest.Bottleneck;
     }
@@ -89,8 +120,8 @@ export const MODES = {
     enforce: {
         label: "Enforce",
         does: "Trimtab changes what should help, measures, and takes back what did not.",
-        will: "Trimtab will change on which CPUs guests run, and how much of the CPUs and disks each gets. It measures each change, " +
-            "keeps what helps and takes back the rest. You can undo each change here.",
+        will: "Trimtab will change on which CPUs guests run, and how much of the CPUs and disks each gets. It switches each change " +
+            "on and off to measure it, keeps it as long as it helps and takes back the rest. You can undo each change here.",
     },
 };
 

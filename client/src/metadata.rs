@@ -8,6 +8,7 @@
 //!   <job gang="yes">lammps</job>   the MPI job that the guest belongs to, 1..=128 characters; gang="yes": its ranks are all on this
 //!                                  host and spin while they wait, so that its vCPUs should run at the same time
 //!   <vcpus max="8"/>               it may be given vCPUs while it runs, up to so many and to its definition's maximum
+//!   <vcpus independent="yes"/>     its vCPUs never spin while they wait for each other, so that their CPU time is work
 //!   <memory-min-mib>512</memory-min-mib>  so much memory, in MiB, is never taken from it, 1..=1000000000
 //!   <exclude>placement</exclude>   a knob family that must not be turned: placement, priority, gang, disk, memory, vcpus; may be repeated
 //!   <only>node7</only>             a host of the cluster on which it may run; may be repeated
@@ -18,8 +19,8 @@
 //!   <off/>                         leave this guest alone altogether
 //! </guest>
 //! ```
-//! Every element is optional. An invalid weight or job is reported and replaced by its default. An invalid exclusion, an unknown element
-//! or malformed XML excludes the guest from tuning, because the admin may have meant to protect it.
+//! Every element is optional. An invalid weight, job or `vcpus` is reported and replaced by its default. An invalid exclusion, an unknown
+//! element or malformed XML excludes the guest from tuning, because the admin may have meant to protect it.
 
 use std::str::FromStr;
 use trimtab_policy::family::FAMILIES;
@@ -123,10 +124,7 @@ impl Reader<'_> {
                     format!("has {n} characters, not 1 to {MAX_JOB_CHARS}; the guest counts as in no job"),
                 ),
             },
-            "vcpus" => match element.attribute("max").unwrap_or_default().parse() {
-                Ok(most) if most > 0 => self.meta.vcpus_max = Some(most),
-                _ => self.error(name, "max must be a positive integer; the guest keeps its vCPUs".to_owned()),
-            },
+            "vcpus" => self.vcpus(element),
             "memory-min-mib" => match u64::from_str(text) {
                 Ok(mib) if (1..=MAX_MEMORY_MIB).contains(&mib) => self.meta.memory_min_mib = Some(mib),
                 // It was meant to protect the guest's memory.
@@ -158,6 +156,30 @@ impl Reader<'_> {
                 name,
                 "is not known: weight, job, vcpus, memory-min-mib, exclude, only, apart, together, stay, allow, off",
             ),
+        }
+    }
+
+    fn vcpus(&mut self, element: roxmltree::Node<'_, '_>) {
+        if element.attributes().next().is_none() {
+            self.error("vcpus", "has neither max nor independent; it is ignored".to_owned());
+        }
+        for attribute in element.attributes() {
+            let problem = match (attribute.name(), attribute.value()) {
+                ("max", text) => {
+                    self.meta.vcpus_max = text.parse().ok().filter(|most| *most > 0);
+                    if self.meta.vcpus_max.is_some() {
+                        continue;
+                    }
+                    format!("max is '{text}', not a positive integer; the guest keeps its vCPUs")
+                }
+                ("independent", text @ ("yes" | "no")) => {
+                    self.meta.independent = text == "yes";
+                    continue;
+                }
+                ("independent", text) => format!("independent is '{text}', not yes or no; it counts as no"),
+                (other, _) => format!("attribute {other} is not known: max, independent; it is ignored"),
+            };
+            self.error("vcpus", problem);
         }
     }
 
@@ -233,6 +255,29 @@ mod tests {
         };
         assert_eq!(good(&format!("<guest>{rules}</guest>")).rules, expected);
         assert_eq!(good("<guest/>"), GuestMeta::default());
+    }
+
+    #[test]
+    fn vcpus_take_either_attribute_or_both() {
+        let read = |attributes: &str| {
+            let meta = good(&format!("<guest><vcpus {attributes}/></guest>"));
+            (meta.vcpus_max, meta.independent)
+        };
+        assert_eq!(read("independent='yes'"), (None, true));
+        assert_eq!(read("independent='no'"), (None, false));
+        assert_eq!(read("max='4' independent='yes'"), (Some(4), true));
+        let apart = good("<guest><vcpus max='4'/><vcpus independent='yes'/></guest>");
+        assert_eq!((apart.vcpus_max, apart.independent), (Some(4), true));
+        for (attributes, part) in [
+            ("independent='true'", "independent is 'true', not yes or no"),
+            ("independant='yes'", "attribute independant is not known"),
+            ("max='many'", "max is 'many', not a positive integer"),
+            ("", "has neither max nor independent"),
+        ] {
+            let (meta, error) = bad(&format!("<guest><vcpus {attributes}/></guest>"));
+            assert_eq!(meta, GuestMeta::default());
+            assert!(error.contains(part), "{error}");
+        }
     }
 
     #[test]

@@ -37,9 +37,19 @@ interface Guest {
     CpuCores?: number;
     RunDelay?: number;
     Speed?: number;
+    Lost?: Record<"cpu" | "quota" | "disk" | "memory" | "cache", number>;
+    Gain?: Gain;
     ReadBytesPerSecond?: number;
     WriteBytesPerSecond?: number;
     NotTuned?: string;
+}
+
+interface Gain {
+    mean: number;
+    low: number;
+    high: number;
+    since: number;
+    seconds: number;
 }
 
 interface Cluster {

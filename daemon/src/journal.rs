@@ -2,20 +2,39 @@
 //! in an SQLite shell.
 
 use crate::handle::MoveView;
+use std::collections::BTreeMap;
 use trimtab_policy::decision::{Decision, Effect, Lesson};
+use trimtab_policy::gain::Gain;
 use trimtab_policy::identify::habits::Habits;
-use trimtab_policy::units::UnixMs;
+use trimtab_policy::units::{GuestId, UnixMs};
 use trimtab_store::{DecisionRow, LessonRow, MoveRow, NoteRow, Store};
 
 /// The host's workload baselines are stored as a lesson with this recipe and an empty profile.
 const HABITS: &str = "habits";
+/// Likewise the guests' gains, by UUID.
+const GAINS: &str = "gains";
+
+fn is_special(row: &LessonRow, recipe: &str) -> bool {
+    row.profile.is_empty() && row.recipe == recipe
+}
 
 /// Decodes the lessons and workload baselines. Unreadable rows are logged and skipped.
 pub fn decode_lessons(rows: &[LessonRow]) -> (Vec<Lesson>, Habits) {
     let (habits, lessons): (Vec<&LessonRow>, Vec<&LessonRow>) =
-        rows.iter().partition(|row| row.profile.is_empty() && row.recipe == HABITS);
+        rows.iter().filter(|row| !is_special(row, GAINS)).partition(|row| is_special(row, HABITS));
     let habits = habits.first().and_then(|row| lesson(row));
     (lessons.into_iter().filter_map(lesson).collect(), habits.unwrap_or_default())
+}
+
+/// Decodes the guests' gains among the lessons. If they are unreadable, that is logged and there are none.
+pub fn decode_gains(rows: &[LessonRow]) -> BTreeMap<GuestId, Gain> {
+    rows.iter().find(|row| is_special(row, GAINS)).and_then(lesson).unwrap_or_default()
+}
+
+/// The guests' gains as a row.
+pub fn gains_row(gains: &BTreeMap<GuestId, Gain>) -> LessonRow {
+    let body = serde_json::to_string(gains).unwrap_or_default();
+    LessonRow { profile: String::new(), recipe: GAINS.to_owned(), body }
 }
 
 /// Queues an effect for the journal, without blocking.
@@ -81,6 +100,15 @@ fn lesson<T: serde::de::DeserializeOwned>(row: &LessonRow) -> Option<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn gains_are_read_back_and_are_no_lesson() {
+        let gain = Gain { mean: 0.25, low: -0.5, high: 1.0, since: UnixMs(7), seconds: 60.0 };
+        let gains = [(GuestId([3; 16]), gain)].into();
+        let rows = [gains_row(&gains)];
+        assert_eq!(decode_gains(&rows), gains);
+        assert_eq!(decode_lessons(&rows), (Vec::new(), Habits::default()));
+    }
 
     #[test]
     fn a_damaged_row_is_named_not_guessed() {

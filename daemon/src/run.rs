@@ -295,6 +295,7 @@ fn start<H: Hypervisor>(work: Work, parts: &mut Parts<H>, events: &mpsc::Unbound
         }
         Work::Samples(rows) => parts.store.samples(rows),
         Work::RecordMove(it) => parts.store.record_move(journal::move_row(&it)),
+        Work::RecordGains(gains) => parts.store.learn(journal::gains_row(&gains)),
         Work::ForgetLegacy(id) => parts.store.forget_legacy(&id.to_string()),
         Work::QueryJournal(query) => history::answer(&parts.store, query, events.clone()),
         Work::ConnectLink(address) => {
@@ -411,6 +412,7 @@ async fn stop<H: Hypervisor>(
                         | Work::Call(..)
                         | Work::Withdraw(_)
                         | Work::RecordMove(..)
+                        | Work::RecordGains(_)
                         | Work::SaveMember(..)
                 ) {
                     start(item, &mut parts, &events);

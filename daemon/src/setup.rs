@@ -110,6 +110,7 @@ pub async fn run_daemon(cli: Cli, config: Config, registry: Registry) -> anyhow:
     let cluster = load_cluster(&config, &directories.state, &sensors, &loaded);
     let control = ControlLoop::new(engine, sensors, options, newest, config.to_toml(), legacy, view);
     let control = control.with_cluster(cluster).with_machine(&config, Clock::wall());
+    let control = control.with_gains(journal::decode_gains(&loaded.lessons));
     let sockets = directories.runtime.unwrap_or_else(|| directories.state.clone());
     let (state, libvirt) = (directories.state.clone(), hypervisor.clone());
     let guests = move || count_guests(libvirt.clone());

@@ -23,8 +23,8 @@ fn share(name: &str, guest: &str, field: &str, value: &str) -> f64 {
 }
 
 /// The guest and the family of the first trial.
-fn first_trial(name: &str) -> Option<[String; 2]> {
-    let replayed = replay(name, &[]);
+fn first_trial(name: &str, more: &[&str]) -> Option<[String; 2]> {
+    let replayed = replay(name, more);
     let trial = replayed[0]["would_try"].get(0)?;
     Some(["guest", "knob"].map(|field| trial[field].as_str().unwrap().to_owned()))
 }
@@ -37,16 +37,19 @@ fn idle_and_paused_guests_are_not_called_busy() {
         assert!(share(name, guest, "profile", "idle") >= 0.95, "{guest} in {name}");
     }
     assert!(share("crowded", "burner", "profile", "cpu") >= 0.95);
-    assert_eq!(first_trial("quiet"), None);
+    assert_eq!(first_trial("quiet", &[]), None);
 }
 
 #[test]
 fn a_job_beside_a_burner_would_take_turns() {
-    assert_eq!(first_trial("job").unwrap(), ["job", "gang"]);
+    assert_eq!(first_trial("job", &[]).unwrap(), ["job", "gang"]);
 }
 
 #[test]
-fn a_writer_beside_burners_would_be_helped() {
+fn a_writer_would_be_helped_beside_burners_that_do_not_spin() {
     assert!(share("writer", "writer", "profile", "io") >= 0.95);
-    assert_eq!(first_trial("writer").unwrap()[0], "writer");
+    assert_eq!(first_trial("writer", &[]), None);
+    let rule = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&rule, "[rule.burners]\nguests = \"*\"\nindependent = true\n").unwrap();
+    assert_eq!(first_trial("writer", &["--config", rule.path().to_str().unwrap()]).unwrap()[0], "writer");
 }

@@ -6,11 +6,13 @@
 mod cluster;
 mod convert;
 mod define;
+mod effect;
 pub mod round;
 pub mod states;
 
 pub use cluster::{ClusterRecord, EvacuationRecord, MigrationRecord, MoveRecord, PeerRecord, PlanRecord};
 pub use define::{Property, rfc3339};
+pub use effect::{GainRecord, LostRecord};
 
 use define::{as_rfc3339, record};
 use serde::{Deserialize, Serialize};
@@ -141,6 +143,13 @@ record! {
         pub write_bytes_per_s: Option<f64>,
         /// Estimated speed relative to running alone, 0 to 1, rounded to 0.001.
         pub speed: Option<f64>,
+        /// The part of its speed that it loses to each resource, 0 to 1, rounded to 0.001; missing if Speed is. Keys: cpu, quota, disk,
+        /// memory, cache (all d). Waits can overlap, so the parts need not add up.
+        pub lost: Option<LostRecord>,
+        /// Its work under Trimtab relative to untouched, with failed trials and probation as cost; missing until a trial has measured
+        /// it. Keys: mean (d: 0.1 is 10 % more), low and high (d: the 95 % confidence interval), all rounded to 0.001; since (x: its
+        /// first trial, in ms since the Unix epoch), seconds (d: the time since then in which it worked and the daemon ran).
+        pub gain: Option<GainRecord>,
         /// What limits its speed: none, cpu, io-service, ...
         pub bottleneck: String,
         /// Workload profile, under which Trimtab files what it learns.
@@ -197,9 +206,9 @@ record! {
         pub why: String,
         /// Expected relative gain of the objective; 0.10 is +10 %.
         pub expected: f64,
-        /// The objective before the change, 0..=1, if measured.
+        /// The objective without the change, 0..=1, if measured.
         pub before: Option<f64>,
-        /// The objective after the change, 0..=1, if measured.
+        /// The objective with the change, 0..=1, if measured.
         pub after: Option<f64>,
         /// `pending`, `kept`, `accepted`, `reverted` or `advised`.
         pub verdict: String,
@@ -244,11 +253,11 @@ record! {
         /// UUID of the guest.
         #[json(rename = "uuid")]
         pub guest: String,
-        /// Estimated speed before the change.
+        /// Estimated speed without the change.
         pub before: f64,
-        /// Predicted speed after the change.
+        /// Predicted speed with the change.
         pub expected: f64,
-        /// Measured speed after the change.
+        /// Measured speed with the change.
         pub after: Option<f64>,
     }
 }

@@ -3,7 +3,7 @@
 //! Fractions are rounded to 0.001, CPUs to 0.01 and rates to whole bytes. Otherwise noise would change every property at every tick, even
 //! for idle guests.
 
-use super::{GuestRecord, ManagerRecord};
+use super::{GainRecord, GuestRecord, LostRecord, ManagerRecord};
 
 /// Rounded to 0.001.
 pub fn share(value: f64) -> f64 {
@@ -29,8 +29,27 @@ impl GuestRecord {
             read_bytes_per_s: self.read_bytes_per_s.map(f64::round),
             write_bytes_per_s: self.write_bytes_per_s.map(f64::round),
             speed: self.speed.map(share),
+            lost: self.lost.as_ref().map(LostRecord::rounded),
+            gain: self.gain.as_ref().map(GainRecord::rounded),
             ..self.clone()
         }
+    }
+}
+
+impl GainRecord {
+    /// The record as clients see it.
+    pub fn rounded(&self) -> Self {
+        let [mean, low, high] = [self.mean, self.low, self.high].map(share);
+        Self { mean, low, high, since: self.since, seconds: self.seconds.round() }
+    }
+}
+
+impl LostRecord {
+    /// The record as clients see it.
+    pub fn rounded(&self) -> Self {
+        let [cpu, quota, disk, memory, cache] =
+            [self.cpu, self.quota, self.disk, self.memory, self.cache].map(share);
+        Self { cpu, quota, disk, memory, cache }
     }
 }
 

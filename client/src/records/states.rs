@@ -111,7 +111,7 @@ mod tests {
         for state in [GuestState::Running, GuestState::Paused, GuestState::Other, GuestState::Unknown] {
             assert_eq!(GuestRecord { state: state.to_string(), ..Default::default() }.state(), Some(state));
         }
-        for it in [Bottleneck::None, Bottleneck::IoService, Bottleneck::CoScheduling] {
+        for it in [Bottleneck::None, Bottleneck::IoService, Bottleneck::CoScheduling, Bottleneck::Cache] {
             let guest = GuestRecord { bottleneck: it.to_string(), ..Default::default() };
             assert_eq!(guest.bottleneck(), Some(it));
         }

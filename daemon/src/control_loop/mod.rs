@@ -8,6 +8,7 @@
 //! statistics. Nothing here waits or reads a clock; `run` passes the time in and performs the work.
 
 pub mod cluster;
+mod gains;
 pub mod guests;
 pub mod legacy;
 mod polling;
@@ -27,6 +28,7 @@ use crate::local_time::utc_offset_s;
 use crate::machine::Job;
 use crate::sensors::{Energy, Hardware, Sensors};
 use cluster::{Clients, Cluster};
+use gains::Gains;
 use guests::{GuestQuery, TrackedGuest};
 use legacy::Legacy;
 use query_queue::QueryQueue;
@@ -43,11 +45,15 @@ use trimtab_policy::cluster::state::LibvirtState;
 use trimtab_policy::config::OnStop;
 use trimtab_policy::decision::{Decision, Effect, Turn};
 use trimtab_policy::engine::Engine;
+use trimtab_policy::gain::Gain;
 use trimtab_policy::metrics::Catalogue;
 use trimtab_policy::rates::Rates;
 use trimtab_policy::sample::{HostSample, PsiSet, Sample, ThreadSample};
 use trimtab_policy::units::{GuestId, MonoNs, UnixMs};
 use trimtab_store::SampleRow;
+
+/// Time between two writes of the gains to the journal. A crash loses at most so much of them.
+const SAVE_GAINS_MS: u64 = 300_000;
 
 /// I/O that `run` performs for the control loop. It wraps [`Effect`] rather than extending it, because effects come from the policy,
 /// which must know nothing about libvirt queries, D-Bus replies, systemd or the cluster link.
@@ -65,6 +71,8 @@ pub enum Work {
     Samples(Vec<SampleRow>),
     /// Write a move to the journal; sent when it begins and when it ends.
     RecordMove(MoveView),
+    /// Replace the gains in the journal.
+    RecordGains(BTreeMap<GuestId, Gain>),
     /// Delete from the journal the schema 4 records of a guest, now that they are no longer needed.
     ForgetLegacy(GuestId),
     /// Query the journal, which replies to the client directly.
@@ -141,6 +149,7 @@ pub struct ControlLoop {
     rates: Arc<Rates>,
     /// Recent decisions, newest first. In `Arc`s because every view shares them.
     decisions: Vec<Arc<Decision>>,
+    gains: Gains,
     restore_waiters: Vec<undo::RestoreWaiter>,
     recordings: Recordings,
     view: watch::Sender<Arc<View>>,
@@ -188,6 +197,7 @@ impl ControlLoop {
             store_health: "ok".to_owned(),
             rates: Arc::default(),
             decisions: newest.into_iter().map(Arc::new).collect(),
+            gains: Gains::default(),
             restore_waiters: Vec::new(),
             recordings: Recordings::default(),
             view,
@@ -201,6 +211,12 @@ impl ControlLoop {
             energy: Energy::default(),
             joules: None,
         }
+    }
+
+    /// Continues the gains that the journal has.
+    #[must_use]
+    pub fn with_gains(self, saved: BTreeMap<GuestId, Gain>) -> Self {
+        Self { gains: Gains::new(saved), ..self }
     }
 
     /// Joins the cluster, resumes interrupted moves and publishes an initial view.
@@ -355,6 +371,7 @@ impl ControlLoop {
     /// Begins shutdown. With `keep`, as on a restart, knobs that may outlive the daemon are not restored.
     pub fn on_stop(&mut self, now: MonoNs, wall: UnixMs, keep: bool) -> Vec<Work> {
         let mut work = Vec::new();
+        self.save_gains(&mut work);
         let effects = self.engine.stop(now, wall, keep);
         self.perform(wall, effects, &mut work);
         self.tell_cluster(now, wall, Event::Stop, &mut work);
@@ -389,8 +406,18 @@ impl ControlLoop {
         if self.tick.is_multiple_of(self.options.journal_every_ticks) {
             work.push(Work::Samples(self.sample_rows(wall)));
         }
+        for (id, gain) in self.engine.host().guests.values().filter_map(|it| Some((it.id, it.gain?))) {
+            self.gains.update(id, gain);
+        }
+        if self.tick.is_multiple_of(self.options.ticks(SAVE_GAINS_MS)) {
+            self.save_gains(work);
+        }
         self.publish(wall);
         work.push(Work::Heartbeat);
+    }
+
+    fn save_gains(&mut self, work: &mut Vec<Work>) {
+        work.extend(self.gains.unsaved(|id| self.guests.contains_key(&id)).map(Work::RecordGains));
     }
 
     /// Stores the new rates. Context switches, CPU migrations and storage I/O are sampled rarely, so their last values carry over.

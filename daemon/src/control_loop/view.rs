@@ -98,6 +98,8 @@ impl ControlLoop {
             write_bytes_per_s: value("disk_written_bytes_per_s"),
             read_bytes_per_s: value("disk_read_bytes_per_s"),
             speed: value("speed"),
+            lost: found.filter(|f| f.speed.is_some()).map(|f| f.lost.into()),
+            gain: self.gains.of(id).map(Into::into),
             bottleneck: found.map(|f| f.bottleneck.to_string()).unwrap_or_default(),
             profile: found.map(|f| f.role.to_string()).unwrap_or_default(),
             anomaly: self.engine.anomaly(id),

@@ -56,8 +56,9 @@ impl ExportedInterface for Manager {
 
 /// A guest's metrics for the last interval.
 fn counters_of(view: &View, id: GuestId) -> BTreeMap<String, f64> {
-    let speed = view.guests.get(&id).and_then(|guest| guest.speed);
-    let found = Finding { speed, ..Finding::default() };
+    let guest = view.guests.get(&id);
+    let lost = guest.and_then(|guest| guest.lost.as_ref()).map(Into::into).unwrap_or_default();
+    let found = Finding { speed: guest.and_then(|guest| guest.speed), lost, ..Finding::default() };
     let values = view.rates.guests.get(&id).map(|rates| view.catalogue.guest(rates, &found));
     values.into_iter().flatten().collect()
 }

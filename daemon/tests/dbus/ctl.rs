@@ -90,7 +90,8 @@ async fn a_report_is_a_page_too() {
     for part in [
         "<svg",
         "Speed of guests",
-        "before and after each change",
+        "Work under Trimtab against untouched",
+        "+48.0 % to +75.0 %",
         "a &lt;b&gt; \\u{202e}c",
         "usable CPUs changed",
     ] {

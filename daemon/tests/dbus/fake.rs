@@ -16,7 +16,9 @@ use trimtab_policy::rates::{GuestRates, HostRates, Pressure, Rates, RoleRates};
 use trimtab_policy::sample::{PerfEvents, ThreadRole};
 use trimtab_policy::units::{GuestId, UnixMs};
 use trimtabd::handle::{ClusterView, Filter, Handle, MoveView, PeerView, Request, RequestError, View};
-use trimtabd::records::{GuestRecord, ManagerRecord, NoteRecord, OriginalRecord, SpeedRecord};
+use trimtabd::records::{
+    GainRecord, GuestRecord, LostRecord, ManagerRecord, NoteRecord, OriginalRecord, SpeedRecord,
+};
 
 /// The guest that writes.
 pub(crate) const WRITER: &str = "11111111-2222-3333-4444-555555555555";
@@ -375,6 +377,14 @@ pub(crate) fn writer() -> GuestRecord {
         write_bytes_per_s: Some(123_456_789.4),
         read_bytes_per_s: Some(0.0),
         speed: Some(0.55),
+        lost: Some(LostRecord { cpu: 0.420_1, disk: 0.05, ..LostRecord::default() }),
+        gain: Some(GainRecord {
+            mean: 0.614_2,
+            low: 0.48,
+            high: 0.75,
+            since: NOON - 7_200_000,
+            seconds: 5400.2,
+        }),
         bottleneck: "io-service".to_owned(),
         profile: "w1-io".to_owned(),
         anomaly: Some("waits for CPUs 4.2 times as much as such a load usually does".to_owned()),

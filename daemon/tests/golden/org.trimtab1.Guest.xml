@@ -39,6 +39,12 @@
     <property name="Speed" type="d" access="read">
       <annotation name="org.gtk.GDBus.DocString" value="Estimated speed relative to running alone, 0 to 1, rounded to 0.001."/>
     </property>
+    <property name="Lost" type="a{sv}" access="read">
+      <annotation name="org.gtk.GDBus.DocString" value="The part of its speed that it loses to each resource, 0 to 1, rounded to 0.001; missing if Speed is. Keys: cpu, quota, disk, memory, cache (all d). Waits can overlap, so the parts need not add up."/>
+    </property>
+    <property name="Gain" type="a{sv}" access="read">
+      <annotation name="org.gtk.GDBus.DocString" value="Its work under Trimtab relative to untouched, with failed trials and probation as cost; missing until a trial has measured it. Keys: mean (d: 0.1 is 10 % more), low and high (d: the 95 % confidence interval), all rounded to 0.001; since (x: its first trial, in ms since the Unix epoch), seconds (d: the time since then in which it worked and the daemon ran)."/>
+    </property>
     <property name="Bottleneck" type="s" access="read">
       <annotation name="org.gtk.GDBus.DocString" value="What limits its speed: none, cpu, io-service, ..."/>
     </property>

@@ -58,11 +58,11 @@ pub(crate) struct Cli {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Show the state of the daemon and its host, and the demand on each CPU
+    /// Show the state of the daemon and its host, the guests' gains, and the demand on each CPU
     Status,
     /// List the guests with their usage and bottlenecks
     Guests,
-    /// Show one guest: rates, bottleneck, knobs and their originals
+    /// Show one guest: rates, bottleneck, gain, knobs and their originals
     Guest {
         /// Name or UUID
         guest: String,

@@ -47,8 +47,8 @@ pub(crate) fn table(decisions: &[DecisionRecord]) -> Table {
         ("KNOB", Left),
         ("CHANGE", Left),
         ("EXPECTED", Right),
-        ("BEFORE", Right),
-        ("AFTER", Right),
+        ("WITHOUT", Right),
+        ("WITH", Right),
         ("VERDICT", Left),
     ]);
     for d in decisions {
@@ -96,7 +96,11 @@ fn details(d: &DecisionRecord, output: &Output, now: Timestamp) -> String {
     let mut text = format!("{}, {verdict}\n\n", output.paint(Style::Bold, &title));
     let _ = writeln!(text, "{}\n", wrapped(&d.why, 0, width));
     if !d.guests.is_empty() {
-        let _ = writeln!(text, "Speed, in per cent of running alone:\n{}", speeds(d).render(output));
+        let _ = writeln!(
+            text,
+            "Speed without and with the change, in per cent of running alone:\n{}",
+            speeds(d).render(output)
+        );
     }
     let mut line = |name: &str, value: &str| {
         // Writing to a String cannot fail.
@@ -124,10 +128,10 @@ fn details(d: &DecisionRecord, output: &Output, now: Timestamp) -> String {
     text
 }
 
-/// A table of each guest's speed before and after, in percent of running alone.
+/// A table of each guest's speed without and with the change, in percent of running alone.
 fn speeds(d: &DecisionRecord) -> Table {
     use Align::{Left, Right};
-    let mut table = Table::new(&[("GUEST", Left), ("BEFORE", Right), ("EXPECTED", Right), ("AFTER", Right)]);
+    let mut table = Table::new(&[("GUEST", Left), ("WITHOUT", Right), ("EXPECTED", Right), ("WITH", Right)]);
     let speed = |speed: Option<f64>| {
         speed.map_or_else(|| ABSENT.to_owned(), |speed| format!("{:.0} %", speed * 100.0))
     };
@@ -154,14 +158,17 @@ fn speeds(d: &DecisionRecord) -> Table {
 fn measured(d: &DecisionRecord) -> String {
     match (d.before, d.after) {
         (Some(before), Some(after)) if before > 0.0 => {
-            format!("objective {before:.3} before, {after:.3} after ({})", gain(after / before - 1.0))
+            format!(
+                "objective {before:.3} without the change, {after:.3} with it ({})",
+                gain(after / before - 1.0)
+            )
         }
         (before, after) => match (before, after, d.verdict()) {
             (None, None, _) => "nothing".to_owned(),
             (before, None, Some(Verdict::Pending)) => {
-                format!("objective {} before, not yet after", number(before, 3))
+                format!("objective {} without the change, not yet with it", number(before, 3))
             }
-            _ => format!("objective {} before, {} after", number(before, 3), number(after, 3)),
+            _ => format!("objective {} without the change, {} with it", number(before, 3), number(after, 3)),
         },
     }
 }

@@ -4,11 +4,11 @@ use crate::exit::Failure;
 use crate::output::{Output, Style};
 use crate::table::{Align, Cell, Table};
 use crate::text::{figure, mb_per_s, number, or_absent, percent};
-use crate::{decisions, json};
+use crate::{decisions, gains, json};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use trimtab_client::records::states::{Bottleneck, GuestState};
-use trimtab_client::records::{DecisionRecord, GuestRecord};
+use trimtab_client::records::{DecisionRecord, GuestRecord, LostRecord};
 use trimtab_client::{Client, HistoryQuery};
 
 /// How many decisions `guest` shows.
@@ -82,6 +82,7 @@ fn render(
     output: &Output,
 ) -> String {
     let heading = |text: &str| output.paint(Style::Bold, text);
+    let gain = g.gain.as_ref().map(|it| gains::describe(it).join(&format!("\n{:14}", "")));
     let lines = [
         ("UUID", g.uuid.clone()),
         ("State", g.state.clone()),
@@ -101,7 +102,9 @@ fn render(
             ),
         ),
         ("Speed", format!("{} % of running alone (estimated)", percent(g.speed))),
+        ("Loses", or_absent(g.lost.as_ref().map(losses))),
         ("Bottleneck", g.bottleneck.clone()),
+        ("Gain", gain.unwrap_or_else(|| "no trial has measured it".to_owned())),
         ("Profile", g.profile.clone()),
         ("Unusual", g.anomaly.clone().unwrap_or_else(|| "nothing".to_owned())),
         ("Not tuned", g.not_tuned.clone().unwrap_or_else(|| "-".to_owned())),
@@ -141,6 +144,22 @@ fn render(
         text.push_str(&decisions::table(recent).render(output));
     }
     text
+}
+
+/// What the guest loses to each resource, the most first.
+fn losses(lost: &LostRecord) -> String {
+    let mut parts = vec![
+        (lost.cpu, "CPUs"),
+        (lost.quota, "its quota"),
+        (lost.disk, "disks"),
+        (lost.memory, "memory"),
+        (lost.cache, "shared cores and caches"),
+    ];
+    parts.retain(|(part, _)| *part > 0.0);
+    parts.sort_by(|a, b| b.0.total_cmp(&a.0));
+    let parts: Vec<String> =
+        parts.iter().map(|(part, to)| format!("{} % to {to}", percent(Some(*part)))).collect();
+    if parts.is_empty() { "nothing".to_owned() } else { parts.join(", ") }
 }
 
 /// Where the guest's CPU time goes. Only KVM tells the guest's own code from the hypervisor's.

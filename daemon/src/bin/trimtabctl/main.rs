@@ -10,6 +10,7 @@ mod cli;
 mod cluster;
 mod cpus;
 mod decisions;
+mod gains;
 #[cfg(test)]
 mod golden;
 mod guests;

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io::{BufRead, BufReader, Read, Write, stdin, stdout};
 use trimtab_client::records::states::ClusterState;
-use trimtab_client::records::{GuestRecord, ManagerRecord};
+use trimtab_client::records::{GainRecord, GuestRecord, ManagerRecord};
 use trimtab_client::{Client, ClientError};
 
 /// Maximum size of the HTTP request headers.
@@ -126,11 +126,30 @@ impl Families {
             all.add("trimtab_guest_info", "Name of the guest with this UUID.", info.into(), 1.0);
             let about = "Knobs of the guest that Trimtab has turned and holds.";
             all.add("trimtab_guest_held_knobs", about, [id()].into(), guest.originals.len() as f64);
+            guest.gain.iter().for_each(|gain| all.add_gain(&guest.uuid, gain));
             for (name, &value) in counters.get(&guest.uuid).into_iter().flatten() {
                 all.add_counter(catalogue, "trimtab_guest", name, [id()].into(), value);
             }
         }
         all
+    }
+
+    fn add_gain(&mut self, uuid: &str, gain: &GainRecord) {
+        let about = "Work under Trimtab against untouched since the guest's first trial; 0.1 is 10 % more.";
+        for (name, about, value) in [
+            ("ratio", about, gain.mean),
+            ("low_ratio", "Lower end of the gain's 95 % confidence interval.", gain.low),
+            ("high_ratio", "Upper end of the gain's 95 % confidence interval.", gain.high),
+            ("start_time_seconds", "Unix time of the guest's first trial.", gain.since as f64 / 1e3),
+            ("worked_seconds", "Time of work over which the gain is a mean.", gain.seconds),
+        ] {
+            self.add(
+                &format!("trimtab_guest_gain_{name}"),
+                about,
+                [("guest", uuid.to_owned())].into(),
+                value,
+            );
+        }
     }
 
     fn add(&mut self, name: &str, help: &str, labels: BTreeMap<&'static str, String>, value: f64) {
@@ -250,7 +269,8 @@ mod tests {
             };
             METRICS.iter().filter(wanted).map(|m| (name(m), 1.0)).collect()
         };
-        let guest = GuestRecord { uuid: "u".to_owned(), ..GuestRecord::default() };
+        let gain = Some(GainRecord::default());
+        let guest = GuestRecord { uuid: "u".to_owned(), gain, ..GuestRecord::default() };
         let counters = [("u".to_owned(), of(false))].into();
         let status = ManagerRecord {
             signs: Some(vec![Default::default()]),

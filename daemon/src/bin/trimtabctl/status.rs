@@ -1,6 +1,7 @@
 //! `trimtabctl status`.
 
 use crate::exit::Failure;
+use crate::gains::Gains;
 use crate::output::{Output, Style};
 use crate::text::{ago, local_time, now, number, percent};
 use crate::{cluster, cpus, json, power};
@@ -19,10 +20,14 @@ pub(crate) async fn show(client: &Client, output: &Output, bus: &Bus) -> Result<
     let others = cluster::summary(&objects.cluster, objects.peers.len());
     // Only this call needs the control loop. Show the rest even if the loop is stuck.
     let loads = client.read(client.manager().cpu_loads()).await;
-    let host =
-        serde_json::json!({ "counters": counters, "cpu_loads": loads.as_ref().ok(), "cluster": others });
+    let gains = Gains::of(&objects.guests);
+    let host = serde_json::json!({
+        "counters": counters, "cpu_loads": loads.as_ref().ok(), "cluster": others, "gains": gains,
+    });
     output.print(&json::merge(&status, host), |output| {
-        render(&status, &counters, &others, bus, output, now()) + &render_loads(&loads, output)
+        render(&status, &counters, &others, bus, output, now())
+            + &gains.render(output)
+            + &render_loads(&loads, output)
     })
 }
 

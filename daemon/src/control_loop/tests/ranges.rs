@@ -10,6 +10,7 @@ use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use trimtab_policy::sample::GuestState;
+use trimtab_policy::trial::max_pairs;
 
 /// The ends that ask for no change on this host: its gain is below 100 %, and no guest loses all of its speed.
 const NO_TRIAL: [&str; 2] = ["policy.arbiter.min_gain_pct = 100", "policy.identify.contention_pct = 100"];
@@ -175,7 +176,8 @@ fn check(settings: &str) {
     let config = load(settings);
     let PolicyConfig { arbiter, trial, .. } = config.policy_in_force().0;
     let is_helped = !NO_TRIAL.iter().any(|end| settings.lines().any(|line| line == *end));
-    let allowed_ms = arbiter.hold_ms + trial.before_max_ms + trial.settle_ms + trial.after_max_ms + 10_000;
+    let blocks_ms = 2 * (max_pairs(&trial) as u64 * trial.settle_ms + trial.after_max_ms);
+    let allowed_ms = arbiter.hold_ms + trial.before_max_ms + blocks_ms + 10_000;
     let mut running = Running::new(&config);
     for tick in 1..=allowed_ms / config.sensors.interval_ms + 10 {
         running.tick();

@@ -4,9 +4,10 @@ mod page;
 
 use crate::cli::ReportArgs;
 use crate::exit::Failure;
+use crate::gains::Gains;
 use crate::output::{Output, Style};
 use crate::table::{Align, Table};
-use crate::text::{gain, local_time, now, or_absent, percent, rfc3339, visible, wrapped};
+use crate::text::{local_time, now, or_absent, percent, rfc3339, visible, wrapped};
 use crate::{json, power};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -93,7 +94,7 @@ pub(crate) async fn show(client: &Client, output: &Output, args: &ReportArgs) ->
     output.print(&report.json(), |output| report.text(output))
 }
 
-/// A decision's measured relative gain of the objective, the weighted mean speed of all guests.
+/// The relative gain of the objective in a decision's trial. It says nothing of the time since, nor of failed trials.
 fn measured_gain(decision: &DecisionRecord) -> Option<f64> {
     let before = decision.before.filter(|before| *before > 0.0)?;
     Some(decision.after? / before - 1.0)
@@ -117,6 +118,11 @@ impl Report {
         let gain = |decision| measured_gain(decision).unwrap_or(f64::NEG_INFINITY);
         kept.sort_by(|a, b| gain(b).total_cmp(&gain(a)));
         kept
+    }
+
+    /// What Trimtab has brought the guests that run now.
+    fn gains(&self) -> Gains<'_> {
+        Gains::of(self.guests.values())
     }
 
     fn median_gain(&self) -> Option<f64> {
@@ -192,11 +198,10 @@ impl Report {
                 None => "It has seen no busy guest.".to_owned(),
             },
         };
-        let measured_gain = self.median_gain().map(|median| {
+        let gains = self.gains().counts().map(|counts| {
             format!(
-                "Each change that was kept brought {} (median): the mean speed of all guests, by weight, just after it \
-                 against just before.",
-                gain(median)
+                "{counts} A gain covers the time from that guest's first trial until now, whatever the period of \
+                 this report. Guests that no longer run are left out."
             )
         });
         let speed = self.mean_speed().map(|speed| {
@@ -207,7 +212,7 @@ impl Report {
         });
         let signs =
             self.signs.iter().map(|it| format!("Failing since {}: {}.", local_time(it.since), it.text));
-        [Some(span), Some(decisions), measured_gain, speed]
+        [Some(span), Some(decisions), gains, speed]
             .into_iter()
             .flatten()
             .chain(signs)
@@ -222,6 +227,7 @@ impl Report {
             "until": rfc3339(self.until),
             "mode": self.mode,
             "decisions": self.verdicts(),
+            "gains": self.gains(),
             "median_gain": self.median_gain(),
             "mean_speed": self.mean_speed(),
             "guests": self.lines(),
@@ -239,12 +245,13 @@ impl Report {
             // Writing to a String cannot fail.
             let _ = writeln!(text, "{}", wrapped(&line, 0, width));
         }
+        text += &self.gains().render(output);
         if !self.speeds.is_empty() {
             let _ = write!(text, "\n{}", self.table().render(output));
         }
         for (n, decision) in self.kept().into_iter().take(MAX_CHANGES).enumerate() {
-            let heading = if n == 0 { "\nWhat helped most:\n" } else { "" };
-            let head = format!("{:>8}  #{} ", or_absent(measured_gain(decision).map(gain)), decision.id);
+            let heading = if n == 0 { "\nChanges that are kept:\n" } else { "" };
+            let head = format!("#{} ", decision.id);
             let _ = writeln!(text, "{heading}{head}{}", wrapped(&decision.why, head.len(), width));
         }
         for (n, note) in self.notes.iter().enumerate() {

@@ -1,18 +1,29 @@
 //! The report as a self-contained HTML page.
 
-use super::{MAX_CHANGES, MAX_GUESTS, Report, measured_gain};
-use crate::text::{gain, local_time, or_absent};
+use super::{MAX_CHANGES, MAX_GUESTS, Report};
+use crate::gains::{COLUMNS, Gains, HEADING};
+use crate::text::local_time;
 use trimtab_client::records::{DecisionRecord, SpeedRecord};
-use trimtab_stats::chart::{Axis, Bar, Chart, Group, Line, Mark, Panel, Plot, Tone};
+use trimtab_stats::chart::{Axis, Chart, Line, Mark, Panel, Plot, Tone};
 use trimtab_stats::page::{Block, Page, Table};
+use trimtab_stats::sample::Ratio;
 
 /// Maximum number of guests in the chart; more lines would be hard to tell apart.
 const LINES: usize = 6;
 /// A line is broken where points are more than this many steps apart, because the guest was idle or absent.
 const GAP: f64 = 3.0;
+/// The axis of the gains is logarithmic, so an interval that reaches no work at all is cut here.
+const LEAST_FACTOR: f64 = 0.01;
 
 pub(super) fn page(report: &Report) -> Page {
     let mut blocks = vec![Block::Text(report.summary().join(" "))];
+    let gains = report.gains();
+    if !gains.listed().is_empty() {
+        blocks.push(Block::Chart(ratios(&gains)));
+        let rows = gains.listed().iter().map(|line| line.cells().into()).collect();
+        blocks.push(Block::Table(Table { head: COLUMNS.map(str::to_owned).into(), rows }));
+        blocks.extend(gains.others().map(Block::Text));
+    }
     if !report.speeds.is_empty() {
         blocks.push(Block::Chart(speeds(report)));
         let head = ["guest", "mean speed, %", "now, %", "changes kept", "bottleneck now"];
@@ -21,17 +32,9 @@ pub(super) fn page(report: &Report) -> Page {
     }
     let kept: Vec<_> = report.kept().into_iter().take(MAX_CHANGES).collect();
     if !kept.is_empty() {
-        blocks.push(Block::Heading("What helped most".to_owned()));
-        blocks.push(Block::Chart(changes(&kept)));
-        let row = |d: &&DecisionRecord| {
-            vec![
-                format!("#{}", d.id),
-                local_time(d.time),
-                or_absent(measured_gain(d).map(gain)),
-                d.why.clone(),
-            ]
-        };
-        let head = ["change", "made", "brought", "why"].map(str::to_owned).into();
+        blocks.push(Block::Heading("Changes that are kept".to_owned()));
+        let row = |d: &&DecisionRecord| vec![format!("#{}", d.id), local_time(d.time), d.why.clone()];
+        let head = ["change", "made", "why"].map(str::to_owned).into();
         blocks.push(Block::Table(Table { head, rows: kept.iter().map(row).collect() }));
     }
     if !report.notes.is_empty() {
@@ -42,7 +45,7 @@ pub(super) fn page(report: &Report) -> Page {
     Page { title: report.title(), blocks }
 }
 
-/// Charts the guests' speeds over the period and marks the most useful changes.
+/// Charts the guests' speeds over the period and marks the kept changes.
 fn speeds(report: &Report) -> Chart {
     let since = |time: i64| (time - report.since) as f64 / 1e3;
     let step = since(report.until) / f64::from(super::POINTS);
@@ -73,7 +76,7 @@ fn speeds(report: &Report) -> Chart {
     };
     Chart {
         name: "speeds".to_owned(),
-        title: format!("Speed of guests relative to running alone, and the changes that helped most{more}"),
+        title: format!("Speed of guests relative to running alone, and the changes that are kept{more}"),
         plot: Plot::Lines {
             x: Axis::time(format!("time since {}", local_time(report.since))),
             panels: vec![Panel { y: Axis::linear("speed, %"), lines }],
@@ -82,20 +85,16 @@ fn speeds(report: &Report) -> Chart {
     }
 }
 
-/// The mean speed of all guests before and after each change.
-fn changes(kept: &[&DecisionRecord]) -> Chart {
-    let bar = |value: Option<f64>| value.map(|value| Bar { value: value * 100.0, ci95: None });
-    let group = |d: &&DecisionRecord| Group {
-        name: format!("#{} for {}", d.id, d.guest_name),
-        bars: vec![bar(d.before), bar(d.after)],
-    };
+/// Each guest's work under Trimtab over that untouched, with its interval.
+fn ratios(gains: &Gains<'_>) -> Chart {
+    let factor = |gain: f64| (1.0 + gain).max(LEAST_FACTOR);
+    let rows = gains.listed().iter().map(|line| {
+        let ci95 = Some([line.gain.low, line.gain.high].map(factor));
+        (line.guest.to_owned(), Ratio { value: factor(line.gain.mean), ci95 })
+    });
     Chart {
-        name: "changes".to_owned(),
-        title: "Mean speed of all guests, by weight, before and after each change".to_owned(),
-        plot: Plot::Bars {
-            value: Axis::linear("speed, %"),
-            series: ["before", "after"].map(str::to_owned).into(),
-            groups: kept.iter().map(group).collect(),
-        },
+        name: "gains".to_owned(),
+        title: HEADING.to_owned(),
+        plot: Plot::Ratios { value: "work, under Trimtab / untouched".to_owned(), rows: rows.collect() },
     }
 }

@@ -1,0 +1,64 @@
+//! What a guest gains by Trimtab, and what it loses to each resource.
+
+use super::define::{as_rfc3339, record};
+use trimtab_policy::gain::Gain;
+use trimtab_policy::identify::lost::Lost;
+
+record! {
+    /// A guest's work under Trimtab, relative to what it would have done untouched: 0.1 is 10 % more. Failed trials, and the time in
+    /// which kept changes were lifted, count as cost.
+    pub struct GainRecord {
+        /// The estimate.
+        pub mean: f64,
+        /// The lower end of its 95 % confidence interval.
+        pub low: f64,
+        /// The upper end.
+        pub high: f64,
+        /// When the first trial that concerned the guest began, in ms since the Unix epoch.
+        #[json(serialize_with = "as_rfc3339")]
+        pub since: i64,
+        /// The seconds since then in which the guest worked and the daemon ran. The gain is a mean over these.
+        pub seconds: f64,
+    }
+}
+
+impl From<Gain> for GainRecord {
+    fn from(Gain { mean, low, high, since, seconds }: Gain) -> Self {
+        Self { mean, low, high, since: since.0, seconds }
+    }
+}
+
+impl GainRecord {
+    /// Whether the whole interval is below 0.
+    pub fn is_loss(&self) -> bool {
+        self.high < 0.0
+    }
+}
+
+record! {
+    /// The part of its speed that a guest loses to each resource, 0..=1. Waits can overlap, so the parts need not add up.
+    pub struct LostRecord {
+        /// Waiting for CPUs, and spinning while another of its vCPUs does.
+        pub cpu: f64,
+        /// A limit on its CPU time that is not Trimtab's.
+        pub quota: f64,
+        /// Waiting for a device that others use, or for a limit on its disk.
+        pub disk: f64,
+        /// Reading back what a shortage of memory has displaced.
+        pub memory: f64,
+        /// Cores and caches that it shares with other threads.
+        pub cache: f64,
+    }
+}
+
+impl From<Lost> for LostRecord {
+    fn from(Lost { cpu, quota, disk, memory, cache }: Lost) -> Self {
+        Self { cpu, quota, disk, memory, cache }
+    }
+}
+
+impl From<&LostRecord> for Lost {
+    fn from(&LostRecord { cpu, quota, disk, memory, cache }: &LostRecord) -> Self {
+        Self { cpu, quota, disk, memory, cache }
+    }
+}

@@ -18,7 +18,7 @@ pub(crate) struct Args {
     /// Install missing system packages without prompting (prompts appear only on a terminal)
     #[arg(long, short)]
     yes: bool,
-    /// neighbour: an I/O guest against two CPU hogs (6 minutes); gang: an MPI guest against a CPU hog (1.5 minutes);
+    /// neighbour: an I/O guest against two CPU hogs (up to 10 minutes); gang: an MPI guest against a CPU hog (2 minutes);
     /// disk: three writers on a slow disk (2 minutes); balance: an overloaded host migrates a guest (3 minutes);
     /// survive: an MPI job outlives an evacuation and a preemption (2 minutes)
     #[arg(long, value_name = "NAME", default_value = "neighbour", value_parser = ["neighbour", "gang", "disk", "balance", "survive"])]

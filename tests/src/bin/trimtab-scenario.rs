@@ -3,6 +3,7 @@
 //! Called by `cargo xtask demo`, `bench` and `hosts`. Needs root. Cleans up after itself, even on Ctrl-C.
 
 use clap::{Parser, Subcommand, ValueEnum};
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use trimtab_tests::scenario::{
@@ -42,6 +43,9 @@ enum Command {
         /// Run only these parts
         #[arg(long, value_enum, value_name = "PART")]
         part: Vec<bench::Part>,
+        /// Rounds of the parts named, not-full, lending, cpu-limit, beside and interval, instead of those that their bounds are for
+        #[arg(long, value_name = "N")]
+        rounds: Option<NonZeroUsize>,
     },
     /// Measure how fast three hosts detect joins and failures, and the overhead of clustering
     Cluster {
@@ -132,10 +136,10 @@ enum Command {
 /// The available demos.
 #[derive(Clone, Copy, Default, ValueEnum)]
 enum Scenario {
-    /// A writer next to two burners, compared with the best static configuration; 8 minutes
+    /// A writer next to two burners, compared with the best static configuration; up to 10 minutes
     #[default]
     Neighbour,
-    /// An MPI guest beside a burner; 1.5 minutes
+    /// An MPI guest beside a burner; 2 minutes
     Gang,
     /// Three writers that saturate one disk; 2 minutes
     Disk,
@@ -197,7 +201,7 @@ fn main() -> ExitCode {
         | Command::Nodes { .. }
         | Command::Calls(_)
         | Command::Released => Ok(true),
-        Command::Bench { json, part } => bench::run(json.as_deref(), part),
+        Command::Bench { json, part, rounds } => bench::run(json.as_deref(), part, *rounds),
     };
     testbed::interrupt::wait_if_interrupted();
     if let Err(error) = &result {

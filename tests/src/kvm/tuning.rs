@@ -37,6 +37,7 @@ struct Case {
 /// A job of two ranks, marked as a gang, beside two busy vCPUs.
 pub(super) fn job(host: &Host) -> Result<()> {
     host.mark(JOB, "<job gang=\"yes\">ranks</job>")?;
+    host.mark(BURNER, "")?;
     JOB.work(&host.machine, &[RANKS])?;
     BURNER.work(&host.machine, &[BURN, BURN])?;
     let by_virsh = [
@@ -48,7 +49,9 @@ pub(super) fn job(host: &Host) -> Result<()> {
 
 /// A writer with twice the weight, as in the README, beside four busy vCPUs. At equal weights it has its fair share untouched.
 pub(super) fn writer(host: &Host) -> Result<()> {
-    host.mark(JOB, "")?;
+    for burner in [JOB, BURNER] {
+        host.mark(burner, "<vcpus independent=\"yes\"/>")?;
+    }
     host.mark(WRITER, "<weight>2048</weight>")?;
     JOB.work(&host.machine, &[BURN, BURN])?;
     BURNER.work(&host.machine, &[BURN, BURN])?;

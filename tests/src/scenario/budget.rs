@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-/// Maximum tuning time per round; more would not improve the result.
-const LONGEST: Duration = Duration::from_secs(60);
+/// Maximum tuning time per round: the longest trial, and the wait before it.
+const LONGEST: Duration = Duration::from_secs(100);
 /// Minimum tuning time per round, enough for a first verdict.
-const LEAST: Duration = Duration::from_secs(25);
+const LEAST: Duration = Duration::from_secs(40);
 
 /// The time limit, and the fixed costs measured so far.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -49,19 +49,19 @@ mod tests {
 
     const S: Duration = Duration::from_secs(1);
     const BUDGET: Budget = Budget {
-        limit: Duration::from_secs(480),
+        limit: Duration::from_secs(600),
         closing: Duration::from_secs(45),
         round: Duration::from_secs(25),
     };
 
     #[test]
     fn patience_shrinks_with_the_time_left_and_then_the_rounds_do() {
-        assert_eq!(BUDGET.rounds(210 * S, 2), (2, 60 * S));
-        assert_eq!(BUDGET.rounds(305 * S, 2), (2, 40 * S));
-        assert_eq!(BUDGET.rounds(345 * S, 2), (1, 60 * S));
-        assert_eq!(BUDGET.rounds(400 * S, 2), (0, Duration::ZERO));
+        assert_eq!(BUDGET.rounds(210 * S, 2), (2, 100 * S));
+        assert_eq!(BUDGET.rounds(405 * S, 2), (2, 50 * S));
+        assert_eq!(BUDGET.rounds(430 * S, 2), (1, 100 * S));
+        assert_eq!(BUDGET.rounds(500 * S, 2), (0, Duration::ZERO));
         assert_eq!(BUDGET.rounds(210 * S, 0).0, 0);
-        for elapsed in (0..480).step_by(7) {
+        for elapsed in (0..600).step_by(7) {
             let (rounds, each) = BUDGET.rounds(elapsed * S, 3);
             let end = elapsed * S + (each + BUDGET.round) * rounds as u32 + BUDGET.closing;
             assert!(rounds == 0 || end <= BUDGET.limit, "{elapsed}: {rounds} of {each:?}");
@@ -72,8 +72,8 @@ mod tests {
     fn rounds_that_begin_in_time_all_fit() {
         let (rounds, each) = BUDGET.rounds(BUDGET.begin(2), 2);
         assert!(rounds == 2 && each >= LEAST, "{each:?}");
-        assert_eq!(first(180 * S, 55 * S, 20 * S), 60 * S);
-        assert_eq!(first(180 * S, 120 * S, 20 * S), 40 * S);
+        assert_eq!(first(180 * S, 55 * S, 20 * S), 100 * S);
+        assert_eq!(first(180 * S, 110 * S, 20 * S), 50 * S);
         assert_eq!(first(180 * S, 200 * S, 20 * S), LEAST, "late, but not for nothing");
     }
 }

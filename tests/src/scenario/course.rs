@@ -56,6 +56,13 @@ impl<const N: usize> Course<N> {
         Ok(std::array::from_fn(|i| (after[i] - before[i]) / (end - begin)))
     }
 
+    /// The work per second of guest `i` from the last look before `time`, in seconds since the epoch, to the last look of all.
+    pub fn speed_since(&self, i: usize, time: f64) -> Option<f64> {
+        let (from, before) = self.seen.iter().rfind(|(at, _)| self.begun + at <= time)?;
+        let (to, after) = self.seen.last().filter(|(to, _)| to > from)?;
+        Some((after[i] - before[i]) / (to - from))
+    }
+
     /// The speed of guest `i` over time.
     pub fn line(&self, i: usize) -> Vec<(f64, f64)> {
         let speed = |two: &[(f64, [f64; N])]| {
@@ -80,8 +87,7 @@ pub fn marks<'a>(
     };
     let since = |time: &str| times::rfc3339(time).map(|at| at - begun);
     let decision = |d: &Decision| {
-        let helped = matches!(d.verdict.as_str(), "kept" | "accepted");
-        let tone = if helped { Tone::Good } else { Tone::Bad };
+        let tone = if d.is_in_force() { Tone::Good } else { Tone::Bad };
         let to = d.closed.as_deref().and_then(since);
         Some(Mark { from: since(&d.time)?, to, text: format!("#{} {}", d.id, d.verdict), tone })
     };

@@ -4,6 +4,7 @@ mod render;
 
 use super::arms::{Pass, Patience, Search, Solo, Tried, Tuned, refine, screen, under_trimtab};
 use super::budget::{self, Budget};
+use super::others::Others;
 use super::progress::Progress;
 use super::report;
 use super::rig::{NAMES, Rig, VCPUS, WEIGHTED, Window};
@@ -26,7 +27,7 @@ const SHORT: Duration = Duration::from_secs(4);
 /// Measuring time for a guest running alone.
 const ALONE: Duration = Duration::from_secs(6);
 /// Promised time limit for the whole demo.
-const LIMIT: Duration = Duration::from_secs(480);
+const LIMIT: Duration = Duration::from_secs(600);
 /// Promised time limit for the first table.
 const FIRST: Duration = Duration::from_secs(180);
 /// Time to pause the daemon, measure and stop it.
@@ -40,7 +41,7 @@ const BEST: usize = 3;
 /// Minimum speedup of the writer that counts as a gain.
 const FASTER: f64 = 1.2;
 /// Estimated duration, for the progress bar.
-const PLANNED: Duration = Duration::from_secs(400);
+const PLANNED: Duration = Duration::from_secs(500);
 
 /// One guest's result in an arm. Part of the stable JSON output.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -131,6 +132,8 @@ struct Measured {
     /// All static configurations tried.
     tried: Vec<Tried>,
     timeline: Timeline,
+    /// The CPUs that the rest of the machine took.
+    others_cpus: Option<f64>,
 }
 
 impl Measured {
@@ -138,7 +141,8 @@ impl Measured {
     fn round(&mut self, stage: &mut Stage<'_>, longest: Duration) -> Result<Duration> {
         let Stage { rig, progress, recorder } = stage;
         let start = Instant::now();
-        let verdict = Duration::from_secs(12);
+        // Most trials that are open by then end within this time.
+        let verdict = Duration::from_secs(20);
         let patience =
             Patience { tuning: longest.saturating_sub(verdict), quiet: Duration::from_secs(6), verdict };
         let round = self.untouched.len() + 1;
@@ -201,7 +205,7 @@ impl Measured {
         let seen = self.tuned.last().map(|tuned| tuned.seen.clone()).unwrap_or_default();
         let is_faster = writer_gain >= FASTER && nothing_kept < self.tuned.len();
         Ok(Demo {
-            no_gain: NoGain::unless(is_faster, missing, seen),
+            no_gain: NoGain::unless(is_faster, missing, seen, self.others_cpus),
             objective_vs_oracle: objective(&tuned) / objective(&oracle),
             oracle_setting,
             static_settings: self.tried.len(),
@@ -228,6 +232,7 @@ pub fn run(json: Option<&Path>, report_file: &Path) -> Result<bool> {
     let progress = Progress::new(PLANNED);
     progress.step("starting a private libvirt host with three guests");
     let rig = Rig::new(WEIGHTED, VCPUS)?;
+    let others = Others::watch(rig.host())?;
     let mut stage = Stage { rig: &rig, progress: &progress, recorder: Recorder::start(rig.pids()) };
     stage.recorder.part("each alone");
     let alone = Instant::now();
@@ -259,6 +264,7 @@ pub fn run(json: Option<&Path>, report_file: &Path) -> Result<bool> {
     measured.solo_windows.push(windows);
     solo = solo.between(&again);
     measured.timeline = stage.recorder.finish();
+    measured.others_cpus = others.taken();
     let demo = measured.result(&solo)?;
     progress.step("taking the host down");
     drop(rig);

@@ -88,7 +88,7 @@ impl Window {
 }
 
 impl Rig {
-    /// Starts the host and the guests, idle, with these weights in their metadata.
+    /// Starts the host and the guests, idle, with these weights in their metadata. Their vCPUs are marked as independent.
     pub fn new(weights: [u32; 3], vcpus: [u32; 3]) -> Result<Self> {
         let [first, second] = cpus()?;
         let site = two_cpus()?;
@@ -96,7 +96,7 @@ impl Rig {
         let fast = disk_mb_per_s.is_some_and(|speed| speed >= FAST_DISK_MB_PER_S);
         let specs: Vec<GuestSpec> = (0..3)
             .map(|i| {
-                let spec = GuestSpec::new(NAMES[i]).vcpus(vcpus[i]).weight(weights[i]);
+                let spec = GuestSpec::new(NAMES[i]).vcpus(vcpus[i]).weight(weights[i]).independent();
                 match i {
                     0 if fast => spec.disk_mib(DISK_MIB),
                     0 => spec.disk_in_memory(DISK_MIB),
@@ -142,7 +142,8 @@ impl Rig {
         let commands: Vec<String> = (0..3)
             .map(|i| {
                 format!(
-                    "metadata {} --uri urn:trimtab:guest:1 --key trimtab --live --set '<guest><weight>{}</weight></guest>'",
+                    "metadata {} --uri urn:trimtab:guest:1 --key trimtab --live \
+                     --set '<guest><weight>{}</weight><vcpus independent=\"yes\"/></guest>'",
                     NAMES[i], weights[i]
                 )
             })
@@ -251,7 +252,7 @@ pub fn two_cpus() -> Result<Site> {
 }
 
 /// The first two CPUs that this process may use.
-fn cpus() -> Result<[u32; CPUS]> {
+pub(super) fn cpus() -> Result<[u32; CPUS]> {
     let allowed = allowed_cpus()?;
     let cpus: Vec<u32> = allowed.iter().take(CPUS).collect();
     cpus.try_into().map_err(|_| ScenarioError::Cpus { needed: CPUS, have: allowed.len() })

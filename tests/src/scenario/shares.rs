@@ -1,23 +1,24 @@
 //! The `disk` demo: three writers saturate one disk, first untouched and then under Trimtab.
 
+use super::others::Others;
 use super::progress::Progress;
 use super::shown::{Compared, NoGain, Shown, Story};
 use super::writers::{NAMES, WEIGHTS, Writers, off};
 use super::{Result, rig};
-use crate::trimtab::{Start, Trimtab};
+use crate::trimtab::{Decision, Start, Trimtab};
 use std::path::Path;
 use std::time::{Duration, Instant};
 use trimtab_stats::chart::{Axis, Line, Panel};
 
 /// Length of one measurement.
 const WINDOW: Duration = Duration::from_secs(10);
-/// Longest wait for an accepted decision.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Longest wait for a decision that stays. It allows for the longest trial.
+const PATIENCE: Duration = Duration::from_secs(120);
 /// To count as a gain, the deviation from the weights must fall to `OFF` of the baseline, while throughput stays above `USED` of it.
 const OFF: f64 = 0.5;
 const USED: f64 = 0.8;
 /// Estimated duration, for the progress bar.
-const PLANNED: Duration = Duration::from_secs(100);
+const PLANNED: Duration = Duration::from_secs(120);
 
 /// Runs the demo, prints its table, and writes the report and optionally JSON. Returns whether there was a gain.
 pub fn run(json: Option<&Path>, report_file: &Path) -> Result<bool> {
@@ -25,14 +26,15 @@ pub fn run(json: Option<&Path>, report_file: &Path) -> Result<bool> {
     progress.step("starting a private libvirt host with three writers on one slow disk");
     let site = rig::two_cpus()?;
     let mut writers = Writers::start(site.host(0))?;
+    let others = Others::watch(site.host(0))?;
     let mut parts = vec![(writers.course.now(), "untouched")];
     progress.step("untouched");
     let untouched = writers.measure(WINDOW)?;
     parts.push((writers.course.now(), "Trimtab"));
-    progress.step("Trimtab looks, limits and accepts");
+    progress.step("Trimtab looks, limits and keeps");
     let trimtab = Trimtab::start(site.host(0), &Start::mode("enforce"))?;
     let start = Instant::now();
-    while start.elapsed() < PATIENCE && !trimtab.decisions()?.iter().any(|d| d.verdict == "accepted") {
+    while start.elapsed() < PATIENCE && !trimtab.decisions()?.iter().any(Decision::is_in_force) {
         writers.measure(Duration::from_secs(1))?;
     }
     let seen = NAMES.iter().map(|name| trimtab.held_back(name)).collect::<Result<_, _>>()?;
@@ -66,7 +68,8 @@ pub fn run(json: Option<&Path>, report_file: &Path) -> Result<bool> {
         100.0 * off_after,
         100.0 * USED
     );
-    let no_gain = NoGain::unless(off_after <= OFF * off_before && left >= USED, missing, seen);
+    let no_gain =
+        NoGain::unless(off_after <= OFF * off_before && left >= USED, missing, seen, others.taken());
     let line =
         |i: usize| Line { name: format!("{} ({})", NAMES[i], WEIGHTS[i]), points: writers.course.line(i) };
     let story = Story {

@@ -1,6 +1,7 @@
-//! Output of the short demos: a before/after table, the same as JSON, and an HTML page with a timeline.
+//! Output of the short demos: a table, the same as JSON, and an HTML page with a timeline.
 
 use super::course::{Course, marks};
+use super::others::BUSY_CPUS;
 use super::progress::Progress;
 use super::{Result, ScenarioError, report};
 use crate::trimtab::{Decision, HeldBack};
@@ -9,6 +10,9 @@ use std::fmt::{self, Write};
 use std::path::Path;
 use trimtab_stats::chart::{Axis, Chart, Panel, Plot};
 use trimtab_stats::page::{Block, Page};
+
+/// How a demo without a gain begins to say that it had competition.
+pub const BUSY: &str = "This machine is busy";
 
 /// One guest, untouched and under Trimtab.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -43,18 +47,27 @@ pub struct NoGain {
     pub missing: String,
     /// The daemon's diagnosis of each guest, including why it did nothing.
     pub seen: Vec<HeldBack>,
+    /// The CPUs that the rest of the machine took from the demo's two, on average.
+    pub others_cpus: Option<f64>,
 }
 
 impl NoGain {
     /// Returns `None` if `is` says that the gain was reached, otherwise the explanation.
-    pub fn unless(is: bool, missing: String, seen: Vec<HeldBack>) -> Option<Self> {
-        (!is).then_some(Self { missing, seen })
+    pub fn unless(is: bool, missing: String, seen: Vec<HeldBack>, others_cpus: Option<f64>) -> Option<Self> {
+        (!is).then_some(Self { missing, seen, others_cpus })
     }
 }
 
 impl fmt::Display for NoGain {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "No gain: {}.\nWhat Trimtab saw before it was measured:", self.missing)?;
+        writeln!(f, "No gain: {}.", self.missing)?;
+        if let Some(cpus) = self.others_cpus.filter(|cpus| *cpus > BUSY_CPUS) {
+            writeln!(
+                f,
+                "{BUSY}: other programs took {cpus:.1} of the demo's 2 CPUs. Run it again when they are idle."
+            )?;
+        }
+        write!(f, "What Trimtab saw before it was measured:")?;
         for HeldBack { name, speed, bottleneck, why_nothing } in &self.seen {
             let speed = speed
                 .map_or_else(String::new, |speed| format!(", {:.0} % of its speed alone", 100.0 * speed));

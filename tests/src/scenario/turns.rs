@@ -1,5 +1,6 @@
 //! The demonstration `gang`: an MPI guest beside a busy neighbour, untouched and under Trimtab.
 
+use super::others::Others;
 use super::pair::{NAMES, Pair};
 use super::progress::Progress;
 use super::shown::{Compared, NoGain, Shown, Story};
@@ -13,13 +14,13 @@ use trimtab_stats::chart::{Axis, Line, Panel};
 const WINDOW: Duration = Duration::from_secs(10);
 /// Measuring time for the MPI guest running alone.
 const ALONE: Duration = Duration::from_secs(5);
-/// Longest wait for a kept decision.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Longest wait for a kept decision. It allows for the longest trial.
+const PATIENCE: Duration = Duration::from_secs(120);
 /// To count as a gain, the job must speed up by `FASTER`, and its neighbour must keep `KEEPS` of its CPU time.
 const FASTER: f64 = 1.3;
 const KEEPS: f64 = 0.8;
 /// Estimated duration, for the progress bar.
-const PLANNED: Duration = Duration::from_secs(80);
+const PLANNED: Duration = Duration::from_secs(100);
 
 /// Runs the demo, prints its table, and writes the report and optionally JSON. Returns whether there was a gain.
 pub fn run(json: Option<&Path>, report_file: &Path) -> Result<bool> {
@@ -27,6 +28,7 @@ pub fn run(json: Option<&Path>, report_file: &Path) -> Result<bool> {
     progress.step("starting a private libvirt host with an MPI guest and a busy neighbour");
     let site = rig::two_cpus()?;
     let mut pair = Pair::start(site.host(0), "cpu:2", 2)?;
+    let others = Others::watch(site.host(0))?;
     let mut parts = vec![(pair.course.now(), "untouched")];
     progress.step("untouched");
     let before = pair.measure(WINDOW)?;
@@ -68,20 +70,20 @@ pub fn run(json: Option<&Path>, report_file: &Path) -> Result<bool> {
         course: &pair.course,
         parts: &parts,
     };
-    let no_gain = verdict(gain(0), gain(1), tuned.seen);
+    let no_gain = verdict(gain(0), gain(1), tuned.seen, others.taken());
     let shown = Shown { guests: guests.to_vec(), decisions: tuned.decisions, no_gain };
     shown.tell(&progress, story, json, report_file)
 }
 
 /// Explains why there was no gain, if there was none. `job` and `neighbour` are speeds under Trimtab, relative to untouched.
-fn verdict(job: f64, neighbour: f64, seen: Vec<HeldBack>) -> Option<NoGain> {
+fn verdict(job: f64, neighbour: f64, seen: Vec<HeldBack>, others_cpus: Option<f64>) -> Option<NoGain> {
     let missing = format!(
         "{} should be at least {FASTER} times as fast under Trimtab, and {} keep {:.0} % of its CPU time",
         NAMES[0],
         NAMES[1],
         100.0 * KEEPS
     );
-    NoGain::unless(job >= FASTER && neighbour >= KEEPS, missing, seen)
+    NoGain::unless(job >= FASTER && neighbour >= KEEPS, missing, seen, others_cpus)
 }
 
 #[cfg(test)]
@@ -91,13 +93,21 @@ mod tests {
     use crate::scenario::exit_status;
 
     #[test]
+    fn only_a_busy_machine_is_called_busy() {
+        for (others_cpus, is_busy) in [(Some(0.9), true), (Some(0.05), false), (None, false)] {
+            let text = verdict(1.0, 1.0, Vec::new(), others_cpus).unwrap().to_string();
+            assert_eq!(text.contains("This machine is busy: other programs took 0."), is_busy, "{text}");
+        }
+    }
+
+    #[test]
     fn without_a_gain_the_demo_says_why_and_exits_with_1() {
         const WHY: &str = "Trimtab is paused.";
         let (page, course) = (tempfile::NamedTempFile::new().unwrap(), Course::<2>::default());
         for (job, neighbour, status) in [(2.5, 1.0, 0), (1.3, 0.8, 0), (1.2, 1.0, 1), (2.5, 0.7, 1)] {
             let (name, bottleneck) = ("mpi".to_owned(), "cpu".to_owned());
             let seen = vec![HeldBack { name, speed: None, bottleneck, why_nothing: Some(WHY.to_owned()) }];
-            let no_gain = verdict(job, neighbour, seen);
+            let no_gain = verdict(job, neighbour, seen, Some(0.05));
             let shown = Shown { guests: Vec::new(), decisions: Vec::new(), no_gain };
             let story = Story {
                 title: "",

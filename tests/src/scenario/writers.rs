@@ -2,6 +2,7 @@
 
 use super::Result;
 use super::course::Course;
+use super::nbd::{self, SOCKET};
 use crate::{Error, Guest, GuestSpec, Host, Process};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -14,8 +15,6 @@ pub const WEIGHTS: [u32; 3] = [768, 512, 256];
 pub const SLOW: &str = "320M";
 /// A disk rate that the guests cannot reach.
 pub const FAST: &str = "100G";
-/// The NBD server's socket inside the host.
-const SOCKET: &str = "/run/slow-disk.sock";
 /// Sharing counts as fair within `THERE` of the weights, if at least `USED` of the disk's throughput is used.
 const THERE: f64 = 0.15;
 const USED: f64 = 0.9;
@@ -35,14 +34,8 @@ impl<'a> Writers<'a> {
     /// Starts the NBD server and the guests, which write with O_DIRECT.
     pub fn start(host: &'a Host) -> Result<Self> {
         let rate = host.dir().join("run/slow-disk.rate");
-        let mut command = host.command("nbdkit");
-        command.args(["--foreground", "--unix", SOCKET, "--filter=rate", "memory", "size=256M"]);
-        command.arg(format!("rate={SLOW}")).arg(format!("rate-file={}", rate.display()));
-        let server = host.spawn(command, &host.dir().join("log/nbdkit.out"))?;
-        crate::testbed::wait_for("the slow disk", Duration::from_secs(10), || {
-            host.exec(&["test", "-S", SOCKET]).map_err(|error| error.to_string())
-        })?;
-        host.exec(&["chmod", "666", SOCKET])?;
+        let parameters = [format!("rate={SLOW}"), format!("rate-file={}", rate.display())];
+        let server = nbd::serve(host, "rate", &parameters.each_ref().map(String::as_str))?;
         let spec = |i: usize| {
             GuestSpec::new(NAMES[i]).vcpus(1).weight(WEIGHTS[i]).load("io").disk_on(Path::new(SOCKET))
         };
@@ -84,7 +77,7 @@ impl<'a> Writers<'a> {
     /// Measures each guest's throughput in MB/s.
     pub fn measure(&mut self, length: Duration) -> Result<[f64; 3]> {
         let host = self.host;
-        self.course.measure(length, || written(host))
+        self.course.measure(length, || nbd::written(host, NAMES))
     }
 
     /// Seconds until a two-second window matches the weights and nearly reaches `sum` MB/s; `None` on timeout.
@@ -107,13 +100,4 @@ pub fn off(rates: [f64; 3], weights: [u32; 3]) -> f64 {
     let rate: f64 = (0..3).filter(|&i| weights[i] > 0).map(|i| rates[i]).sum();
     let of = |i: usize| (rates[i] / rate / (f64::from(weights[i]) / weight) - 1.0).abs();
     (0..3).filter(|&i| weights[i] > 0).map(of).fold(0.0, f64::max)
-}
-
-/// MB written by each since it started.
-fn written(host: &Host) -> Result<[f64; 3]> {
-    let commands = NAMES.map(|name| format!("domblkstat {name} vda"));
-    let text = host.virsh(&commands.each_ref().map(String::as_str))?;
-    let bytes = text.lines().filter_map(|line| line.split("wr_bytes").nth(1)?.trim().parse::<f64>().ok());
-    let mb: Vec<f64> = bytes.map(|bytes| bytes / 1e6).collect();
-    mb.try_into().map_err(|_| Error::Guest(format!("no wr_bytes in {text}")).into())
 }

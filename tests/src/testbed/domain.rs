@@ -96,12 +96,23 @@ impl GuestSpec {
         load.clone_into(&mut self.load);
         self
     }
-    /// Sets Trimtab metadata with this weight.
+    /// Gives it this weight in Trimtab's metadata.
     #[must_use]
-    pub fn weight(mut self, weight: u32) -> Self {
-        self.metadata = format!(
-            "<trimtab:guest xmlns:trimtab='urn:trimtab:guest:1'><trimtab:weight>{weight}</trimtab:weight></trimtab:guest>"
-        );
+    pub fn weight(self, weight: u32) -> Self {
+        self.setting(&format!("<trimtab:weight>{weight}</trimtab:weight>"))
+    }
+    /// Says in Trimtab's metadata that its vCPUs do not wait for each other. That is true of the load `cpu:N`, and not of `ranks:N`.
+    #[must_use]
+    pub fn independent(self) -> Self {
+        self.setting("<trimtab:vcpus independent='yes'/>")
+    }
+    /// Adds an element to Trimtab's metadata.
+    fn setting(mut self, element: &str) -> Self {
+        const END: &str = "</trimtab:guest>";
+        if !self.metadata.contains(END) {
+            self.metadata += &format!("<trimtab:guest xmlns:trimtab='urn:trimtab:guest:1'>{END}");
+        }
+        self.metadata = self.metadata.replace(END, &format!("{element}{END}"));
         self
     }
     /// Sets the disk size.
@@ -261,13 +272,16 @@ mod tests {
 
     #[test]
     fn xml_escapes_and_carries_the_metadata() {
-        let spec = GuestSpec::new("g1").weight(2048).load("cpu:2");
+        let spec = GuestSpec::new("g1").weight(2048).independent().load("cpu:2");
         let xml = spec.xml(Path::new("/tmp/it's"), "t", Accel::Tcg, &["none"]);
         assert!(xml.contains("/tmp/it&apos;s/guest/vmlinuz"));
         assert!(
             xml.contains(
                 "<metadata><trimtab:guest xmlns:trimtab='urn:trimtab:guest:1'><trimtab:weight>2048<"
             )
+        );
+        assert!(
+            xml.contains("</trimtab:weight><trimtab:vcpus independent='yes'/></trimtab:guest></metadata>")
         );
         assert!(xml.contains("tb.load=cpu:2<"));
     }

@@ -45,6 +45,12 @@ pub fn cpu_s(pid: i32) -> Option<f64> {
     Some(ticks as f64 / USER_HZ)
 }
 
+/// Like [`cpu_s`], but with the children that the process has waited for.
+pub fn cpu_with_children_s(pid: i32) -> Option<f64> {
+    let ticks: Option<u64> = stat(pid)?.get(11..15)?.iter().map(|field| field.parse::<u64>().ok()).sum();
+    Some(ticks? as f64 / USER_HZ)
+}
+
 /// CPU seconds of the live threads, with nanosecond resolution (schedstat).
 pub fn threads_cpu_s(pid: i32) -> Option<f64> {
     let mut total = 0u64;

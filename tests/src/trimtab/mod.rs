@@ -4,7 +4,7 @@
 
 mod records;
 
-pub use records::{Change, Decision, HeldBack, Move, Status};
+pub use records::{Change, Decision, Gain, HeldBack, Move, Status};
 
 use crate::testbed::util::{mkdir, run, wait_for, write};
 use crate::{Error, Host, Process, Result};
@@ -266,6 +266,15 @@ impl Trimtab {
     /// The daemon's diagnosis of one guest.
     pub fn held_back(&self, guest: &str) -> Result<HeldBack> {
         self.json(&["guest", guest])
+    }
+
+    /// What the daemon says that it has brought a guest.
+    pub fn gain(&self, guest: &str) -> Result<Option<Gain>> {
+        #[derive(Deserialize)]
+        struct Shown {
+            gain: Option<Gain>,
+        }
+        Ok(self.json::<Shown>(&["guest", guest])?.gain)
     }
 
     /// The daemon's status.

@@ -52,6 +52,26 @@ pub struct Decision {
     pub closed: Option<String>,
 }
 
+impl Decision {
+    /// Whether it has passed its trial, and has not been reverted since.
+    pub fn is_in_force(&self) -> bool {
+        matches!(self.verdict.as_str(), "kept" | "accepted")
+    }
+}
+
+/// A guest's gain, from `trimtabctl --json guest NAME`.
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+pub struct Gain {
+    /// Its work under Trimtab relative to untouched; 0.1 is 10 % more.
+    pub mean: f64,
+    /// The lower end of the 95 % interval.
+    pub low: f64,
+    /// The upper end.
+    pub high: f64,
+    /// When the time that it covers began, RFC 3339.
+    pub since: String,
+}
+
 /// The fields of `trimtabctl --json status` that tests need.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 pub struct Status {

@@ -27,7 +27,8 @@ const CONFIG: &str = "[policy.identify]\nwindow_ms = 2000\n\
 /// Starts the `BUSY` guests idle, pinned to one CPU so that raising the writer's shares has a predictable effect.
 fn busy(host: &Host) -> Vec<Guest> {
     let [writer, burners @ ..] = BUSY.map(GuestSpec::new);
-    let guests: Vec<_> = [writer.vcpus(1).weight(4096)].into_iter().chain(burners).collect();
+    let guests: Vec<_> =
+        [writer.vcpus(1).weight(4096)].into_iter().chain(burners.map(GuestSpec::independent)).collect();
     let guests: Vec<_> = guests.iter().map(|spec| host.guest(spec).unwrap()).collect();
     let pins = guests.iter().flat_map(|guest| {
         let name = guest.name();

@@ -102,7 +102,7 @@ impl<'a> Session<'a> {
         let (name, weight) = (guest.name, guest.weight);
         let set = format!(
             "metadata {name} --live --uri urn:trimtab:guest:1 --key t \
-             --set '<guest><weight>{weight}</weight><exclude>{family}</exclude></guest>'"
+             --set '<guest><weight>{weight}</weight><vcpus independent=\"yes\"/><exclude>{family}</exclude></guest>'"
         );
         self.run(&["virsh", "-q", "-c", "qemu:///session", &set]);
     }
@@ -114,7 +114,7 @@ impl<'a> Session<'a> {
         self.run(&["truncate", "-s", "16M", &disk]);
         let xml = format!(
             "<domain type='qemu'><name>{name}</name><metadata><t:guest xmlns:t='urn:trimtab:guest:1'><t:weight>{weight}</t:weight>\
-             <t:exclude>priority</t:exclude></t:guest></metadata>\
+             <t:vcpus independent='yes'/><t:exclude>priority</t:exclude></t:guest></metadata>\
              <memory unit='MiB'>96</memory><vcpu>{vcpus}</vcpu><iothreads>1</iothreads>\
              <os><type arch='x86_64' machine='pc'>hvm</type><kernel>{work}/guest/vmlinuz</kernel><initrd>{work}/guest/initrd</initrd>\
              <cmdline>console=ttyS0 quiet loglevel=4 panic=1 mitigations=off no_timer_check tb.load={load}</cmdline></os><features><acpi/></features>\

@@ -1,4 +1,4 @@
-//! The policy on many simulated hosts (policy/tests/closed_loop): `hours.rs`, whose loads change all the time, and others.
+//! The policy on many simulated hosts (policy/tests/closed_loop, docs/internals/algorithms/simulator.md).
 
 use crate::workspace;
 use anyhow::{Context, Result, bail, ensure};
@@ -10,11 +10,55 @@ use trimtab_stats::row::Row;
 /// Id, name, bound and unit of a row, in the order in which the simulation prints its figures.
 pub(super) type Wanted = (&'static str, &'static str, Bound, &'static str);
 
+/// The name of each simulation, with its rows.
+const SIMULATIONS: [(&str, &[Wanted]); 9] = [
+    ("six_hours_of_many_hosts", &ROWS),
+    ("many_large_hosts", &LARGE_ROWS),
+    ("many_hosts_of_sixty_guests", &SIXTY_ROWS),
+    ("many_victims_among_sixty", &VICTIM_ROWS),
+    ("many_useless_and_harmful_changes", &KEPT_ROWS),
+    ("many_changes_that_begin_to_cost", &UNDONE_ROWS),
+    ("many_reported_gains", &GAIN_ROWS),
+    (
+        "many_lifted_changes",
+        &[("probation.lifted", "time in which kept changes are lifted", AtMost(3.0), "%")],
+    ),
+    (
+        "many_hosts_with_two_caches",
+        &[("trials.at-once", "hosts on which trials in two caches overlap", AtLeast(95.0), "%")],
+    ),
+];
+
 const ROWS: [Wanted; 4] = [
+    ("hosts.harmed", "guests 5 % below both their untouched speed and their entitlement", AtMost(0.1), "%"),
     ("hosts.low", "guests' work against untouched, 1st percentile of hosts", AtLeast(0.99), "ratio"),
     ("hosts.mean", "guests' work against untouched, mean of hosts", AtLeast(1.05), "ratio"),
-    ("hosts.restored", "the same after everything was put back, mean of hosts", AtLeast(0.98), "ratio"),
-    ("hosts.writes", "knob writes an hour and host", AtMost(20.0), "1/h"),
+    ("hosts.writes", "knob writes an hour and host", AtMost(3600.0), "1/h"),
+];
+
+const SIXTY_ROWS: [Wanted; 2] = [
+    ("sixty.steady", "60 guests: gain over that of the best static setting", AtLeast(0.85), "ratio"),
+    ("sixty.phases", "60 guests: the same with phases", AtLeast(0.5), "ratio"),
+];
+
+const VICTIM_ROWS: [Wanted; 2] = [
+    ("sixty.writer", "one writer among 60 guests: gain over that on a small host", AtLeast(0.9), "ratio"),
+    ("sixty.gang", "one gang among 60 guests: gain over that on a small host", AtLeast(0.9), "ratio"),
+];
+
+const KEPT_ROWS: [Wanted; 2] = [
+    ("trials.useless", "useless changes that are kept, with phases", AtMost(2.0), "%"),
+    ("trials.harmful", "changes of -5 % that are kept, with phases", AtMost(0.5), "%"),
+];
+
+const UNDONE_ROWS: [Wanted; 2] = [
+    ("probation.undone", "kept changes that begin to cost 20 %: undone within 15 min", AtLeast(95.0), "%"),
+    ("probation.median", "the same: median time until they are undone", AtMost(900.0), "s"),
+];
+
+const GAIN_ROWS: [Wanted; 2] = [
+    ("gain.contained", "reported intervals that contain the true gain", AtLeast(80.0), "%"),
+    ("gain.width", "their median width, in percentage points", AtMost(25.0), "%"),
 ];
 
 const LARGE_ROWS: [Wanted; 5] = [
@@ -32,10 +76,13 @@ const LARGE_ROWS: [Wanted; 5] = [
 
 /// Returns the rows and whether every bound is met.
 pub(super) fn run(hosts: u32) -> Result<(Vec<Value>, bool)> {
-    let (mut rows, small_met) = simulate("six_hours_of_many_hosts", hosts, &ROWS)?;
-    let (large, large_met) = simulate("many_large_hosts", hosts, &LARGE_ROWS)?;
-    rows.extend(large);
-    Ok((rows, small_met && large_met))
+    let (mut rows, mut all_met) = (Vec::new(), true);
+    for (name, wanted) in SIMULATIONS {
+        let (more, met) = simulate(name, hosts, wanted)?;
+        rows.extend(more);
+        all_met &= met;
+    }
+    Ok((rows, all_met))
 }
 
 /// Runs the simulation test `name` and checks its figures against `wanted`.

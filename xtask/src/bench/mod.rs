@@ -37,8 +37,8 @@ pub(crate) struct Args {
     no_install: bool,
     /// Only this part of a group. cluster: plan, places, many, week, waves, live, moves, disks, balance, health
     /// or health-cost; lab: small, agents, lines, store, verdicts, equal, tune, agent or first;
-    /// node: gang, disk, memory, named, job, rules or simulated; vcluster: spread, guests,
-    /// crowd, thousand, slurm or survive;
+    /// node: gang, disk, memory, not-full, lending, cpu-limit, beside, interval, named, job, rules, busy-neighbour,
+    /// busy-gang, busy-disk or simulated; vcluster: spread, guests, crowd, thousand, slurm or survive;
     /// hpcc: avx512, avx2 or baseline, the newest instructions that both programs may use
     #[arg(long, value_name = "NAME")]
     part: Option<String>,

@@ -8,7 +8,22 @@ use serde_json::Value;
 use trimtab_stats::row::Bound::AtLeast;
 
 /// Parts of the scenario program.
-const LIVE: [&str; 6] = ["gang", "disk", "memory", "named", "job", "rules"];
+const LIVE: [&str; 14] = [
+    "gang",
+    "disk",
+    "memory",
+    "not-full",
+    "lending",
+    "cpu-limit",
+    "beside",
+    "interval",
+    "named",
+    "job",
+    "rules",
+    "busy-neighbour",
+    "busy-gang",
+    "busy-disk",
+];
 const SIMULATED: &str = "simulated";
 
 /// The simulation's figures and their bounds.

@@ -1,27 +1,29 @@
-//! Measures how writers of different weights share a saturated disk.
+//! Measures how writers of different weights share a saturated disk, and that they lose nothing on one that is not.
 
+use super::alternate::{self, Periods};
 use super::{Bench, Bound, Sheet};
 use crate::scenario::Result;
 use crate::scenario::writers::{FAST, SLOW, WEIGHTS, Writers, off};
-use crate::trimtab::{Start, Trimtab};
+use crate::trimtab::{Decision, Start, Trimtab};
 use rustix::process::Signal;
 use std::time::{Duration, Instant};
 
 /// Length of one measurement.
 const WINDOW: Duration = Duration::from_secs(15);
-/// Timeout for an accepted decision, and for rebalancing after a load change.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Timeout for a decision that stays, and for rebalancing after a load change.
+const PATIENCE: Duration = Duration::from_secs(120);
 /// Time for the limits to follow a change in the disk's speed, even a sevenfold one.
 const SETTLE: Duration = Duration::from_secs(20);
 /// How long the disk hangs.
 const HANGS: Duration = Duration::from_secs(10);
 
-/// Names of the workloads, indexed as in `set`.
-const CASES: [&str; 3] =
-    ["3 writers on a 40 MB/s disk", "the same through page caches", "the same, CPUs the limit"];
+/// Names of the workloads: with O_DIRECT, and through page caches.
+const CASES: [&str; 2] = ["3 writers on a 40 MB/s disk", "the same through page caches"];
 const LEAVES: &str = "one of them goes idle: until the others have its part";
 const RETURNS: &str = "it comes back: until all have their parts";
 const HUNG: &str = "the disk hangs for 10 s: until all have their parts";
+const FASTER: &str = "the disk becomes faster than the CPUs: their sum, tuned / untouched";
+const CPU_LIMIT: &str = "3 writers that the CPUs limit: their sum, enforce / observe";
 
 fn deviation(case: &str) -> String {
     format!("{case}: largest deviation of their parts from their weights")
@@ -36,21 +38,19 @@ fn sum(case: &str) -> String {
 }
 
 pub(super) fn sheet() -> Sheet {
-    let bounds = [(8.0, 0.95), (8.0, 0.95), (10.0, 0.9)];
-    let with = |sheet: Sheet, (case, (most, least)): (&str, (f64, f64))| {
+    let with = |sheet: Sheet, case: &str| {
         let sheet = sheet.with(untouched(case), Bound::Reported, "%");
-        sheet.with(deviation(case), Bound::AtMost(most), "%").with(sum(case), Bound::AtLeast(least), "1")
+        sheet.with(deviation(case), Bound::AtMost(8.0), "%").with(sum(case), Bound::AtLeast(0.95), "1")
     };
-    let sheet = CASES.into_iter().zip(bounds).fold(Sheet::default(), with);
+    let sheet = CASES.into_iter().fold(Sheet::default(), with);
     let sheet = sheet.with(LEAVES, Bound::AtMost(5.0), "s").with(RETURNS, Bound::AtMost(5.0), "s");
-    let [direct, cached, cpus] = CASES;
+    let [direct, cached] = CASES;
     sheet
         .with(HUNG, Bound::Reported, "s")
+        .with(FASTER, Bound::AtLeast(0.9), "1")
         .figure("disk.shares", &deviation(direct))
         .figure("disk.sum", &sum(direct))
         .figure("disk.cached", &deviation(cached))
-        .figure("disk.cpu-shares", &deviation(cpus))
-        .figure("disk.cpu-sum", &sum(cpus))
 }
 
 pub(super) fn measure(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
@@ -64,17 +64,15 @@ pub(super) fn measure(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
         before.push(writers.measure(WINDOW)?);
     }
     set(&writers, 0)?;
+    let fast_untouched = sum_on_fast_disk(&mut writers, Duration::from_secs(2))?;
+    set(&writers, 0)?;
     bench.progress.step("3 writers on one disk: under Trimtab");
     let state_dir = Some(host.dir().join("trimtab-disk"));
     let trimtab = Trimtab::start(host, &Start { state_dir, ..Start::mode("enforce") })?;
     let start = Instant::now();
-    while start.elapsed() < PATIENCE && !trimtab.decisions()?.iter().any(|d| d.verdict == "accepted") {
+    while start.elapsed() < PATIENCE && !trimtab.decisions()?.iter().any(Decision::is_in_force) {
         std::thread::sleep(Duration::from_secs(1));
     }
-    for d in trimtab.decisions()?.iter().rev() {
-        bench.progress.say(&format!("    #{} {} {} | {} | {}", d.id, d.verdict, d.to, d.why, d.outcome));
-    }
-    trimtab.ctl(&["pause"])?;
     for (n, case) in CASES.into_iter().enumerate() {
         bench.progress.step(format!("{case}: under Trimtab"));
         if n > 0 {
@@ -99,15 +97,39 @@ pub(super) fn measure(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
     std::thread::sleep(HANGS);
     writers.server().signal(Signal::CONT)?;
     sheet.fill(HUNG, writers.until_fair(WEIGHTS, all, PATIENCE)?);
+    bench.progress.step("the disk becomes fast");
+    sheet.fill(FASTER, Some(sum_on_fast_disk(&mut writers, SETTLE)? / fast_untouched));
+    bench.tell(&trimtab.decisions()?);
     trimtab.stop()?;
     writers.end()
 }
 
-/// Sets up the disk speed and the writers' loads for `CASES[case]`.
+/// Sets up the slow disk and the writers' loads for `CASES[case]`.
 fn set(writers: &Writers<'_>, case: usize) -> Result<()> {
-    writers.deliver(if case == 2 { FAST } else { SLOW })?;
+    writers.deliver(SLOW)?;
     if case == 1 {
         return writers.cached();
     }
     Ok(writers.guests.iter().try_for_each(|guest| guest.load("io"))?)
+}
+
+/// Makes the disk faster than the CPUs, and measures the writers' sum in MB/s after `settle`.
+fn sum_on_fast_disk(writers: &mut Writers<'_>, settle: Duration) -> Result<f64> {
+    writers.deliver(FAST)?;
+    std::thread::sleep(settle);
+    Ok(writers.measure(WINDOW)?.iter().sum())
+}
+
+pub(super) fn cpu_limit_sheet() -> Sheet {
+    Sheet::default().with(CPU_LIMIT, Bound::AtLeast(0.9), "1").figure("disk.cpu-sum", CPU_LIMIT)
+}
+
+/// The writers on a disk that is faster than their CPUs.
+pub(super) fn cpu_limit(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
+    let mut writers = Writers::start(bench.rig.host())?;
+    writers.deliver(FAST)?;
+    let [sum] =
+        alternate::run(bench, "", Periods::USUAL, |length| Ok([writers.measure(length)?.iter().sum()]))?;
+    sheet.fill(CPU_LIMIT, sum);
+    writers.end()
 }

@@ -1,5 +1,6 @@
 //! Measures what MPI guests gain from co-scheduling, and what it costs their neighbours.
 
+use super::alternate::{self, Periods};
 use super::{Bench, Bound, Sheet};
 use crate::scenario::Result;
 use crate::scenario::pair::Pair;
@@ -9,13 +10,14 @@ use trimtab_stats::sample::median;
 /// Length of one measurement.
 const WINDOW: Duration = Duration::from_secs(8);
 /// Timeout for a kept decision; `SPARED` is the wait where no decision is expected.
-const PATIENCE: Duration = Duration::from_secs(45);
-const SPARED: Duration = Duration::from_secs(25);
+const PATIENCE: Duration = Duration::from_secs(120);
+const SPARED: Duration = Duration::from_secs(60);
 
 const RANKS: &str = "MPI guest beside a burner: its rounds, tuned / untouched, median of 5";
 const BURNER: &str = "MPI guest beside a burner: the burner's CPU, tuned / untouched, median of 5";
 const TWO: &str = "two MPI guests: rounds of the one that gains less, tuned / untouched, median of 3";
-const WRITER: &str = "MPI guest beside a writer: MB/s, tuned / untouched, median of 3";
+const WRITER: &str = "MPI guest beside a writer: the writer's MB/s, enforce / observe";
+const JOB: &str = "MPI guest beside a writer: its own rounds, enforce / observe";
 const ONE: &str = "MPI guest beside one busy vCPU: its CPU, tuned / untouched, median of 3";
 
 pub(super) fn sheet() -> Sheet {
@@ -25,8 +27,6 @@ pub(super) fn sheet() -> Sheet {
         .with(BURNER, Bound::AtLeast(0.9), "1")
         .figure("gang.neighbour", BURNER)
         .with(TWO, Bound::AtLeast(2.5), "1")
-        .with(WRITER, Bound::AtLeast(0.9), "1")
-        .figure("gang.writer", WRITER)
         .with(ONE, Bound::AtLeast(0.9), "1")
 }
 
@@ -36,11 +36,26 @@ pub(super) fn measure(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
     sheet.fill(BURNER, median(&each(&gains, |[_, other]| other)));
     let gains = rounds(bench, ("ranks:2", 2), 3, PATIENCE)?;
     sheet.fill(TWO, median(&each(&gains, |[one, other]| one.min(other))));
-    for (row, load) in [(WRITER, "io"), (ONE, "cpu:1")] {
-        let gains = rounds(bench, (load, 1), 3, SPARED)?;
-        sheet.fill(row, median(&each(&gains, |[_, other]| other)));
-    }
+    let gains = rounds(bench, ("cpu:1", 1), 3, SPARED)?;
+    sheet.fill(ONE, median(&each(&gains, |[_, other]| other)));
     Ok(())
+}
+
+pub(super) fn beside_sheet() -> Sheet {
+    Sheet::default().with(WRITER, Bound::AtLeast(0.9), "1").figure("gang.writer", WRITER).with(
+        JOB,
+        Bound::Reported,
+        "1",
+    )
+}
+
+/// A writer beside an MPI guest.
+pub(super) fn beside(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
+    let mut pair = Pair::start(bench.rig.host(), "io", 1)?;
+    let [job, writer] = alternate::run(bench, "", Periods::USUAL, |length| pair.measure(length))?;
+    sheet.fill(JOB, job);
+    sheet.fill(WRITER, writer);
+    pair.end()
 }
 
 fn each(gains: &[[f64; 2]], of: impl Fn([f64; 2]) -> f64) -> Vec<f64> {
@@ -67,9 +82,7 @@ fn rounds(
             "  beside {load}, round {round}: job {:.0} -> {:.0}, neighbour {:.2} -> {:.2}, first kept after {first}",
             before[0], tuned.speeds[0], before[1], tuned.speeds[1]
         ));
-        for d in tuned.decisions.iter().rev() {
-            bench.progress.say(&format!("    #{} {} {} | {} | {}", d.id, d.verdict, d.to, d.why, d.outcome));
-        }
+        bench.tell(&tuned.decisions);
         gains.push(gain);
         before = after;
     }

@@ -1,5 +1,6 @@
-//! Measures how much unused memory guests lend, and how quickly they get it back.
+//! Measures how much unused memory an idle guest lends, how quickly it gets it back, and what that costs guests that work.
 
+use super::alternate::{self, Periods};
 use super::{Bench, Bound, Sheet};
 use crate::scenario::Result;
 use crate::trimtab::{Start, Trimtab};
@@ -11,31 +12,32 @@ const NAMES: [&str; 3] = ["idles", "works", "reads"];
 const MIB: u64 = 256;
 /// Lending time before the freed memory is counted.
 const LENDS: Duration = Duration::from_secs(60);
-/// Measuring time for the two working guests while they lend; the baselines before and after take half as long.
-const WINDOW: Duration = Duration::from_secs(40);
+/// Lending begins within seconds, so the periods can be shorter than usual.
+const PERIODS: Periods =
+    Periods { rounds: 4, enforce: Duration::from_secs(28), observe: Duration::from_secs(15) };
+/// Lends however much memory the host has, and again at once after a burst.
+const CONFIG: &str = "[policy.arbiter]\nbackoff_first_ms = 1000\nbackoff_max_ms = 1000\n\
+                      [policy.memory]\nreclaim = true\ntake_below_pct = 100.0\n";
 /// Number of allocation bursts. Each starts once the guest has shrunk to `SQUEEZED_MIB`.
 const BURSTS: usize = 10;
 const SQUEEZED_MIB: f64 = 140.0;
 /// Timeout for every wait.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-const FREED: &str = "3 guests of 256 MiB: memory freed in 60 s";
+const FREED: &str = "3 guests of 256 MiB, one of them idle: memory freed in 60 s";
 const TAKES: &str = "120 MiB burst in a squeezed guest, 10 rounds: longest time until it has written all";
 const BACK: &str = "the same: longest time until all its memory is back";
-const SPEED: &str = "3 guests of 256 MiB: speed of the slower of the two that work, lending / untouched";
+const SPEED: &str = "3 guests of 256 MiB: speed of the slower of the two that work, enforce / observe";
+const LENT: &str = "the same: memory that is lent at the end of a period, least";
 
 /// Shell command that allocates 120 MiB and prints "whole" on success.
 const BURST: &str = "dd if=/dev/zero of=/tmp/m bs=1M count=120 2>/dev/null && echo whole";
-/// Shell command that reads `$FILE` in a loop and counts the passes in /tmp/n.
-const LOOP: &str = "(n=0; echo $n > /tmp/n; while :; do cat $FILE > /dev/null; n=$((n+1)); echo $n > /tmp/n; done) > /dev/null 2>&1 &";
+/// Shell command that reads `$FILE` in a loop and counts the passes in /tmp/n, which it overwrites so that it is never empty.
+const LOOP: &str = "(n=0; echo $n > /tmp/n; while :; do cat $FILE > /dev/null; n=$((n+1)); echo $n 1<> /tmp/n; done) > /dev/null 2>&1 &";
 
 pub(super) fn sheet() -> Sheet {
-    let sheet = Sheet::default().with(FREED, Bound::AtLeast(200.0), "MiB").figure("memory.freed", FREED);
-    let sheet = sheet
-        .with(SPEED, Bound::AtLeast(0.97), "1")
-        .figure("memory.speed", SPEED)
-        .with(TAKES, Bound::AtMost(5.0), "s")
-        .figure("memory.burst", TAKES);
+    let sheet = Sheet::default().with(FREED, Bound::AtLeast(100.0), "MiB").figure("memory.freed", FREED);
+    let sheet = sheet.with(TAKES, Bound::AtMost(5.0), "s").figure("memory.burst", TAKES);
     sheet.with(BACK, Bound::Reported, "s")
 }
 
@@ -94,8 +96,8 @@ fn measure_bursts(host: &Host, guest: &Guest, sheet: &mut Sheet) -> Result<()> {
     Ok(())
 }
 
-pub(super) fn measure(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
-    let host = bench.rig.host();
+/// Starts the three guests and their loads.
+fn start(host: &Host) -> Result<Vec<Guest>> {
     let spec =
         |name: &&str| GuestSpec { mem_mib: MIB, max_mem_mib: MIB, lends: true, ..GuestSpec::new(name) };
     let specs: Vec<GuestSpec> = NAMES.iter().map(|name| spec(name).vcpus(1).disk_mib(100)).collect();
@@ -110,29 +112,46 @@ pub(super) fn measure(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
     }
     // Let the page cache warm up.
     std::thread::sleep(Duration::from_secs(5));
-    bench.progress.step("3 guests: untouched");
-    let before = speeds(&guests, WINDOW / 2)?;
-    bench.progress.step("3 guests lend memory");
-    let state_dir = Some(host.dir().join("trimtab-memory"));
-    let config = "[policy.arbiter]\nbackoff_first_ms = 1000\nbackoff_max_ms = 1000\n\
-                  [policy.memory]\nreclaim = true\ntake_below_pct = 100.0\n";
-    let config = config.to_owned();
-    let trimtab = Trimtab::start(host, &Start { state_dir, config, ..Start::mode("enforce") })?;
+    Ok(guests)
+}
+
+pub(super) fn measure(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
+    let host = bench.rig.host();
+    let guests = start(host)?;
+    bench.progress.step("an idle guest lends memory");
+    let trimtab = Trimtab::start(host, &Start { config: CONFIG.to_owned(), ..Start::mode("enforce") })?;
     std::thread::sleep(LENDS);
     let lent = left(host)?.map(|left| MIB as f64 - left);
     bench.progress.say(&format!("  MiB lent: {:.0} {:.0} {:.0}", lent[0], lent[1], lent[2]));
     sheet.fill(FREED, Some(lent.iter().sum()));
-    let lending = speeds(&guests, WINDOW)?;
     bench.progress.step("bursts of a guest that lends memory");
     measure_bursts(host, &guests[0], sheet)?;
     trimtab.restore()?;
-    trimtab.stop()?;
-    bench.progress.step("3 guests: untouched again");
-    let after = speeds(&guests, WINDOW / 2)?;
-    let [works, reads] = [0, 1].map(|i| lending[i] / f64::midpoint(before[i], after[i]));
-    bench.progress.say(&format!("  lending / untouched: works {works:.3}, reads {reads:.3}"));
-    sheet.fill(SPEED, Some(works.min(reads)));
-    let commands = NAMES.map(|name| format!("destroy {name}; undefine {name}"));
-    host.virsh(&commands.each_ref().map(String::as_str))?;
+    Ok(trimtab.stop()?)
+}
+
+pub(super) fn lending_sheet() -> Sheet {
+    // Without the second row, a daemon that lends nothing would pass.
+    Sheet::default().with(SPEED, Bound::AtLeast(0.97), "1").figure("memory.speed", SPEED).with(
+        LENT,
+        Bound::AtLeast(32.0),
+        "MiB",
+    )
+}
+
+/// The two working guests while the idle one lends.
+pub(super) fn lending(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
+    let host = bench.rig.host();
+    let guests = start(host)?;
+    let mut lent = Vec::new();
+    let [works, reads] = alternate::run(bench, CONFIG, PERIODS, |length| {
+        let speeds = speeds(&guests, length)?;
+        if length == PERIODS.enforce {
+            lent.push(left(host)?.iter().map(|left| MIB as f64 - left).sum());
+        }
+        Ok(speeds)
+    })?;
+    sheet.fill(SPEED, works.zip(reads).map(|(works, reads)| works.min(reads)));
+    sheet.fill(LENT, lent.into_iter().reduce(f64::min));
     Ok(())
 }

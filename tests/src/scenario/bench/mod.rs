@@ -3,12 +3,16 @@
 //! Both sides of a ratio are measured back to back in one run. A value that cannot be measured fails its row with a reason, and the other
 //! steps continue.
 
+mod alternate;
+mod busy;
 mod daemon;
 mod disk;
 mod gang;
+mod interval;
 mod memory;
 mod named;
 mod noisy;
+mod not_full;
 mod nothing;
 mod page;
 mod react;
@@ -19,7 +23,9 @@ use super::progress::Progress;
 use super::rig::{EQUAL, Rig, VCPUS};
 use super::{Result, ScenarioError, report};
 use crate::testbed::interrupt;
+use crate::trimtab::Decision;
 pub(crate) use sheet::Sheet;
+use std::num::NonZeroUsize;
 use std::path::Path;
 use std::time::Duration;
 pub(crate) use trimtab_stats::row::Bound;
@@ -50,6 +56,22 @@ pub enum Part {
     Disk,
     /// Guests that lend memory (benchmark `node`)
     Memory,
+    /// Two writers on a disk that is slow but not full, enforce against observe (benchmark `node`)
+    NotFull,
+    /// Working guests while an idle one lends memory, enforce against observe (benchmark `node`)
+    Lending,
+    /// Writers that the CPUs limit, enforce against observe (benchmark `node`)
+    CpuLimit,
+    /// A writer beside an MPI guest, enforce against observe (benchmark `node`)
+    Beside,
+    /// Whether the reported interval contains the gain by the guest's own counter (benchmark `node`)
+    Interval,
+    /// The demo `neighbour` on a busy machine (benchmark `node`)
+    BusyNeighbour,
+    /// The demo `gang` on a busy machine (benchmark `node`)
+    BusyGang,
+    /// The demo `disk` on a busy machine (benchmark `node`)
+    BusyDisk,
     /// Accuracy and speed of bottleneck detection (benchmark `node`)
     Named,
     /// A lone MPI job with all families enabled (benchmark `node`)
@@ -75,9 +97,10 @@ impl Part {
             Self::React => 250,
             Self::Burners | Self::Idle | Self::Lone | Self::Job => 320,
             Self::Daemon => 290,
-            Self::Gang => 600,
-            Self::Disk => 240,
-            Self::Memory => 480,
+            Self::Gang | Self::Interval => 660,
+            Self::Disk | Self::Memory | Self::NotFull | Self::Lending | Self::CpuLimit | Self::Beside => 240,
+            Self::BusyNeighbour => 600,
+            Self::BusyGang | Self::BusyDisk => 200,
             Self::Named => 300,
             Self::Rules => 50,
             Self::Page => 480,
@@ -96,6 +119,14 @@ impl Part {
             Self::Daemon => daemon::steps(),
             Self::Disk => vec![Step { sheet: disk::sheet, measure: disk::measure }],
             Self::Memory => vec![Step { sheet: memory::sheet, measure: memory::measure }],
+            Self::NotFull => vec![Step { sheet: not_full::sheet, measure: not_full::measure }],
+            Self::Lending => vec![Step { sheet: memory::lending_sheet, measure: memory::lending }],
+            Self::CpuLimit => vec![Step { sheet: disk::cpu_limit_sheet, measure: disk::cpu_limit }],
+            Self::Beside => vec![Step { sheet: gang::beside_sheet, measure: gang::beside }],
+            Self::Interval => vec![Step { sheet: interval::sheet, measure: interval::measure }],
+            Self::BusyNeighbour => vec![busy::NEIGHBOUR],
+            Self::BusyGang => vec![busy::GANG],
+            Self::BusyDisk => vec![busy::DISK],
             Self::Named => vec![Step { sheet: named::sheet, measure: named::measure }],
             Self::Job => vec![Step { sheet: nothing::job_sheet, measure: nothing::job }],
             Self::Rules => vec![Step { sheet: daemon::rules_sheet, measure: daemon::rules }],
@@ -126,10 +157,25 @@ const OF_LOOP: [Part; 8] = [
 pub(crate) struct Bench<'a> {
     pub(crate) rig: &'a Rig,
     pub(crate) progress: &'a Progress,
+    rounds: Option<NonZeroUsize>,
+}
+
+impl Bench<'_> {
+    /// The number of rounds that the user has asked for, or else `usual`.
+    fn rounds(&self, usual: usize) -> usize {
+        self.rounds.map_or(usual, NonZeroUsize::get)
+    }
+
+    /// Prints decisions, which come newest first, in the order in which they were made.
+    fn tell(&self, decisions: &[Decision]) {
+        for d in decisions.iter().rev() {
+            self.progress.say(&format!("    #{} {} {} | {} | {}", d.id, d.verdict, d.to, d.why, d.outcome));
+        }
+    }
 }
 
 /// Runs `parts`, by default those of `loop`, and rewrites the JSON file after each. Returns whether all bounds are met.
-pub fn run(json: Option<&Path>, parts: &[Part]) -> Result<bool> {
+pub fn run(json: Option<&Path>, parts: &[Part], rounds: Option<NonZeroUsize>) -> Result<bool> {
     let parts = if parts.is_empty() { &OF_LOOP } else { parts };
     let progress = Progress::new(Duration::from_secs(20) + parts.iter().map(|p| p.planned()).sum());
     let mut rows = Vec::new();
@@ -137,7 +183,7 @@ pub fn run(json: Option<&Path>, parts: &[Part]) -> Result<bool> {
         progress.step(format!("{part:?}: starting a private libvirt host with three guests"));
         let rig = part.rig();
         for step in part.steps() {
-            rows.extend(run_step(&progress, rig.as_ref(), &step));
+            rows.extend(run_step(&progress, rig.as_ref(), &step, rounds));
         }
         drop(rig);
         if let Some(file) = json {
@@ -152,10 +198,15 @@ pub fn run(json: Option<&Path>, parts: &[Part]) -> Result<bool> {
 }
 
 /// Runs one step, unless the rig failed to start, and prints its rows.
-fn run_step(progress: &Progress, rig: Result<&Rig, &ScenarioError>, step: &Step) -> Vec<Row> {
+fn run_step(
+    progress: &Progress,
+    rig: Result<&Rig, &ScenarioError>,
+    step: &Step,
+    rounds: Option<NonZeroUsize>,
+) -> Vec<Row> {
     let mut sheet = (step.sheet)();
     let failed = match rig {
-        Ok(rig) => (step.measure)(&Bench { rig, progress }, &mut sheet).err().map(|e| e.to_string()),
+        Ok(rig) => (step.measure)(&Bench { rig, progress, rounds }, &mut sheet).err().map(|e| e.to_string()),
         Err(error) => Some(error.to_string()),
     };
     if let Some(why) = failed {
@@ -197,7 +248,7 @@ mod tests {
     fn a_step_without_a_host_is_rows_without_a_value() {
         let progress = Progress::new(Duration::ZERO);
         for step in Part::value_variants().iter().flat_map(|part| part.steps()) {
-            let rows = run_step(&progress, Err(&ScenarioError::Failed("no host".to_owned())), &step);
+            let rows = run_step(&progress, Err(&ScenarioError::Failed("no host".to_owned())), &step, None);
             assert!(!rows.is_empty() && rows.iter().all(|row| row.value.is_none() && !row.passes()));
         }
     }

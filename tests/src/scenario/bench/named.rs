@@ -15,9 +15,9 @@ const TIMES: usize = 3;
 const PATIENCE: Duration = Duration::from_secs(20);
 const STAYS: Duration = Duration::from_secs(3);
 /// Pause between bottlenecks; longer than the daemon's averaging window.
-const REST: Duration = Duration::from_secs(8);
+const REST: Duration = Duration::from_secs(6);
 
-const NAMED: &str = "bottleneck named right, 6 causes made 3 times each";
+const NAMED: &str = "bottleneck named right, of 6 causes";
 const TIME: &str = "time until it is, p95";
 
 pub(super) fn sheet() -> Sheet {
@@ -94,7 +94,7 @@ pub(super) fn measure(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
             let swap = "mkswap /dev/vda > /dev/null && swapon /dev/vda && mount -o remount,size=90% /tmp";
             bench.rig.guest(0).shell(swap)?;
         }
-        for _ in 0..TIMES {
+        for _ in 0..bench.rounds(TIMES) {
             std::thread::sleep(REST);
             bench.rig.load(cause.loads)?;
             if !cause.make.is_empty() {
@@ -109,7 +109,7 @@ pub(super) fn measure(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
     }
     bench.progress.step("bottleneck disk");
     let writers = Writers::start(host)?;
-    for _ in 0..TIMES {
+    for _ in 0..bench.rounds(TIMES) {
         writers.guests.iter().try_for_each(|guest| guest.load("idle"))?;
         std::thread::sleep(REST);
         writers.guests.iter().try_for_each(|guest| guest.load("io"))?;

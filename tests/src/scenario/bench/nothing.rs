@@ -22,9 +22,9 @@ const IDLE: &str = "all idle";
 const LONE: &str = "lone writer";
 const JOB: &str = "lone MPI job, all families on";
 
-/// virsh commands that mark and unmark the first burner as a gang.
+/// virsh commands that mark the first burner as a gang, and as a plain burner again.
 pub(super) const GANG: &str = "metadata burner1 --uri urn:trimtab:guest:1 --key trimtab --live --set '<guest><job gang=\"yes\">x</job></guest>'";
-pub(super) const NO_GANG: &str = "metadata burner1 --uri urn:trimtab:guest:1 --live --remove";
+pub(super) const NO_GANG: &str = "metadata burner1 --uri urn:trimtab:guest:1 --key trimtab --live --set '<guest><vcpus independent=\"yes\"/></guest>'";
 /// Enables the features that are off by default.
 const ALL_ON: &str = "[policy.memory]\nreclaim = true\ntake_below_pct = 100.0\n";
 
@@ -122,9 +122,7 @@ fn case(
     bench.progress.step(format!("{name}: untouched again"));
     let after = rate(BESIDE)?;
     bench.progress.say(&format!("  {name}: {before:.2?}, {under:.2?} under Trimtab, {after:.2?}"));
-    for d in decisions.iter().rev() {
-        bench.progress.say(&format!("    #{} {} {} | {} | {}", d.id, d.verdict, d.to, d.why, d.outcome));
-    }
+    bench.tell(&decisions);
     // Averaging both baselines cancels linear drift.
     let beside: Vec<f64> = before.iter().zip(after).map(|(b, a)| f64::midpoint(*b, a)).collect();
     let (under_sum, beside_sum) = (under.iter().sum::<f64>(), beside.iter().sum::<f64>());

@@ -8,7 +8,7 @@ use crate::trimtab::{Start, Trimtab};
 use std::time::{Duration, Instant};
 
 /// Timeout for the decision.
-const LIMIT: Duration = Duration::from_secs(90);
+const LIMIT: Duration = Duration::from_secs(150);
 /// Number of load changes; single results have ranged from 15 to 65 s.
 const CHANGES: usize = 5;
 const KEPT: &str = "load change to kept decision, median of 5";

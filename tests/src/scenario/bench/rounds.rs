@@ -8,12 +8,12 @@ use std::time::Duration;
 use trimtab_stats::sample::median;
 
 const ROUNDS: usize = 3;
-/// Generous, because small gains take several trials of up to a minute each, and real hosts run for weeks.
+/// Generous, because small gains take several trials of up to 90 s each, and real hosts run for weeks.
 const PATIENCE: Patience = Patience {
     tuning: Duration::from_secs(150),
     quiet: Duration::from_secs(45),
     // No trial takes longer.
-    verdict: Duration::from_secs(40),
+    verdict: Duration::from_secs(100),
 };
 /// Length of one measurement.
 pub(super) const WINDOW: Duration = Duration::from_secs(12);
@@ -109,8 +109,6 @@ impl Round {
             before[0], after[0], before[1], before[2], after[1], after[2],
         ));
         bench.progress.say(&format!("    in force: {}", self.tuned.in_force()));
-        for d in self.tuned.decisions.iter().rev() {
-            bench.progress.say(&format!("    #{} {} {} | {} | {}", d.id, d.verdict, d.to, d.why, d.outcome));
-        }
+        bench.tell(&self.tuned.decisions);
     }
 }

@@ -249,7 +249,7 @@ mod tests {
             bottleneck: "io-service".to_owned(),
             why_nothing: Some(why.clone()),
         }];
-        let no_gain = NoGain::unless(false, "it should be faster".to_owned(), seen);
+        let no_gain = NoGain::unless(false, "it should be faster".to_owned(), seen, None);
         let story = story(&Demo { no_gain, ..demo() });
         for part in ["No gain: it should be faster.", "writer: bottleneck io-service, 25 %", &why] {
             assert!(story.contains(part), "{story}");

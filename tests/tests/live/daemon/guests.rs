@@ -3,7 +3,7 @@
 use super::stage::{Ask, Pulse, SOON, Shown, endless_trial, quick};
 use trimtab_tests::promise_eq;
 use trimtab_tests::testbed::{proc, wait_for};
-use trimtab_tests::{Disk, GuestSpec, Place};
+use trimtab_tests::{Disk, Guest, GuestSpec, Place};
 
 #[test]
 fn live_a_hung_qemu_holds_up_nobody() {
@@ -55,8 +55,9 @@ fn live_a_guest_dies_in_a_trial() {
     let mut untouched = stage.knobs();
     let trimtab = stage.daemon(&endless_trial());
     let open = trimtab.open_trial();
-    // Prefer a burner that the trial changes. All three guests count towards its result.
-    let victim = &stage.burners[usize::from(open.to.contains("burner2:") || open.guest == "burner2")];
+    // A guest that the trial changes, and a burner if there is one.
+    let is_changed = |guest: &&Guest| open.changes.iter().any(|it| it.guest == guest.name());
+    let victim = stage.burners.iter().chain([&stage.writer]).find(is_changed).unwrap();
     let survivors: Vec<_> =
         stage.guests().into_iter().filter(|guest| guest.name() != victim.name()).collect();
     let pulse = Pulse::of(survivors.iter().copied().cloned());

@@ -84,10 +84,14 @@ pub(crate) struct ShownOriginal {
 impl Stage {
     /// Boots the guests with these loads.
     pub(crate) fn start(site: Site, [writer, burner1, burner2]: [&str; 3]) -> Self {
+        let burner = |name: &str, load: &str| {
+            let spec = GuestSpec::new(name).load(load);
+            if load.contains("ranks") { spec } else { spec.independent() }
+        };
         let specs = [
             GuestSpec::new("writer").vcpus(1).weight(2048).load(writer),
-            GuestSpec::new("burner1").load(burner1),
-            GuestSpec::new("burner2").load(burner2),
+            burner("burner1", burner1),
+            burner("burner2", burner2),
         ];
         let host = site.host(0).clone();
         let guests = host.guests(&specs.map(|spec| GuestSpec { shares: Some(SHARES), ..spec })).unwrap();

@@ -142,7 +142,8 @@ fn with_package(case: impl FnOnce(&Machine<'_>, &[PathBuf; 4])) {
     // Use libvirt-dbus's default thread count, as on a stock system.
     let site = live!(Site::of(1).systemd().each(|spec| spec.libvirt_dbus_threads = 4));
     let (host, debs) = (site.host(0), packages(&site));
-    let guests = host.guests(&[GuestSpec::new("web").weight(4096), GuestSpec::new("batch")]).unwrap();
+    let guests =
+        host.guests(&[GuestSpec::new("web").weight(4096), GuestSpec::new("batch").independent()]).unwrap();
     let [guest, other] = <[Guest; 2]>::try_from(guests).unwrap();
     let machine = Machine { host, guest, other };
     installs(&machine, &debs[0]);

@@ -303,8 +303,8 @@ fn kill_service_during_boot(site: &mut Site, round: usize) -> Result<()> {
     sleep(Duration::from_millis(400));
     site.services[round % 2].start_again()?;
     let output = wait_for_job(job)?;
-    // Its nodes may have been up already.
-    expect_success(&output).or_else(|_| {
-        expect_error(&output, &["there is no cluster", "no longer knows this cluster", "has ended"])
-    })
+    // Its nodes may have been up already. On a busy machine the kill can also hit the call that starts them, which is not repeated.
+    let why =
+        ["there is no cluster", "no longer knows this cluster", "has ended", "trimtab-vcd does not answer"];
+    expect_success(&output).or_else(|_| expect_error(&output, &why))
 }

@@ -49,7 +49,7 @@ fn children() -> Vec<String> {
     entries.flatten().filter_map(|entry| child(&entry.path(), &own)).collect()
 }
 
-/// `process PID: NAME` when the process at this /proc path is a live child of `parent`. A zombie is reaped on the way.
+/// `process PID: NAME (COMMAND LINE, in DIRECTORY)` when the process at this /proc path is a live child of `parent`. A zombie is reaped on the way.
 fn child(path: &Path, parent: &str) -> Option<String> {
     let stat = fs::read_to_string(path.join("stat")).ok()?;
     let (head, rest) = stat.rsplit_once(") ")?;
@@ -65,7 +65,9 @@ fn child(path: &Path, parent: &str) -> Option<String> {
         unsafe { libc::waitpid(pid, std::ptr::null_mut(), libc::WNOHANG) };
         return None;
     }
-    Some(format!("process {pid}: {name}"))
+    let line = fs::read_to_string(path.join("cmdline")).unwrap_or_default().replace('\0', " ");
+    let dir = fs::read_link(path.join("cwd")).unwrap_or_default();
+    Some(format!("process {pid}: {name} ({}, in {})", line.trim_end(), dir.display()))
 }
 
 /// Lists current resources. Populated cgroups are included only if `all` is set.

@@ -8,7 +8,9 @@ struct Process(std::process::Child);
 impl Process {
     fn start(pid_dir: &Path) -> Self {
         let child = std::process::Command::new("setsid")
-            .args(["sh", "-c", "sleep 60; :", "-name", "guest=g0,debug-threads=on"])
+            // A builtin, for a child of the shell would outlive it.
+            .args(["sh", "-c", "read -r _", "-name", "guest=g0,debug-threads=on"])
+            .stdin(std::process::Stdio::piped())
             .spawn()
             .unwrap();
         std::fs::write(pid_dir.join("g0.pid"), child.id().to_string()).unwrap();

@@ -308,26 +308,14 @@ impl Host {
         if !self.is_present(guest) {
             return reason("not here");
         }
-        if guest.meta.excluded {
-            return reason(guest.meta.unclear.as_deref().unwrap_or("excluded by its metadata"));
+        if let Some(why) = self.why_forbidden(guest, family) {
+            return Some(why);
         }
         if guest.unresponsive_since.is_some() {
             return reason("does not answer");
         }
         if let Some(obstacle) = guest.obstacle() {
             return Some(obstacle.to_string());
-        }
-        if guest.meta.excluded_knobs.contains(&family) {
-            return reason("excluded by its metadata");
-        }
-        if let Some(why) = self.disabled.get(&family) {
-            return Some(why.clone());
-        }
-        if let Some(taken_over) = guest.knobs.overrides.get(&family) {
-            return Some(taken_over.why.clone());
-        }
-        if let Some(why) = guest.from_rules.denied.get(&family) {
-            return Some(why.clone());
         }
         if guest.is_transient {
             return reason("it has just come, and others here were soon gone again");
@@ -339,6 +327,19 @@ impl Host {
             return reason("knobs of it are going back");
         }
         (guest.hands_off_until > self.now).then(|| "rests after a command".to_owned())
+    }
+
+    /// The reasons of [`Self::why_blocked`] that do not pass by themselves: the admin or another tuner has the last word.
+    pub(crate) fn why_forbidden(&self, guest: &Guest, family: FamilyName) -> Option<String> {
+        let excluded = "excluded by its metadata";
+        if guest.meta.excluded {
+            return Some(guest.meta.unclear.as_deref().unwrap_or(excluded).to_owned());
+        }
+        if guest.meta.excluded_knobs.contains(&family) {
+            return Some(excluded.to_owned());
+        }
+        let taken_over = guest.knobs.overrides.get(&family).map(|it| &it.why);
+        self.disabled.get(&family).or(taken_over).or_else(|| guest.from_rules.denied.get(&family)).cloned()
     }
 }
 

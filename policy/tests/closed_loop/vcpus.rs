@@ -69,3 +69,22 @@ fn what_stays_plugged_does_no_more_than_before() {
     assert_eq!(limit(&w, id), KnobValue::Number(200_000), "{}", w.story());
     w.assert_clean();
 }
+
+#[test]
+fn vcpus_that_go_back_together_or_during_a_lift_leave_the_first_count() {
+    let limit = |w: &World, id: GuestId| w.host.guests[&id].knobs[&QUOTA].number().unwrap();
+    let (mut w, id) = busy(Some(4), true);
+    w.seconds(120);
+    assert_eq!(w.count(Verdict::Kept), 2, "{}", w.story());
+    w.host.set_load(id, Load::Idle);
+    let limits: Vec<i64> = (0..40).map(|_| (w.tick(), limit(&w, id)).1).collect();
+    assert!(w.count(Verdict::Kept) == 0 && !limits.contains(&300_000), "{limits:?}\n{}", w.story());
+
+    let (mut w, id) = busy(Some(3), true);
+    w.seconds(60);
+    assert!((0..1500).any(|_| (w.tick(), limit(&w, id)).1 != NO_LIMIT), "no lift\n{}", w.story());
+    w.revert_kept(0);
+    w.seconds(30);
+    assert_eq!(limit(&w, id), 200_000, "{}", w.story());
+    w.assert_clean();
+}

@@ -92,7 +92,9 @@ impl Fitted for Vcpus {
     fn revert_fallback(&self, host: &Host, undone: &Step) -> Option<Step> {
         let guest = host.guests.get(&undone.guest).filter(|guest| may_limit(host, guest))?;
         let before = undone.from.number().filter(|before| undone.to.number() > Some(*before))?;
-        step(guest, QUOTA, KnobValue::Number(before * PERIOD_US))
+        // Also if the guest has that quota now, for a lift may be about to end it.
+        let (from, to) = (KnobValue::Number(NO_LIMIT), KnobValue::Number(before * PERIOD_US));
+        Some(Step { guest: guest.id, guest_name: guest.name.clone(), knob: QUOTA, from, to })
     }
 
     /// Lifts the fallback quota once the vCPU is unplugged or the guest becomes idle.
@@ -115,7 +117,7 @@ impl Monitor for Vcpus {
 /// Whether the guest can get the fallback quota. That of a gang is the gang family's.
 fn may_limit(host: &Host, guest: &Guest) -> bool {
     let is_free = guest.admin_value(QUOTA) == Some(&KnobValue::Number(NO_LIMIT));
-    is_free && !guest.meta.gang && host.may_tune(guest, gang::SPEC.name)
+    is_free && !guest.meta.gang && host.why_forbidden(guest, gang::SPEC.name).is_none()
 }
 
 /// The fallback quota in CPUs, if the guest has one.

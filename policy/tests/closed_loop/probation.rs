@@ -167,3 +167,44 @@ fn a_guest_is_not_judged_by_what_it_did_while_it_hung() {
     assert!(!taken_back(&w), "{}", w.story());
     w.assert_clean();
 }
+
+#[test]
+fn what_the_admin_has_taken_out_of_probation_goes_back() {
+    let (mut w, b) = kept();
+    let (own, pin) =
+        (KnobValue::Cpus(CpuSet::one(0)), |w: &World, n| w.host.guests[&b].knobs[&vcpu(n)].clone());
+    assert_eq!(pin(&w, 1).to_string(), "1");
+    w.admin_sets(b, vcpu(0), own.clone());
+    w.seconds(3);
+    assert_eq!((pin(&w, 0), pin(&w, 1).to_string().as_str()), (own, "0-1"), "{}", w.story());
+    w.assert_clean();
+}
+
+#[test]
+fn a_larger_key_takes_effect_at_the_reload() {
+    let (mut w, _) = kept();
+    for percent in [0.01, 3.0] {
+        w.config.trial.probation_pct = percent;
+        w.command(Command::Reconfigure(Box::new(w.config.clone())));
+        assert_eq!((0..400).any(|_| (w.tick(), w.at_originals()).1), percent > 1.0, "{}", w.story());
+    }
+}
+
+/// The journal still calls the decision from before the reboot kept.
+#[test]
+fn a_decision_whose_guests_have_rebooted_is_not_on_probation_with_the_next() {
+    let (mut w, _) = kept();
+    let fresh = World::pinned_neighbours().0.host.guests;
+    for (id, guest) in &mut w.host.guests {
+        (guest.knobs, guest.holdings) = (fresh[id].knobs.clone(), fresh[id].holdings.clone());
+        guest.pid += 1000;
+    }
+    w.seconds(120);
+    assert_eq!(w.count(Verdict::Kept), 2, "{}", w.story());
+    w.crash();
+    w.seconds(20);
+    w.host.set_load(guest_id("writer"), Load::Idle);
+    w.seconds(40);
+    let verdicts: Vec<Verdict> = w.decisions().map(|it| it.verdict).collect();
+    assert!(w.at_originals() && verdicts == [Verdict::Kept, Verdict::Reverted], "{}", w.story());
+}

@@ -32,11 +32,15 @@ impl Engine {
             Some(id),
             format!("{name}: {why}; {family} of this guest is the admin's until restore or its restart"),
         );
-        // Restore the knobs that only make sense together with this one.
-        self.ledger.restore(&mut self.host, Some(id), |guest, other| {
-            self.families.are_coupled(*knob, other)
-                && (*was_held || self.families.is_temporary(guest.knobs.all_held(), other))
+        // Probation could not check the rest of the family any more, and coupled knobs only make sense together with this one.
+        let families = self.families;
+        let steps = self.ledger.restore(&mut self.host, Some(id), |guest, other| {
+            let is_kin = families.of(other).is_some_and(|owner| owner.spec().name == family);
+            let is_coupled = families.are_coupled(*knob, other)
+                && (*was_held || families.is_temporary(guest.knobs.all_held(), other));
+            is_coupled || (is_kin && is_tuned(guest, other))
         });
+        self.note_yielded(&steps, &format!("{family} of this guest is the admin's"));
         let turns = |trial: &Trial| {
             let (of_family, mut steps) = (trial.decision.knob == family, trial.decision.changes.iter());
             steps.any(|step| step.guest == id && (of_family || step.knob == *knob))

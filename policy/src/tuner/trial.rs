@@ -111,7 +111,7 @@ pub struct Evidence {
 impl Evidence {
     /// What these pairs show, with bounds of this one-sided confidence. `None` if their noise is unknown or no work was done.
     pub fn of(pairs: &[Pair], confidence: f64) -> Option<Self> {
-        let before = mean(pairs.iter().map(|pair| pair.off)).filter(|before| *before > 0.0)?;
+        let before = work_without(pairs)?;
         let differences: Vec<f64> = pairs.iter().map(|pair| pair.on - pair.off).collect();
         let noises: Vec<f64> = pairs.iter().filter_map(|pair| pair.noise).collect();
         let (difference, error) = mean_and_error(&differences, &noises)?;
@@ -125,8 +125,11 @@ impl Evidence {
 
 /// The relative gain in these pairs, whatever their noise; `None` if no work was done.
 pub(crate) fn gain(pairs: &[Pair]) -> Option<f64> {
-    let before = mean(pairs.iter().map(|pair| pair.off)).filter(|before| *before > 0.0)?;
-    Some(mean(pairs.iter().map(|pair| pair.on - pair.off))? / before)
+    Some(mean(pairs.iter().map(|pair| pair.on - pair.off))? / work_without(pairs)?)
+}
+
+fn work_without(pairs: &[Pair]) -> Option<f64> {
+    mean(pairs.iter().map(|pair| pair.off)).filter(|work| *work > 0.0)
 }
 
 /// No adjustment is made if the standard deviation of the transient guests' load is below this, in CPUs.

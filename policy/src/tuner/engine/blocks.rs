@@ -59,7 +59,7 @@ struct Worked {
     /// The CPU time that it got, and that it was entitled to and could use.
     run: f64,
     due: f64,
-    /// What its CPU time is worth on the cores that it shares.
+    /// What its CPU time is worth on the cores that it shares; 1 if the change moves no threads.
     core_speed: f64,
 }
 
@@ -273,7 +273,8 @@ impl Blocks {
                 host.score.term(id).map_or(features.run, |term| term.want.min(term.entitled * capacity));
             let speeds = subject.measures.iter().map(speed).collect();
             let cpus = guest.knobs.values.get(&vcpu_affinity(0)).and_then(KnobValue::cpus);
-            let core_speed = cache::core_speed(&host.topology, &host.busy, cpus, features.run);
+            let on_its_cores = || cache::core_speed(&host.topology, &host.busy, cpus, features.run);
+            let core_speed = if self.moves_threads { on_its_cores() } else { 1.0 };
             Some((id, Worked { speeds, run: features.run, due, core_speed }))
         };
         Block {
@@ -292,7 +293,7 @@ impl Blocks {
             let (off, on) = (off.guests.get(id)?, on.guests.get(id)?);
             let speeds = off.speeds.iter().zip(&on.speeds).map(|(off, on)| pair(*off, *on));
             // What busier siblings cost is assumed, not measured, so it can only speak against a change.
-            let crowding = if self.moves_threads { (on.core_speed / off.core_speed).min(1.0) } else { 1.0 };
+            let crowding = (on.core_speed / off.core_speed).min(1.0);
             let worth = |it: &Measure, pair: Pair| {
                 (*it, Pair { on: pair.on * if it.unit.is_time() { crowding } else { 1.0 }, ..pair })
             };

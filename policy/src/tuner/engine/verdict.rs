@@ -157,8 +157,7 @@ impl Case<'_> {
             after: pair.on / measure.scale,
         };
         let changed = self.means().into_values();
-        let changed =
-            changed.filter(|(guest, measure, _)| guest.side != Side::Beside && measure.unit == Unit::Disk);
+        let changed = changed.filter(|(guest, ..)| shares_disk(guest));
         self.family.tried()?.custom_verdict(&changed.map(throughput).collect::<Vec<_>>())
     }
 
@@ -169,7 +168,7 @@ impl Case<'_> {
         }
         let mut others = self.compared.to_vec();
         for it in &mut others {
-            it.guests.retain(|_, guest| guest.work.is_some_and(|(measure, _)| measure.unit == Unit::Network));
+            it.guests.retain(|_, guest| !shares_disk(guest));
         }
         harm(self.host, &others, false_alarms)
     }
@@ -304,5 +303,52 @@ impl Case<'_> {
             if self.aim == Aim::Undo { "the guests" } else { "those it is for" },
             named.collect::<Vec<_>>().join(", ")
         )
+    }
+}
+
+/// Whether a family's own verdict covers the guest. All others are guarded against harm like under any change.
+fn shares_disk(guest: &GuestPair) -> bool {
+    guest.side != Side::Beside && guest.work.is_some_and(|(measure, _)| measure.unit == Unit::Disk)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tuner::family::disk;
+
+    /// Disk limits that bring two writers to their weights, beside a third guest that loses as much as the lighter of them.
+    fn ruling(unit: Unit, side: Side) -> Ruling {
+        let guest = |n: u8, weight, side, unit, on| {
+            let pair = Pair { off: 0.5, on, noise: Some(1e-6) };
+            let (name, work) = (format!("g{n}"), Some((Measure { unit, scale: 1e-7 }, pair)));
+            let (run, due, guards) = (0.1, 0.1, Vec::new());
+            (
+                GuestId([n; 16]),
+                GuestPair { name, weight, vcpus: 1, spins: false, side, work, guards, run, due },
+            )
+        };
+        let guests = [
+            guest(1, 3072, Side::Gains, Unit::Disk, 0.9),
+            guest(2, 1024, Side::Pays, Unit::Disk, 0.3),
+            guest(3, 1024, side, unit, 0.3),
+        ];
+        let compared = vec![Compared { guests: guests.into(), watts: None, transients: (0.0, 0.0) }; 3];
+        let (host, compared) = (&Host::default(), &compared[..]);
+        Case { host, family: &disk::SPEC, aim: Aim::Gain, beneficiary: "g1", was_kept: false, compared }
+            .look(true)
+    }
+
+    #[test]
+    fn disk_limits_must_not_harm_a_guest_that_has_no_share_in_them() {
+        assert_eq!(ruling(Unit::Disk, Side::Pays), Ruling::Keep);
+        for (unit, side) in
+            [(Unit::Requests, Side::Pays), (Unit::Cpu, Side::Pays), (Unit::Disk, Side::Beside)]
+        {
+            let ruling = ruling(unit, side);
+            assert!(
+                matches!(&ruling, Ruling::Revert(why) if why.starts_with("g3 fell")),
+                "{unit:?}: {ruling:?}"
+            );
+        }
     }
 }

@@ -12,7 +12,7 @@ use super::trials::Blame;
 use super::verdict::{Aim, Case, Ruling};
 use super::work::{Subjects, gainers, saves_energy};
 use crate::mode::Mode;
-use crate::tuner::decision::{BEFORE_THAT, Decision, DecisionId, Step};
+use crate::tuner::decision::{BEFORE_THAT, Decision, DecisionId, Step, Verdict};
 use crate::tuner::family::{Family, Spec, gang};
 use crate::tuner::host::{Guest, Host};
 use crate::tuner::model::Baseline;
@@ -179,10 +179,12 @@ impl Engine {
         });
     }
 
-    /// Whether a guest that these decisions are not for is among those that have long been below their floors.
+    /// Whether a guest that these decisions are not for is among those that have long been below their floors. An accepted decision has
+    /// its family's goal instead of floors.
     fn is_payer_below(&self, decisions: &[&Decision]) -> bool {
         let is_for = || decisions.iter().flat_map(|it| gainers(&self.host, it)).collect::<BTreeSet<_>>();
         self.chooser.is_long_below(self.host.now)
+            && decisions.iter().any(|it| it.verdict != Verdict::Accepted)
             && !self.host.score.below().map(|it| it.guest).collect::<BTreeSet<_>>().is_subset(&is_for())
     }
 

@@ -17,6 +17,7 @@ use crate::tuner::identify::Bottleneck;
 use crate::tuner::knob::{Knob, KnobValue};
 use crate::tuner::rates::Rates;
 use crate::tuner::rules::Rule;
+use crate::tuner::trial::mean;
 use crate::units::GuestId;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -56,8 +57,12 @@ pub const NO_LIMIT: i64 = 0;
 /// Leaves a guest effectively unlimited while its knob stays held, so that it remains part of the sharing.
 const UNREACHABLE_LIMIT: i64 = 1_000_000_000_000;
 
-/// A guest with this many requests in flight on average is disk-bound.
-const BUSY_IN_FLIGHT: f64 = 0.7;
+/// A guest with this many requests in flight on average is disk-bound. Less is enough to stay so under a limit: one that gains by the
+/// limits finds a shorter queue.
+const BUSY_IN_FLIGHT: f64 = 0.5;
+const BUSY_IN_FLIGHT_LIMITED: f64 = 0.3;
+/// CPUs are not what is short while this part of them is idle.
+const IDLE_CPUS: f64 = 0.2;
 /// The sum of the limits relative to the measured throughput. Less would waste bandwidth; more would not enforce the
 /// weights.
 const HEADROOM: f64 = 1.05;
@@ -255,11 +260,15 @@ impl Monitor for Disk {
         let mut found: Vec<_> = limited
             .map(|guest| (guest.id, Bottleneck::DiskLimit, guest.finding.features.blocked()))
             .collect();
+        let has_idle_cpus = mean(host.busy.values()).is_some_and(|busy| 1.0 - busy >= IDLE_CPUS);
         for users in devices(host).values() {
             let (total, is_unfair) = (users.iter().map(|user| user.rate).sum::<f64>(), is_unfair(users));
             for user in users {
-                let (id, to_others) =
-                    (user.guest.id, user.guest.finding.features.blocked() * (1.0 - user.rate / total));
+                let (id, finding) = (user.guest.id, &user.guest.finding);
+                // A request that waited less for a CPU would wait that much longer in the device's queue.
+                let is_absorbed = has_idle_cpus && finding.bottleneck == Bottleneck::IoService;
+                let to_others = finding.features.blocked() * (1.0 - user.rate / total)
+                    + if is_absorbed { finding.lost.cpu } else { 0.0 };
                 match user.lost_to_limit().filter(|lost| lost * 100.0 >= host.config.identify.contention_pct)
                 {
                     Some(lost) => found.push((id, Bottleneck::DiskLimit, lost)),
@@ -301,8 +310,9 @@ fn user_of(guest: &Guest) -> Option<DiskUser<'_>> {
     let limit = guest.knobs.number(knob)?;
     let rates = guest.disks.main_rates()?;
     let rate = rates.bytes_per_s();
-    let uses = limit == NO_LIMIT || limit >= UNREACHABLE_LIMIT || rate >= MIN_LIMIT_USE * limit as f64;
-    let waits = rates.in_flight.is_some_and(|requests| requests >= BUSY_IN_FLIGHT);
+    let is_free = limit == NO_LIMIT || limit >= UNREACHABLE_LIMIT;
+    let uses = is_free || rate >= MIN_LIMIT_USE * limit as f64;
+    let waits = rates.in_flight >= Some(if is_free { BUSY_IN_FLIGHT } else { BUSY_IN_FLIGHT_LIMITED });
     let bound = limit > NO_LIMIT && rate >= NEAR_LIMIT * limit as f64;
     Some(DiskUser { guest, knob, rate, limit, wants_more: uses && (waits || bound) && rate > 0.0 })
 }

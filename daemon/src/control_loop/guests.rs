@@ -41,6 +41,8 @@ pub struct TrackedGuest {
     /// Knob values read since the last tick. They are delayed by one tick so that they are never newer than the host sample: otherwise an
     /// affinity narrowed by CPUs going offline would look like an admin's change.
     pub fresh_knobs: Option<BTreeMap<Knob, KnobValue>>,
+    /// Whether libvirt has reported a changed tunable since the last tick, which may be a new CPU quota.
+    pub is_retuned: bool,
     /// The last knob values as text, cached for the view.
     pub knobs: Arc<BTreeMap<String, String>>,
     /// Queries waiting for a free slot.

@@ -251,7 +251,9 @@ impl ControlLoop {
         let mut threads = BTreeMap::new();
         for (&id, guest) in &mut self.guests {
             let Some(pid) = guest.next.pid else { continue };
-            match self.sensors.read(pid, self.engine.wanted(id, at)) {
+            let mut wanted = self.engine.wanted(id, at);
+            wanted.limits |= std::mem::take(&mut guest.is_retuned);
+            match self.sensors.read(pid, wanted) {
                 Some(reading) => {
                     threads.insert(id, guest.apply_reading(reading));
                 }
@@ -324,7 +326,10 @@ impl ControlLoop {
                 self.list_wanted = true;
                 self.list_guests(&mut work);
             }
-            LibvirtEvent::Tunable(id) => self.enqueue(id, GuestQuery::Knobs, &mut work),
+            LibvirtEvent::Tunable(id) => {
+                self.guests.entry(id).and_modify(|guest| guest.is_retuned = true);
+                self.enqueue(id, GuestQuery::Knobs, &mut work);
+            }
             LibvirtEvent::Metadata(id) => {
                 self.tell_cluster(now, self.last_wall(), Event::Changed(id), &mut work);
                 self.enqueue(id, GuestQuery::Metadata, &mut work);

@@ -16,6 +16,8 @@ use socket::{Incoming, Reader, Writer};
 use std::io;
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use zbus::connection::Builder;
 use zbus::connection::socket::{ReadHalf, Split, WriteHalf};
@@ -26,6 +28,11 @@ use zbus::{Connection, Message};
 
 const TOO_LARGE: &str = "org.trimtab1.Error.InvalidArgs";
 const TOO_MANY: &str = "org.freedesktop.DBus.Error.LimitsExceeded";
+/// A user who keeps calling although she is refused gets her refusals this late. Clients that repeat a call at once would otherwise keep
+/// the bus and a CPU busy.
+const LATE: Duration = Duration::from_secs(1);
+/// The most refusals that wait. Further ones are sent at once.
+const MAX_LATE: usize = 4096;
 
 /// What a service accepts.
 #[derive(Clone, Debug)]
@@ -45,7 +52,7 @@ pub async fn builder(bus: &Bus, side: Connection, mut limits: Limits) -> zbus::R
     limits.unlimited.extend([0, Uid::effective().as_raw()]);
     let (reader, writer) = socket::connect(bus).await?;
     let out = Out { writer: Arc::new(writer.into()), budgets: Arc::default() };
-    let gate = Gate { reader, out: out.clone(), side, limits };
+    let gate = Gate { reader, out: out.clone(), side, limits, late: Arc::new(Semaphore::new(MAX_LATE)) };
     Ok(Builder::socket(Split::<Box<dyn ReadHalf>, Box<dyn WriteHalf>>::new(Box::new(gate), Box::new(out))))
 }
 
@@ -64,6 +71,12 @@ struct Out {
 impl Out {
     fn budgets<T>(&self, work: impl FnOnce(&mut Budgets) -> T) -> T {
         work(&mut self.budgets.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    async fn send_late(self, refusal: Message, _place: OwnedSemaphorePermit) {
+        tokio::time::sleep(LATE).await;
+        // A broken socket shows at the next read.
+        drop(self.writer.lock().await.send_message(&refusal).await);
     }
 }
 
@@ -96,6 +109,8 @@ struct Gate {
     out: Out,
     side: Connection,
     limits: Limits,
+    /// A place for each refusal that waits.
+    late: Arc<Semaphore>,
 }
 
 impl Gate {
@@ -131,7 +146,12 @@ impl Gate {
             tracing::warn!(uid, calls, why, "refused");
         }
         if !header.primary().flags().contains(Flags::NO_REPLY_EXPECTED) {
-            writer.send_message(&Message::error(&header, name).build(&(why,))?).await?;
+            let refusal = Message::error(&header, name).build(&(why,))?;
+            let is_late = name == TOO_MANY && self.out.budgets(|budgets| budgets.is_persistent(uid));
+            match is_late.then(|| self.late.clone().try_acquire_owned()) {
+                Some(Ok(place)) => drop(tokio::spawn(self.out.clone().send_late(refusal, place))),
+                _ => writer.send_message(&refusal).await?,
+            }
         }
         Ok(false)
     }

@@ -69,6 +69,11 @@ impl Budgets {
         }
     }
 
+    /// Whether a user has had more than a burst of refusals since her last line in the log.
+    pub(super) fn is_persistent(&self, uid: u32) -> bool {
+        self.users.get(&uid).is_some_and(|budget| budget.refusals > BURST.into())
+    }
+
     /// Counts a refusal. If a line is due, returns how many there have been since the last one.
     pub(super) fn refusals_to_log(&mut self, uid: u32, now: Instant) -> Option<u64> {
         let budget = self.of(uid, now);
@@ -102,5 +107,8 @@ mod tests {
         let (mut budgets, start) = (Budgets::default(), Instant::now());
         let lines = [0, 1, 9, 10].map(|at| budgets.refusals_to_log(1, start + Duration::from_secs(at)));
         assert_eq!(lines, [Some(1), None, None, Some(3)]);
+        let mut is_late =
+            || budgets.refusals_to_log(1, start + LOG_INTERVAL).is_none() && budgets.is_persistent(1);
+        assert_eq!((0..BURST + 5).filter(|_| is_late()).count(), 5);
     }
 }

@@ -44,8 +44,23 @@ impl Place {
     /// its name only when it is complete. Several archives may follow each other.
     ///
     /// # Errors
-    /// The archive is damaged, or something cannot be written. What came before that is in place.
+    /// The first entry that cannot be written; all others are in place. Or the archive is damaged, and what came before that is.
     pub fn unpack(&self, archive: impl Read, mut report: impl FnMut(Unpacked)) -> io::Result<()> {
+        let mut first = None;
+        let read = self.add_all(archive, |path, added| match added {
+            Ok(left_out) => report(Unpacked { path, left_out }),
+            Err(error) => {
+                _ = first.get_or_insert_with(|| io::Error::new(error.kind(), format!("{path:?}: {error}")))
+            }
+        });
+        first.map_or(read, Err)
+    }
+
+    fn add_all(
+        &self,
+        archive: impl Read,
+        mut report: impl FnMut(PathBuf, io::Result<Option<&'static str>>),
+    ) -> io::Result<()> {
         let allowed = Cell::new(MAX_HEADER_BYTES);
         let mut archive = Archive::new(Rationed { from: archive, allowed: &allowed });
         archive.set_ignore_zeros(true);
@@ -53,10 +68,8 @@ impl Place {
             let mut entry = entry?;
             allowed.set(entry.size().saturating_add(MAX_HEADER_BYTES));
             let path = entry.path()?.into_owned();
-            match self.add(&path, &mut entry) {
-                Ok(left_out) => report(Unpacked { path, left_out }),
-                Err(error) => return Err(io::Error::new(error.kind(), format!("{path:?}: {error}"))),
-            }
+            let added = self.add(&path, &mut entry);
+            report(path, added);
             // Reading a sparse file would make up its holes, which can be of any size.
             if !entry.header().entry_type().is_gnu_sparse() {
                 io::copy(&mut entry, &mut io::sink())?;

@@ -72,6 +72,16 @@ fn a_file_that_is_cut_short_replaces_nothing() {
 }
 
 #[test]
+fn an_entry_that_cannot_be_written_costs_no_other() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::create_dir_all(dir.path().join("result/old")).unwrap();
+    let members = [(Regular, "result", 0o644, "new"), (Regular, "log", 0o644, "done")];
+    let why = Place::open(dir.path()).unwrap().unpack(&archive(&members)[..], drop).unwrap_err();
+    assert!(why.to_string().starts_with("\"result\": "), "{why}");
+    assert!(fs::read(dir.path().join("log")).unwrap() == b"done" && dir.path().join("result/old").is_dir());
+}
+
+#[test]
 fn a_link_is_no_place_and_a_name_has_an_end() {
     let dir = tempfile::tempdir().unwrap();
     symlink(dir.path(), dir.path().join("link")).unwrap();

@@ -20,11 +20,11 @@ pub(crate) async fn up(bus: &Bus, output: &Output, args: &UpArgs) -> Result<u8, 
     if args.cluster.dry_run {
         return job::plan(&client, output, &request).await;
     }
-    let interrupted = job::signals()?;
+    let mut interrupted = std::pin::pin!(job::signals()?);
     let name = client.start(&request).await?;
     let record = tokio::select! {
         record = client.ready(output, &name) => record?,
-        signal = interrupted => {
+        signal = &mut interrupted => {
             client.end(output, &name).await?;
             return Err(Failure::interrupted(signal));
         }
@@ -33,8 +33,10 @@ pub(crate) async fn up(bus: &Bus, output: &Output, args: &UpArgs) -> Result<u8, 
         format!("{}\nLog in: trimtab-vc ssh {name}    End it: trimtab-vc down {name}", nodes(&record))
     })?;
     job::note_local_locks(output, &record);
-    job::note_unusable_dir(&client, output, &request, &record).await;
-    Ok(0)
+    tokio::select! {
+        () = job::note_unusable_dir(&client, output, &request, &record) => Ok(0),
+        signal = interrupted => Err(Failure::interrupted(signal)),
+    }
 }
 
 fn nodes(record: &Record) -> String {

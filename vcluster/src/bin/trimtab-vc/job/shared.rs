@@ -9,7 +9,11 @@ use crate::ssh::quoted;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::time::Duration;
 use trimtab_vc::record::NodeRecord;
+
+/// A hard NFS mount waits for its server for ever.
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Has a node on each host open a file that only the user may open. If we cannot make one there, nodes only have to enter.
 pub(crate) async fn check(nodes: Nodes<'_>, dir: &str) -> Result<(), Failure> {
@@ -27,7 +31,8 @@ pub(crate) async fn check(nodes: Nodes<'_>, dir: &str) -> Result<(), Failure> {
 
 /// Runs a command that says nothing if the node can use `dir`.
 async fn ask(nodes: Nodes<'_>, node: &NodeRecord, line: &str, dir: &str) -> Result<(), Failure> {
-    let said = nodes.ask(node, line).await?;
+    let late = |_| format!("nodes on {} get no answer from {dir} within {} s", node.host, TIMEOUT.as_secs());
+    let said = tokio::time::timeout(TIMEOUT, nodes.ask(node, line)).await.map_err(late)??;
     if said.is_empty() {
         return Ok(());
     }

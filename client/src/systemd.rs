@@ -50,13 +50,13 @@ pub async fn is_restarting(unit: &str) -> bool {
     }
 }
 
-/// Whether the host is shutting down or rebooting.
+/// Whether the host is shutting down or rebooting. It may well be if systemd does not answer.
 pub async fn is_shutting_down() -> bool {
     let state = async {
         let bus = Connection::system().await?;
         ManagerProxy::builder(&bus).cache_properties(CacheProperties::No).build().await?.system_state().await
     };
-    matches!(tokio::time::timeout(TIMEOUT, state).await, Ok(Ok(state)) if state == "stopping")
+    !matches!(tokio::time::timeout(TIMEOUT, state).await, Ok(Ok(state)) if state != "stopping")
 }
 
 async fn job_type(unit: &str) -> zbus::Result<String> {

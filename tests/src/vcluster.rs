@@ -147,7 +147,8 @@ impl Vcluster {
             let nodes = ["qemu-system-x86", "unshare"].map(|name| self.host.processes(name).len());
             let parked = self.host.work().join("parked").join(self.host.name());
             let dirs = [self.host.dir().join("run/trimtab-vc"), self.host.dir().join("clusters"), parked];
-            let files = dirs.iter().flat_map(fs::read_dir).flatten().count();
+            let files = dirs.iter().flat_map(fs::read_dir).flatten().flatten();
+            let files = files.filter(|file| file.file_name() != "logins").count();
             if nodes == [0, 0] && files == 0 {
                 Ok(())
             } else {

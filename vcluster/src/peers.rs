@@ -16,7 +16,7 @@ use crate::order::{Answer, HostState, Order};
 use crate::place::{Capacity, Room};
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -57,9 +57,21 @@ impl Peers {
     }
 
     /// The names of the peers that should run trimtab-vcd.
-    pub async fn site(&self, config: &Config) -> Vec<String> {
-        let names = self.refresh().await.unwrap_or_default().into_iter().map(|peer| peer.name);
-        names.filter(|name| config.range(name).is_ok()).collect()
+    ///
+    /// # Errors
+    /// This host's trimtabd does not answer.
+    pub async fn site(&self, config: &Config) -> Result<Vec<String>> {
+        let names = self.refresh().await?.into_iter().map(|peer| peer.name);
+        Ok(names.filter(|name| config.range(name).is_ok()).collect())
+    }
+
+    /// The address of a peer's trimtabd, if that is IPv4.
+    pub(crate) fn address(&self, host: &str) -> Option<Ipv4Addr> {
+        if let (_, IpAddr::V4(address)) = locked(&self.directory).others.get(host)? {
+            Some(*address)
+        } else {
+            None
+        }
     }
 
     /// The capacity of every peer that accepts guests.

@@ -193,10 +193,11 @@ pub struct Record {
 }
 
 impl Record {
-    /// Converts all times from a clock that reads `from_s` now to one that reads `to_s`.
+    /// Converts the times from a clock that reads `from_s` now to one that reads `to_s`. `started` stays: it tells the cluster from others of
+    /// its name.
     pub fn change_clock(&mut self, from_s: u64, to_s: u64) {
         let parked = self.parked.iter_mut().flat_map(|parked| [&mut parked.since, &mut parked.until]);
-        for time in parked.chain(&mut self.until).chain([&mut self.started]) {
+        for time in parked.chain(&mut self.until) {
             *time = time.saturating_add(to_s).saturating_sub(from_s);
         }
     }

@@ -93,7 +93,9 @@ pub(crate) fn leftover(state: &State) -> Option<String> {
     }
     let trees = state.hosts.iter().map(|host| &host.files).chain([&state.shared_files]);
     trees.zip(HOSTS.iter().chain(&["all hosts"])).find_map(|(tree, host)| {
-        let (path, _) = tree.iter().find(|(_, file)| !matches!(file.content, Content::Dir))?;
+        let (path, _) = tree
+            .iter()
+            .find(|(path, file)| !matches!(file.content, Content::Dir) && !path.ends_with("/logins"))?;
         Some(format!("{path} on {host}"))
     })
 }

@@ -55,7 +55,9 @@ impl Job {
             let mut state = self.world.lock();
             let is_long = matches!(self.call, Call::Create(_) | Call::Save(_) | Call::Restore(_));
             let turn = state.hosts[self.host].jobs.entry(self.uuid.clone()).or_default().clone();
-            (turn, state.some_ms(if is_long { 20..400 } else { 1..20 }))
+            let is_copy = matches!(self.call, Call::Save(_) | Call::Restore(_));
+            let more = if is_copy { state.copy_time } else { Duration::ZERO };
+            (turn, state.some_ms(if is_long { 20..400 } else { 1..20 }) + more)
         };
         let _turn = if matches!(self.call, Call::Destroy) { None } else { Some(turn.lock().await) };
         self.begin(&mut self.world.lock())?;

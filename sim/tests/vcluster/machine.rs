@@ -183,6 +183,10 @@ impl System for Process {
         task
     }
 
+    async fn run_blocking(&self, work: Box<dyn FnOnce() + Send>) {
+        work();
+    }
+
     fn random(&self) -> Result<u32> {
         Ok(self.world.lock().random.random())
     }

@@ -16,6 +16,7 @@ mod site;
 mod state;
 mod story;
 mod trimtabd;
+mod users;
 mod world;
 
 use fault::Fault::*;

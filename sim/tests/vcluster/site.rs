@@ -1,13 +1,14 @@
 //! Three hosts that run the real trimtab-vcd, and what their users and admins do.
 
 use crate::invariants;
-use crate::state::{Content, Fate, File, HOSTS, MEMORY_MIB, PARK_DIR, RUN_DIR, STATE_DIR, VCPUS};
+use crate::state::{Content, Fate, File, HOSTS, MEMORY_MIB, PARK_DIR, RUN_DIR, STATE_DIR};
 use crate::world::{Process, World};
 use futures_util::FutureExt as _;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 use trimtab_vc::config::{Accel, Config, Park, Quota};
+use trimtab_vc::error::Result;
 use trimtab_vc::host::Hardware;
 use trimtab_vc::machine::{Dirs, Machine, System as _};
 use trimtab_vc::order::{Answer, Call, HostState, Order};
@@ -51,7 +52,10 @@ pub(crate) fn request(name: &str, nodes: u32, vcpus: u32) -> Request {
 
 impl Site {
     pub(crate) async fn new(seed: u64) -> Self {
-        let world = World::new(seed);
+        Self::of(World::new(seed)).await
+    }
+
+    pub(crate) async fn of(world: World) -> Self {
         let mut site = Self { world, services: Default::default(), records: Vec::new(), known: Vec::new() };
         for host in 0..HOSTS.len() {
             site.launch(host);
@@ -78,7 +82,7 @@ impl Site {
         let (dirs, part) =
             (Dirs { run: RUN_DIR.into(), state: STATE_DIR.into() }, || Box::new(process.clone()));
         let machine = Machine::new(HOSTS[host].to_owned(), dirs, part(), part(), part());
-        let hardware = Hardware::uniform(Shape { vcpus: VCPUS, memory_mib: MEMORY_MIB });
+        let hardware = Hardware::uniform(Shape { vcpus: self.world.lock().vcpus, memory_mib: MEMORY_MIB });
         let service =
             Service::launch(config(), hardware, machine, part(), part()).expect("a valid configuration");
         self.services[host] = Some((process, service));
@@ -90,15 +94,26 @@ impl Site {
 
     /// Asks a host for a cluster, and starts a job on it, so that it ends if it loses a node.
     pub(crate) async fn start(&mut self, host: usize, request: Request) {
+        self.request(host, request).await.expect("it is admitted");
+    }
+
+    /// [`Self::start`], which may be refused.
+    pub(crate) async fn request(&self, host: usize, request: Request) -> Result<()> {
         let name = request.name.clone().expect("a name");
         self.world.lock().fates.insert(name.clone(), Fate::default());
         self.world.lock().hosts[host].has_image = true;
         let (_, service) = self.service(host).expect("it runs");
-        service.start(request, 1000, ":1.1".to_owned()).await.expect("it is admitted");
+        service.start(request, 1000, ":1.1".to_owned()).await?;
         service
             .attach(&service.cluster(&name).expect("it exists"), None)
             .await
             .expect("it is coordinated here");
+        Ok(())
+    }
+
+    /// From now on, each save and restore takes this much longer.
+    pub(crate) fn slow_copies(&self, time: Duration) {
+        self.world.lock().copy_time = time;
     }
 
     /// Makes a user's call on the first host that knows the cluster. It may be refused or lost.

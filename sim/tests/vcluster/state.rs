@@ -15,7 +15,6 @@ use trimtab_vc::order::HostState;
 
 pub(crate) const HOSTS: [&str; 3] = ["h0", "h1", "h2"];
 /// What each host has for nodes.
-pub(crate) const VCPUS: u32 = 2;
 pub(crate) const MEMORY_MIB: u64 = 16 << 10;
 /// It is in memory, so a reboot empties it.
 pub(crate) const RUN_DIR: &str = "/run/vc";
@@ -125,6 +124,10 @@ pub(crate) struct State {
     pub random: StdRng,
     pub network: Network,
     pub hosts: [Host; 3],
+    /// What each host has for nodes.
+    pub vcpus: u32,
+    /// What a save or restore takes beyond a fraction of a second.
+    pub copy_time: Duration,
     pub shared_files: Tree,
     /// By name.
     pub fates: BTreeMap<String, Fate>,
@@ -153,6 +156,8 @@ impl State {
             random: StdRng::seed_from_u64(seed),
             network: Network::default(),
             hosts: Default::default(),
+            vcpus: 2,
+            copy_time: Duration::ZERO,
             shared_files: Tree::new(),
             fates: BTreeMap::new(),
             parked: BTreeMap::new(),

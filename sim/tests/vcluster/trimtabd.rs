@@ -1,6 +1,6 @@
 //! trimtabd as trimtab-vcd sees it: it lists the peers, and relays orders over the simulator's network.
 
-use crate::state::{HOSTS, MEMORY_MIB, Question, State, VCPUS};
+use crate::state::{HOSTS, MEMORY_MIB, Question, State};
 use crate::world::Process;
 use async_trait::async_trait;
 use std::net::IpAddr;
@@ -29,9 +29,10 @@ fn transit(state: &mut State, from: usize, to: usize, message: &[u8]) -> Option<
 
 fn peer(state: &mut State, at: usize) -> Peer {
     let host = &state.hosts[at];
-    let used = if host.is_crowded { VCPUS } else { host.domains.values().map(|it| it.node.vcpus).sum() };
+    let used =
+        if host.is_crowded { state.vcpus } else { host.domains.values().map(|it| it.node.vcpus).sum() };
     let load = Load {
-        cpus: VCPUS.into(),
+        cpus: state.vcpus.into(),
         cpus_wanted: used.into(),
         memory_mib: MEMORY_MIB,
         memory_free_mib: MEMORY_MIB,

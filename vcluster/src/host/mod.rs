@@ -1,6 +1,7 @@
 //! Runs nodes on this host as ordered, and removes every trace of them when their cluster ends. Knows nothing of users or quotas.
 
 mod allocations;
+mod cleanup;
 pub mod console;
 mod cores;
 mod hypervisor;
@@ -30,13 +31,12 @@ use crate::record::NodeState;
 use crate::transfer::{Access, Ticket};
 use allocations::{Allocations, Entry};
 use cores::Cores;
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::{BoxFuture, join, join_all};
 use hypervisor::Queued;
 use ipnet::Ipv4Net;
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::Ipv4Addr;
-use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -46,8 +46,6 @@ use tokio::task::JoinHandle;
 const RENEW_INTERVAL: Duration = Duration::from_secs(3);
 /// The C virtiofsd shipped with qemu up to 7.2, the only one that passes locks to the host. It rejects blocking lock requests.
 const LOCKING_VIRTIOFSD: &str = "/usr/lib/qemu/virtiofsd";
-/// How often to look for orphaned guests and trim the image cache.
-const CLEANUP_INTERVAL_S: u64 = 30;
 /// How long a service that stops waits for its nodes to be removed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -66,6 +64,8 @@ pub struct Host {
     allocations: Mutex<Allocations>,
     cores: Mutex<Cores>,
     tasks: Mutex<BTreeMap<String, Task>>,
+    /// Held while a directory in `park.dir` is made, or orphans are removed there.
+    park_disk: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// Handles to the background tasks of one allocation.
@@ -119,6 +119,7 @@ impl Host {
             ticket: Ticket::draw(|| machine.system.random())?,
             libvirt: Queued::new(libvirt),
             tasks: Mutex::default(),
+            park_disk: Arc::default(),
             state: Mutex::default(),
             machine,
             peers,
@@ -163,7 +164,7 @@ impl Host {
             }
             Order::Status(cluster) => self.status(&cluster),
             Order::End(cluster) => self.end(&cluster),
-            Order::CheckPark(cluster) => self.check_park(&cluster).into(),
+            Order::CheckPark(cluster) => self.check_park(&cluster).await.into(),
             Order::Set(cluster, directive) => self.direct(&cluster, directive).await.into(),
             Order::Receive(allocation, arrival) => self.receive(&allocation, &arrival).await.into(),
             Order::Vacate(cluster, index) => self.vacate(&cluster, index).await.into(),
@@ -287,15 +288,17 @@ impl Host {
         self.peers.release(&cluster).await;
         join_all(uuids.iter().map(|uuid| self.destroy(uuid))).await;
         locked(&self.cores).assigned.retain(|uuid, _| !uuids.contains(uuid));
-        self.node_dirs().for_each(|dir| self.machine.files.delete_dir(&dir.join(&cluster)));
+        self.machine.files.delete_dir(&self.machine.dirs.run.join(&cluster));
+        if let Ok(dir) = self.park_dir(&self.name).map(|dir| dir.join(&cluster)) {
+            let delete = move |machine: &Machine| {
+                machine.files.delete_dir(&dir);
+                Ok(())
+            };
+            drop(self.machine.blocking(delete).await);
+        }
         self.machine.files.delete(&self.durable_file(&cluster));
         locked(&self.allocations).remove(&cluster);
         tracing::info!(cluster, "removed from this host");
-    }
-
-    /// The directories that have a subdirectory for each allocation.
-    fn node_dirs(&self) -> impl Iterator<Item = PathBuf> {
-        self.park_dir(&self.name).into_iter().chain([self.machine.dirs.run.clone()])
     }
 
     async fn destroy(&self, uuid: &str) {
@@ -312,46 +315,18 @@ impl Host {
         let is_older_peer = move |address| Box::pin(peers.clone().is_older(address)) as BoxFuture<'_, bool>;
         let access = Access { ticket: self.ticket, is_older_peer: Box::new(is_older_peer) };
         self.machine.images.serve(self.config.port, access).await;
-        for second in 0_u64.. {
+        join(self.watch_leases(), self.keep_clean()).await;
+    }
+
+    async fn watch_leases(self: &Arc<Self>) {
+        loop {
             self.update_state().await;
             let late = locked(&self.allocations).expired(self.now_ms());
             for cluster in late {
                 tracing::warn!(cluster, "its lease has expired");
                 self.end(&cluster);
             }
-            if second % CLEANUP_INTERVAL_S == 0 {
-                self.delete_unused_keys();
-                self.remove_orphans().await;
-                if let Err(error) = self.machine.images.evict(self.config.cache_gib << 30) {
-                    tracing::warn!(%error, "the cache of images could not be cleaned");
-                }
-            }
             tokio::time::sleep(Duration::from_secs(1)).await;
-        }
-    }
-
-    async fn remove_orphans(&self) {
-        let known =
-            || locked(&self.allocations).entries().flat_map(|it| it.uuids.clone()).collect::<Vec<_>>();
-        match self.libvirt.find_by_xml(xml::NAMESPACE, &known()).await {
-            Ok(mut orphans) => {
-                // Nodes may have been started while libvirt was answering.
-                orphans.retain(|uuid| !known().contains(uuid));
-                for uuid in orphans {
-                    tracing::warn!(uuid, "removing an orphaned node");
-                    self.libvirt.destroy(&uuid).await;
-                }
-            }
-            Err(error) => tracing::warn!(%error, "cannot look for orphaned nodes"),
-        }
-        let files = &self.machine.files;
-        for path in self.node_dirs().flat_map(|dir| files.list(&dir)) {
-            let name = path.file_name().and_then(|name| name.to_str());
-            let is_known = name.is_some_and(|name| locked(&self.allocations).contains(name));
-            // Plain files belong to `service::persist`.
-            if !is_known && files.metadata(&path).is_some_and(|it| it.is_dir) {
-                files.delete_dir(&path);
-            }
         }
     }
 }

@@ -50,6 +50,11 @@ impl Host {
             ));
         }
         let (cluster, Machine { files, system, .. }) = (&allocation.cluster, &*self.machine);
+        // Its files are taken under the lock of all allocations, so their file system must just have answered.
+        let _guard = match arrival.saved_by {
+            Some(_) => Some(self.open_park_dir(cluster).await?),
+            None => None,
+        };
         let take = |node: &str| {
             let host =
                 arrival.saved_by.as_deref().filter(|host| !host.contains('/') && !host.starts_with('.'));
@@ -62,7 +67,6 @@ impl Host {
                     format!("not shared with {host}, which has saved {node}"),
                 ));
             }
-            to.parent().map(|dir| files.create_dir(dir)).transpose()?;
             if files.exists(&to) {
                 return Ok(());
             }

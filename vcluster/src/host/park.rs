@@ -7,19 +7,22 @@ use super::Host;
 use super::allocations::Entry;
 use crate::error::{Context as _, Error, Result};
 use crate::locked;
-use crate::machine::Write;
+use crate::machine::{Machine, Write};
 use crate::order::{Directive, Goal, HostState};
 use crate::record::NodeState;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio::time::{Instant, sleep, timeout};
 use trimtab_client::host::Cpu;
 
 /// What a saved node takes besides its memory: libvirt's header and the state of devices.
 const OVERHEAD_MIB: u64 = 8;
 /// How long a host that is shutting down waits for a coordinator to begin parking.
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long an order waits for the file system of `park.dir`, which may be a server's.
+const PARK_DIR_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The description of the CPU, beside a node's saved memory.
 pub(super) fn cpu_file(memory: &Path) -> PathBuf {
@@ -51,10 +54,26 @@ impl Host {
         Ok(self.park_dir(host)?.join(cluster).join(format!("{node}.save")))
     }
 
+    /// Makes a cluster's directory for saved memory, and returns the free MiB there. No orphan is removed while the guard lives.
+    ///
+    /// # Errors
+    /// Also if the file system does not answer in time for an order.
+    pub(super) async fn open_park_dir(&self, cluster: &str) -> Result<(u64, OwnedMutexGuard<()>)> {
+        let dir = self.park_dir(&self.name)?.join(cluster);
+        let open = async {
+            let guard = self.park_disk.clone().lock_owned().await;
+            let free = move |Machine { files, .. }: &Machine| {
+                files.create_dir(&dir)?;
+                Ok((files.free_mib(&dir).context(dir.display())?, guard))
+            };
+            self.machine.blocking(free).await
+        };
+        timeout(PARK_DIR_TIMEOUT, open).await.map_err(|_| Error::key("park.dir", "does not answer"))?
+    }
+
     /// Checks that the disk has room for a cluster's nodes, and for those that are being saved already.
-    pub(super) fn check_park(&self, cluster: &str) -> Result<()> {
-        let (dir, entry) = (self.park_dir(&self.name)?, self.entry(cluster)?);
-        self.machine.files.create_dir(&dir.join(cluster))?;
+    pub(super) async fn check_park(&self, cluster: &str) -> Result<()> {
+        let (entry, (free_mib, _)) = (self.entry(cluster)?, self.open_park_dir(cluster).await?);
         let size = |entry: &Entry| {
             let unsaved = entry.count(&[NodeState::Up, NodeState::Paused]) as u64;
             unsaved * (entry.allocation.shape.memory_mib + OVERHEAD_MIB)
@@ -62,7 +81,6 @@ impl Host {
         let allocations = locked(&self.allocations);
         let others = allocations.entries().filter(|other| other.goal() != Goal::Running);
         let needed_mib = others.chain([&entry]).map(size).sum();
-        let free_mib = self.machine.files.free_mib(&dir).context(dir.display())?;
         if free_mib < needed_mib {
             return Err(Error::DiskTooSmall { dir: self.config.park.dir.clone(), needed_mib, free_mib });
         }
@@ -94,15 +112,21 @@ impl Host {
         saved
     }
 
-    /// Takes a node one step towards its allocation's goal, and returns its new state.
+    /// Takes a node one step towards its allocation's goal, and returns its new state. Only the node that has its cluster's `turn` is in
+    /// the queue of copies, so that a small cluster does not wait for all of a large one.
     pub(super) async fn step_parking(
         self: &Arc<Self>,
         entry: &Entry,
         index: usize,
         exists: bool,
         can_start: bool,
+        turn: &Mutex<()>,
     ) -> Result<NodeState> {
-        let (uuid, state, files) = (&entry.uuids[index], entry.status.nodes[index].0, &self.machine.files);
+        let (uuid, state) = (&entry.uuids[index], entry.status.nodes[index].0);
+        let turn = async {
+            let turn = turn.lock().await;
+            Ok::<_, Error>((self.entry(&entry.allocation.cluster)?.goal() == entry.goal()).then_some(turn))
+        };
         let file = self.memory_file(&self.name, &entry.allocation.cluster, &entry.allocation.nodes[index]);
         match (state, exists, entry.goal()) {
             (NodeState::Up, true, _) => {
@@ -116,25 +140,26 @@ impl Host {
             }
             (NodeState::Paused, true, Goal::Running) => {
                 // First, so that no reboot can set back a node that has run.
-                file.iter().for_each(|file| self.delete_memory(file));
+                if let Ok(file) = file {
+                    self.delete_memory(file).await?;
+                }
                 self.libvirt.resume(uuid).await.map(|()| NodeState::Up)
             }
             (NodeState::Paused, true, Goal::Saved | Goal::Parked) => {
-                let file = file?;
-                file.parent().map(|dir| files.create_dir(dir)).transpose()?;
-                let (note, cpu) = (cpu_file(&file), serde_json::json!(self.machine.system.cpu()).to_string());
-                files.write(&note, cpu.as_bytes(), Write::Plain).context(note.display())?;
+                let (file, Some(_turn)) = (file?, turn.await?) else { return Ok(state) };
+                self.note_cpu(cpu_file(&file)).await?;
                 self.libvirt.save(uuid, &file).await.map(|()| NodeState::Saved)
             }
             // A save has finished without us, or a reboot has cut it short. In doubt the node counts as saved.
-            (NodeState::Paused, false, _) if file.as_ref().is_ok_and(|file| files.exists(file)) => {
+            (NodeState::Paused, false, _) => {
+                let Some(file) = self.existing(file.ok()).await? else { return Ok(NodeState::Down) };
                 // The file stays until its cluster ends: after a power cut, libvirt's mark may be all that it lacks.
-                let is_lost = self.libvirt.is_incomplete(&file?).await.unwrap_or(false);
+                let is_lost = self.libvirt.is_incomplete(&file).await.unwrap_or(false);
                 Ok(if is_lost { NodeState::Down } else { NodeState::Saved })
             }
-            (NodeState::Paused, false, _) => Ok(NodeState::Down),
             (NodeState::Saved, true, _) => self.take_over_restore(uuid, file.ok()).await,
             (NodeState::Saved, false, Goal::Paused | Goal::Running) if can_start => {
+                let Some(_turn) = turn.await? else { return Ok(state) };
                 self.listen(entry, index)?;
                 self.libvirt.restore(&file?).await.map(|()| NodeState::Paused)
             }
@@ -146,8 +171,7 @@ impl Host {
     /// Such a guest has not run, and its memory is still in `file`, so it is destroyed and the next step restores it again.
     async fn take_over_restore(&self, uuid: &str, file: Option<PathBuf>) -> Result<NodeState> {
         let Err(why) = self.libvirt.suspend(uuid).await else { return Ok(NodeState::Paused) };
-        if file.is_some_and(|file| self.machine.files.exists(&file)) && !self.libvirt.is_running(uuid).await?
-        {
+        if self.existing(file).await?.is_some() && !self.libvirt.is_running(uuid).await? {
             tracing::warn!(uuid, %why, "a node's restore has not finished, and begins again");
             // Until it is gone: a guest that is still dying must not count as restored.
             self.destroy(uuid).await;
@@ -155,9 +179,26 @@ impl Host {
         Err(why)
     }
 
-    fn delete_memory(&self, file: &Path) {
-        self.machine.files.delete(file);
-        self.machine.files.delete(&cpu_file(file));
+    async fn existing(&self, file: Option<PathBuf>) -> Result<Option<PathBuf>> {
+        self.machine.blocking(|machine| Ok(file.filter(|file| machine.files.exists(file)))).await
+    }
+
+    async fn note_cpu(&self, note: PathBuf) -> Result<()> {
+        let write = move |Machine { files, system, .. }: &Machine| {
+            note.parent().map(|dir| files.create_dir(dir)).transpose()?;
+            let cpu = serde_json::json!(system.cpu()).to_string();
+            files.write(&note, cpu.as_bytes(), Write::Plain).context(note.display())
+        };
+        self.machine.blocking(write).await
+    }
+
+    async fn delete_memory(&self, file: PathBuf) -> Result<()> {
+        let delete = move |Machine { files, .. }: &Machine| {
+            files.delete(&file);
+            files.delete(&cpu_file(&file));
+            Ok(())
+        };
+        self.machine.blocking(delete).await
     }
 
     /// Asks the coordinators to park this host's nodes, and waits until they have done so or given up.

@@ -17,7 +17,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncReadExt as _;
-use tokio::sync::Notify;
+use tokio::sync::{Mutex, Notify};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
@@ -94,7 +94,7 @@ impl Host {
             locked(&self.allocations).update(cluster, |entry| entry.status.error = None);
             return Ok(false);
         }
-        let guests = self.libvirt.active().await?;
+        let (guests, turn) = (self.libvirt.active().await?, Mutex::new(()));
         let step = async |index: usize| {
             let exists = guests.contains(&entry.uuids[index]);
             let state = match entry.status.nodes[index].0 {
@@ -104,7 +104,7 @@ impl Host {
                     return self.write_migration_rule(&entry, index).await.map(|()| false);
                 }
                 _ => {
-                    let state = self.step_parking(&entry, index, exists, can_start).await?;
+                    let state = self.step_parking(&entry, index, exists, can_start, &turn).await?;
                     locked(&self.allocations).update(cluster, |now| {
                         now.confirmed.extend((now.goal() == entry.goal()).then_some(index));
                     });

@@ -10,6 +10,7 @@ use crate::place::Parkable;
 use crate::record::{Record, Request, Stage};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 /// The longest that a cluster is held parked for an urgent one without being asked again.
@@ -33,6 +34,9 @@ pub(crate) struct Cluster {
     pub caller: Option<String>,
     /// Private and public ssh key.
     pub key: (String, String),
+    /// The addresses of the hosts from which its nodes can be reached; empty if they are not isolated.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub logins: Vec<Ipv4Addr>,
     /// Changed only through [`Self::update`].
     record: Record,
     /// The hosts that may hold an allocation.
@@ -78,13 +82,14 @@ impl Cluster {
         // The list would not fit into an order.
         image.packages.clear();
         let image = Some(image);
-        let (places, intent) = Default::default();
+        let (places, intent, logins) = Default::default();
         Self {
             id,
             request,
             image,
             caller: None,
             key,
+            logins,
             record,
             places,
             intent,

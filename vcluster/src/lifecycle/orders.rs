@@ -36,13 +36,8 @@ pub(crate) fn allocation(
 }
 
 /// The boot order. The hosts file is packed only if necessary, since older hosts cannot unpack it.
-pub(crate) fn boot(
-    cluster: &Cluster,
-    slurm: Option<Slurm>,
-    user: Option<User>,
-    logins: Vec<Ipv4Addr>,
-) -> Order {
-    let record = cluster.record();
+pub(crate) fn boot(cluster: &Cluster, slurm: Option<Slurm>, user: Option<User>) -> Order {
+    let (record, logins) = (cluster.record(), cluster.logins.clone());
     let addresses: &Vec<Ipv4Addr> = &record.nodes.iter().filter_map(|node| node.address).collect();
     let names = record.nodes.iter().map(|node| node.name.clone());
     let hosts = HostsFile::Text(hosts_text(addresses.iter().copied().zip(names)));

@@ -23,6 +23,8 @@ const SUMMARY_LAG: Duration = Duration::from_secs(2);
 const UNPARK_PATIENCE: Duration = Duration::from_secs(6);
 /// Pause before a cluster that could not be parked is stopped again for a host's shutdown.
 const PARK_RETRY: Duration = Duration::from_secs(60);
+/// The least time that a user has to unpark a cluster whose addresses were lent.
+const AFTER_LOAN_S: u64 = 3 * 86_400;
 
 /// A first step, which needs the hosts' consent.
 #[derive(Debug)]
@@ -61,6 +63,9 @@ impl Parking {
         let has_stopped_lending =
             |host: &String| reports.statuses.get(host).is_some_and(|it| it.directive.goal == Goal::Running);
         cluster.intent.lenders.retain(|host| !has_stopped_lending(host));
+        if reports.statuses.values().any(|status| status.is_lent) {
+            cluster.update(|record| record.parked.iter_mut().for_each(|parked| outlast_loan(parked, now)));
+        }
         if stage == Stage::Parked {
             self.park = Timer::default();
         } else {
@@ -142,6 +147,11 @@ impl Attempt {
         };
         publish(cluster, failure);
     }
+}
+
+/// Puts off the end of a cluster that cannot be unparked for another's sake. It goes by hours, so that the record is seldom saved.
+fn outlast_loan(parked: &mut Parked, now: Now) {
+    parked.until = parked.until.max((now.unix_s + AFTER_LOAN_S).next_multiple_of(3600));
 }
 
 /// Puts a failure, and the present reason for parking, into the record.

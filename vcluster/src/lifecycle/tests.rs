@@ -3,7 +3,7 @@
 use super::admission::Application;
 use super::cluster::{Cluster, Placement};
 use super::handover::{self, Pieces};
-use super::intent::{Cause, Intent, Step};
+use super::intent::{Cause, Intent, Reason, Step};
 use super::moves::{self, Moves};
 use super::parking::{self, Attempt, Parking};
 use super::polling::{Polling, Reports};
@@ -329,7 +329,7 @@ proptest! {
         prop_assert!(deliver(&pieces[..lost.min(pieces.len() - 1)], None).is_empty());
         let new = deliver(&pieces, None).remove(0);
         prop_assert!(new.is_coordinated_by("b") && !old.is_coordinated_by("a") && !new.intent.is_handing_over);
-        prop_assert_eq!((&new.key, &new.places, new.record().started), (&old.key, &old.places, skew_s));
+        prop_assert_eq!((&new.key, &new.places, new.record().started), (&old.key, &old.places, old.record().started));
         prop_assert!(deliver(&pieces, Some(&new)).is_empty(), "a repeated handover would start a second task");
     }
 }
@@ -369,4 +369,19 @@ fn a_cluster_saved_by_the_released_version_opens() {
     let written = serde_json::to_value(&cluster).unwrap();
     let fields: BTreeSet<&str> = written.as_object().unwrap().keys().map(String::as_str).collect();
     assert_eq!(fields, ["caller", "id", "image", "intent", "key", "places", "record", "request"].into());
+}
+
+#[test]
+fn a_parked_cluster_does_not_expire_while_its_addresses_are_lent() {
+    let day = |days: u64| Now { unix_s: days * 86_400, ..Now::default() };
+    for (is_lent, last_day) in [(false, 6), (true, 8)] {
+        let mut cluster = cluster();
+        parking::begin(&mut cluster, &Reason::by_user(), config().park.limit_s(), day(0));
+        let reports = reports([Some(Status { is_lent, ..Status::default() }), None]);
+        Parking::default().advance(&mut cluster, &reports, HostState::Open, day(6));
+        assert_eq!(
+            [0, 1].map(|more| cluster.expiry(day(last_day + more))),
+            [None, Some(Cause::ParkedTooLong)]
+        );
+    }
 }

@@ -12,10 +12,12 @@ pub use images::{Held, Images};
 pub use system::{ConsoleOutput, System};
 pub use trimtab_client::host::Cpu;
 
-use crate::error::Result;
+use crate::error::{Context as _, Result};
 use crate::image::Store;
 use crate::lifecycle::time::Now;
 use std::path::PathBuf;
+use std::sync::Arc;
+use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use zbus::Connection;
@@ -67,5 +69,16 @@ impl Machine {
 
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
         self.system.spawn(Box::pin(task))
+    }
+
+    /// For what may wait for a server, or for gigabytes on a disk. The service's own thread must go on answering, or its host counts
+    /// as lost.
+    pub(crate) async fn blocking<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Self) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let (machine, (done, result)) = (self.clone(), oneshot::channel());
+        self.system.run_blocking(Box::new(move || drop(done.send(work(&machine))))).await;
+        result.await.map_err(std::io::Error::other).context("a thread has failed")?
     }
 }

@@ -28,6 +28,10 @@ pub trait System: Send + Sync {
     fn unix_s(&self) -> u64;
     /// Starts a task that ends with the process at the latest.
     fn spawn(&self, task: BoxFuture<'static, ()>) -> JoinHandle<()>;
+    /// Does work that may block on a thread of its own.
+    async fn run_blocking(&self, work: Box<dyn FnOnce() + Send>) {
+        drop(tokio::task::spawn_blocking(work).await);
+    }
     /// A number that nobody can guess.
     fn random(&self) -> Result<u32>;
     /// The host's CPU.

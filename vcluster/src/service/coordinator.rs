@@ -7,13 +7,12 @@ use super::persist::Saved;
 use super::registry::{Handle, Registry};
 use crate::config::Config;
 use crate::error::{Error, Result};
-use crate::lifecycle::cluster::{Applied, Cluster};
+use crate::lifecycle::cluster::Applied;
 use crate::lifecycle::time::Now;
 use crate::lifecycle::{handover, orders};
 use crate::machine::Machine;
 use crate::order::{Answer, Call, CoordinatorOrder, Order};
 use crate::place::Parkable;
-use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 /// A host lists no more clusters than fit into an answer.
@@ -49,13 +48,17 @@ impl Coordinator {
         self.machine.system.is_connected(&caller).await
     }
 
-    /// The boot order, with the accounts that the cluster's nodes need. `logins` matter only to nodes that have yet to boot.
-    pub(super) fn boot_order(&self, cluster: &Cluster, logins: Vec<Ipv4Addr>) -> Result<Order> {
-        let (system, record) = (&self.machine.system, cluster.record());
-        let slurm = cluster.request.slurm.then(|| system.slurm(&self.config.slurm)).transpose()?;
-        let is_user = record.shared && slurm.is_none() && record.owner != 0;
-        let user = is_user.then(|| system.user(record.owner)).transpose()?;
-        Ok(orders::boot(cluster, slurm, user, logins))
+    /// The boot order, with the accounts that the cluster's nodes need.
+    pub(super) async fn boot_order(&self, handle: &Handle) -> Result<Order> {
+        let slurm = handle.read(|cluster| cluster.request.slurm).then(|| self.config.slurm.clone());
+        let record = handle.record();
+        let user = (record.shared && slurm.is_none() && record.owner != 0).then_some(record.owner);
+        // Accounts may come from a directory server.
+        let accounts = self.machine.blocking(move |Machine { system, .. }| {
+            Ok((slurm.map(|it| system.slurm(&it)).transpose()?, user.map(|it| system.user(it)).transpose()?))
+        });
+        let (slurm, user) = accounts.await?;
+        Ok(handle.read(|cluster| orders::boot(cluster, slurm, user)))
     }
 
     /// Asks a coordinator, which may be this one.

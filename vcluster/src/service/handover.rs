@@ -8,6 +8,8 @@ use crate::lifecycle::handover::{self, Mirror};
 use crate::lifecycle::intent::Cause;
 use crate::lifecycle::time::{HOST_TIMEOUT, Timer};
 use crate::order::{Call, CoordinatorOrder, Order, Piece};
+use crate::place::Room;
+use futures_util::future::join_all;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -16,16 +18,20 @@ const MIRROR_POLL: Duration = Duration::from_millis(500);
 /// Pause between attempts to hand a cluster over.
 const RETRY: Duration = Duration::from_secs(5);
 
-/// Chooses the next coordinator if one is needed, preferably a host with nodes. Returns whether it did.
+/// Chooses the next coordinator if one is needed, preferably a host that reaches the nodes, and has some. Returns whether it did.
 pub(super) async fn begin(own: &Coordinator, handle: &Handle, attempts: &mut Timer) -> bool {
     let is_wanted = || handle.read(|cluster| handover::is_wanted(cluster, own.hosts.own.state()));
     if !is_wanted() || !attempts.is_due(own.now(), RETRY) {
         return false;
     }
-    let mut hosts: Vec<String> =
-        own.hosts.rooms(&own.config).await.into_iter().map(|room| room.host).collect();
-    handle.read(|cluster| hosts.sort_by_key(|host| !cluster.is_on(host)));
-    for host in hosts {
+    let rank = async |room: Room| {
+        let address = own.hosts.peers.contact(&room.host).await.ok().flatten().and_then(|it| it.address);
+        let is_shut_out = |cluster: &Cluster| address.is_none_or(|it| !cluster.logins.contains(&it));
+        (handle.read(|cluster| (is_shut_out(cluster), !cluster.is_on(&room.host))), room.host)
+    };
+    let mut hosts = join_all(own.hosts.rooms(&own.config).await.into_iter().map(rank)).await;
+    hosts.sort_by_key(|(rank, _)| *rank);
+    for (_, host) in hosts {
         if send_piece(own, &host, handle.read(handover::probe)).await.is_ok() && is_wanted() {
             return handle.change(|cluster| {
                 handover::begin(cluster, &host);

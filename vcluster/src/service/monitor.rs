@@ -202,7 +202,7 @@ impl<'a> Monitor<'a> {
     ) -> Result<bool> {
         let Self { own, handle, .. } = *self;
         if needs_boot {
-            own.hosts.send(&host, handle.read(|cluster| own.boot_order(cluster, Vec::new()))?).await?;
+            own.hosts.send(&host, own.boot_order(handle).await?).await?;
         }
         for index in vacate {
             own.hosts.order(&host, Order::Vacate(self.id.clone(), index)).await?;

@@ -6,13 +6,17 @@ use crate::error::Result;
 use crate::lifecycle::cluster::{Cluster, Placement};
 use crate::machine::Machine;
 use crate::order::{Answer, Order};
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Extension of the files that list the hosts which have yet to confirm a teardown.
 const UNCONFIRMED: &str = "ending";
-/// How often those hosts are reminded.
+/// The file of [`Saved::logins`].
+const LOGINS: &str = "logins";
+/// How often hosts that have yet to confirm are reminded.
 const REMIND_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The coordinator's files.
@@ -60,6 +64,22 @@ impl Saved {
                 cluster.adopt(name, is_durable);
                 all.push(cluster);
             }
+        }
+        all
+    }
+
+    /// The address from which each host has last reached the nodes' network. Records those that are `found` now.
+    pub(super) fn logins(
+        &self,
+        found: impl Iterator<Item = (String, Ipv4Addr)>,
+    ) -> BTreeMap<String, Ipv4Addr> {
+        let file = self.0.dirs.state.join(LOGINS);
+        let before: BTreeMap<String, Ipv4Addr> = self.0.files.load(&file).unwrap_or_default();
+        let all: BTreeMap<_, _> = before.clone().into_iter().chain(found).collect();
+        if all != before
+            && let Err(error) = self.0.files.save(&file, &all)
+        {
+            tracing::warn!(%error, "the hosts' addresses are not remembered");
         }
         all
     }

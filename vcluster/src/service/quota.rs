@@ -24,7 +24,7 @@ impl Coordinator {
     /// Sets `more` aside for a user. A host that does not answer is left out: no user can silence one, and it must not stop all others.
     ///
     /// # Errors
-    /// She would exceed her quota.
+    /// She would exceed her quota, or no other host can be asked.
     pub(super) async fn claim(&self, owner: u32, more: Usage) -> Result<Claim<'_>> {
         let claim = self.claims.add(owner, more);
         let here = || self.usage(owner, claim.number());
@@ -42,7 +42,10 @@ impl Coordinator {
             tracing::warn!(host, uid = owner, %why, "its clusters are not counted against the quota");
             Usage::default()
         };
-        let elsewhere = join_all(self.hosts.peers.site(&self.config).await.iter().map(ask)).await;
+        let is_alone = self.config.hosts.len() <= 1;
+        let site = self.hosts.peers.site(&self.config).await;
+        let site = if is_alone { site.unwrap_or_default() } else { site? };
+        let elsewhere = join_all(site.iter().map(ask)).await;
         self.config.quota.check(elsewhere.into_iter().chain([here()]).sum(), more)?;
         Ok(claim)
     }

@@ -118,7 +118,8 @@ async fn prepare(own: &Coordinator, handle: &Handle, places: &[Placement]) -> Re
     Ok(addresses)
 }
 
-/// The addresses of all hosts, since a cluster may be handed to any of them.
+/// The addresses of all hosts, since a cluster may be handed to any of them. One that is rebooting or asleep is taken to have the
+/// address that it had last, or else that of its trimtabd.
 async fn logins(own: &Coordinator) -> Vec<Ipv4Addr> {
     let peers = &own.hosts.peers;
     let address = async |host: &String| {
@@ -126,10 +127,12 @@ async fn logins(own: &Coordinator) -> Vec<Ipv4Addr> {
         if contact.is_none() {
             tracing::warn!(host, "its trimtab-vcd is older, and does not isolate the nodes that it runs");
         }
-        contact?.address
+        Some((host.clone(), contact?.address?))
     };
-    let others = join_all(peers.site(&own.config).await.iter().map(address)).await;
-    others.into_iter().chain([own.hosts.own.contact().address]).flatten().collect()
+    let site = peers.site(&own.config).await.unwrap_or_else(|_| peers.names());
+    let known = own.saved.logins(join_all(site.iter().map(address)).await.into_iter().flatten());
+    let others = site.iter().map(|host| known.get(host).copied().or_else(|| peers.address(host)));
+    others.chain([own.hosts.own.contact().address]).flatten().collect()
 }
 
 /// Records the nodes' addresses and tells every host to boot.
@@ -142,7 +145,8 @@ async fn boot(
     handle.change(|cluster| placing::set_addresses(cluster, addresses));
     let is_fenced = own.config.isolate && !handle.read(|cluster| cluster.request.slurm);
     let logins = if is_fenced { logins(own).await } else { Vec::new() };
-    let order = handle.read(|cluster| own.boot_order(cluster, logins))?;
+    handle.change(|cluster| cluster.logins = logins);
+    let order = own.boot_order(handle).await?;
     for Placement { host, .. } in places {
         match own.hosts.send(host, order.clone()).await.map_err(|error| error.on(host))? {
             Answer::Status(_) => {}

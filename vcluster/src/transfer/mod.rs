@@ -214,7 +214,8 @@ impl Transfers {
         if hasher.finalize()[..] != blob.sha256.0 {
             return Err(Error::CorruptTransfer);
         }
-        self.store.commit(temp_file, blob)?;
+        let (store, blob) = (self.store.clone(), *blob);
+        tokio::task::spawn_blocking(move || store.commit(temp_file, &blob)).await.context(disk)??;
         drop(entry);
         Ok(())
     }

@@ -70,13 +70,14 @@ fn clusters_are_apart(shared: &Shared) {
     let before = arrived();
     assert!(before[0].starts_with("InEchos\n") && !before[0].ends_with("\n0\n"), "{before:?}");
     let tries = format!(
-        "for to in {one} {two} 10.77.0.61; do ping -c2 -W1 $to & done; wait
+        "own=$(cat /sys/class/net/eth0/address); for to in {one} {two} 10.77.0.61; do ping -c2 -W1 $to & done; wait
          for from in 10.77.0.50 {two}; do
            ip addr add $from/32 dev eth0; ping -c2 -W1 -I $from 10.77.0.1 & ping -c2 -W1 -I $from {one}; wait; ip addr del $from/32 dev eth0
-         done"
+         done
+         ip link set eth0 address 52:54:00:00:00:99; ping -c2 -W1 10.77.0.1; ip link set eth0 address $own; :"
     );
     let seen = in_node("second", "batch", &tries);
-    promise_eq!((seen.matches(" 0 packets received").count(), arrived()), (7, before), "{seen}");
+    promise_eq!((seen.matches(" 0 packets received").count(), arrived()), (8, before), "{seen}");
 }
 
 fn what_is_forbidden_is_refused(shared: &Shared) {
@@ -184,12 +185,33 @@ fn the_same_holds_without_polkit(shared: &Shared) {
     refused(shared, 1, "first", "trimtab-vc up x -n 1 --mem 128M", "your quota is 2");
 }
 
+/// Opening a FIFO blocks like a silent NFS server. A silent host would be lost after 15 s.
+fn a_park_directory_that_hangs_stalls_only_who_parks(shared: &Shared) {
+    let name = shared.record("batch").unwrap().nodes.remove(0).host;
+    let host = usize::from(name == "hostb");
+    let id = shared.root(host, "cd /run/trimtab-vc; ls -d batch-*/");
+    let dir = format!("/var/lib/trimtab-vc/parked/{name}/{}", id.trim());
+    shared
+        .root(host, &format!("setpriv --reuid trimtab-vc sh -c 'mkdir -p {dir} && mkfifo {dir}batch-1.cpu'"));
+    let park = shared.command(0, "second", "trimtab-vc park batch").stdout(Stdio::null()).spawn().unwrap();
+    std::thread::sleep(Duration::from_secs(20));
+    let seen = shared.root(0, "timeout 20 trimtab-vc ls");
+    assert!(shared.root(host, &format!("timeout 60 cat {dir}batch-1.cpu")).contains("flags"), "{seen}");
+    promise_eq!(shared.record("one").map(|it| (it.stage, it.up())), Some((Stage::Ready, 2)));
+    assert!(park.wait_with_output().unwrap().status.success());
+}
+
 fn parked_addresses_are_lent(shared: &Shared) {
     let address = |name| shared.record(name).unwrap().nodes[0].address;
-    shared.ok("second", "trimtab-vc park batch");
+    a_park_directory_that_hangs_stalls_only_who_parks(shared);
     shared.until("the urgent cluster", "hurried", "trimtab-vc up now -n 1 --mem 128M --urgent", "Log in");
     assert_eq!(address("now"), address("batch"));
     refused(shared, 0, "second", "trimtab-vc unpark batch", "borrowed its addresses");
     shared.ok("hurried", "trimtab-vc down now");
     shared.until("the parked cluster", "second", "trimtab-vc unpark batch", "  on host");
+    let (journal, uid) = (shared.journal(0), format!("uid={}", shared.ok("hurried", "id -u").trim()));
+    assert!(
+        journal.lines().any(|line| line.contains("ends cluster=\"now\"") && line.contains(&uid)),
+        "{journal}"
+    );
 }

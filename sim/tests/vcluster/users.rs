@@ -1,0 +1,55 @@
+//! What one user's clusters may cost another's, without any fault.
+
+use crate::site::{Site, request};
+use crate::story::{FIRST, SECOND, SPARE};
+use crate::world::World;
+use std::time::Duration;
+use trimtab_vc::error::Error;
+use trimtab_vc::order::{Call, HostState};
+use trimtab_vc::record::{NodeState, Request};
+
+const SEEDS: u64 = 20;
+
+/// A site on which only the first host takes nodes, and has room for many.
+async fn one_large_host(seed: u64) -> Site {
+    let world = World::new(seed);
+    world.lock().vcpus = 6;
+    let site = Site::of(world).await;
+    [SECOND, SPARE].into_iter().for_each(|host| site.admit(host, HostState::Cordoned));
+    site
+}
+
+fn domains(site: &Site, name: &str) -> usize {
+    site.world.lock().domains().filter(|(_, it)| it.node.cluster == name).count()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_small_cluster_does_not_wait_for_all_starts_or_saves_of_a_large_one() {
+    for seed in 0..SEEDS {
+        let mut site = one_large_host(seed).await;
+        site.start(FIRST, request("large", 5, 1)).await;
+        site.start(FIRST, request("small", 1, 1)).await;
+        site.reach("small", None, &|site| domains(site, "small") == 1).await;
+        assert!(domains(&site, "large") < 5, "seed {seed}");
+        site.reach("large", None, &|site| site.runs("large") && site.runs("small")).await;
+        site.slow_copies(Duration::from_secs(20));
+        let is_saving = |site: &Site| {
+            site.record("large").is_some_and(|it| it.nodes.iter().any(|node| node.state == NodeState::Saved))
+        };
+        site.reach("large", Some(Call::Park), &is_saving).await;
+        site.reach("small", Some(Call::Park), &|site| site.is_parked("small")).await;
+        assert!(domains(&site, "large") >= 2, "seed {seed}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn starts_at_one_moment_on_two_hosts_do_not_both_get_the_quota() {
+    for seed in 0..SEEDS {
+        let site = Site::new(seed).await;
+        let large = |name| Request { urgent: true, ..request(name, 5, 1) };
+        let both = tokio::join!(site.request(FIRST, large("a")), site.request(SECOND, large("b")));
+        let is_refused =
+            |it: &Result<_, Error>| it.as_ref().is_err_and(|why| why.to_string().contains("quota"));
+        assert!(is_refused(&both.0) || is_refused(&both.1), "seed {seed}: {both:?}");
+    }
+}

@@ -6,7 +6,7 @@
 #                          `exit STATUS FETCH`, and `late` if the time limit has ended it, or with `replaced` if another follower has come
 # On every node:
 #   stop MOST              signals the ranks as the file `ending` says (SIGNAL GRACE), and kills them after GRACE or MOST seconds
-#   alarm SECONDS          does that by itself after this time
+#   alarm UPTIME           does that by itself when the node has been up for so many seconds
 # Output waits in the files STREAM.CHUNK until it has been received. If they fill an eighth of the node's memory, the job waits.
 here=${0%/*}
 
@@ -65,10 +65,10 @@ now() { read -r seconds _ < /proc/uptime; echo "${seconds%.*}"; }
 case $1 in
   alarm)
     mkdir armed 2>/dev/null || exit 0
-    echo $(($(now) + $2)) > due
+    echo "${2%.*}" > due
     setsid busybox sh "$0" wait "$2" < /dev/null > /dev/null 2>&1 &;;
   wait)
-    sleep "$2"; : > rang; exec busybox sh "$0" stop;;
+    sleep "$(awk -v due="$2" '{ printf "%.2f", (due > $1 ? due - $1 : 0) }' /proc/uptime)"; : > rang; exec busybox sh "$0" stop;;
   stop)
     read -r signal grace < ending; [ "${2:-$grace}" -ge "$grace" ] || grace=$2
     end=$(($(now) + grace)); ! mkdir stopped 2>/dev/null || signal_ranks "$signal"

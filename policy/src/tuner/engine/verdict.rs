@@ -6,7 +6,7 @@ use super::work::{Measure, Side, Unit};
 use crate::tuner::family::{Spec, Throughput};
 use crate::tuner::host::Host;
 use crate::tuner::trial::{
-    Criteria, Evidence, Judgement, Pair, Tick, adjust_for_transients, can_detect, gain, judge,
+    Criteria, Evidence, FIRST_PAIRS, Judgement, Pair, Tick, adjust_for_transients, can_detect, gain, judge,
     look_confidence, max_pairs,
 };
 use crate::units::GuestId;
@@ -20,7 +20,7 @@ const CONFIDENCE_KEPT: f64 = 0.95;
 /// A single pair ends a trial if nobody gains and the guests together lose this much, by this many standard errors.
 const CLEAR_LOSS: f64 = 0.1;
 const CLEAR_ERRORS: f64 = 3.0;
-/// A trial of disk limits ends if the guests together lose this much in its latest pair. The limits stand still during a trial, so a
+/// A trial of disk limits ends if the guests together lose this much in its latest pair, in bytes or by weight. The limits stand still during a trial, so a
 /// guest whose load has grown would go on paying while the earlier pairs hide that.
 const SUDDEN_LOSS: f64 = 0.25;
 /// The smallest saving of energy that is worth a change.
@@ -74,15 +74,28 @@ impl Case<'_> {
         if let Harm::Proven(harm) = self.harm() {
             return Some(harm);
         }
-        if !self.was_kept && self.family_verdict().is_some() {
-            let last = Case { compared: &self.compared[self.compared.len().saturating_sub(1)..], ..*self };
-            if gain(&last.pairs(|side| side != Side::Beside)).is_some_and(|net| net < -SUDDEN_LOSS) {
-                return Some("the limits hold the guests far below what they get without".to_owned());
-            }
+        if let Some(why) = self.family_alarm() {
+            return Some(why);
         }
         let (own, all) = (self.own()?, self.evidence(|_| true)?);
         let is_clear = own.gain < self.min_gain() && all.gain + CLEAR_ERRORS * all.error < -CLEAR_LOSS;
         is_clear.then(|| self.no_help())
+    }
+
+    /// Limits cost their payers much, so they get no more time than a first look to meet their family's goal.
+    fn family_alarm(&self) -> Option<String> {
+        let verdict = self.family_verdict()?;
+        let last = Case { compared: &self.compared[self.compared.len().saturating_sub(1)..], ..*self };
+        let (off, on) =
+            last.throughputs().iter().fold((0.0, 0.0), |sum, it| (sum.0 + it.before, sum.1 + it.after));
+        let net = gain(&last.pairs(|side| side != Side::Beside)).unwrap_or_default();
+        if !self.was_kept && (on < (1.0 - SUDDEN_LOSS) * off || net < -SUDDEN_LOSS) {
+            return Some("the limits hold the guests far below what they get without".to_owned());
+        }
+        verdict
+            .err()
+            .filter(|_| self.compared.len() >= FIRST_PAIRS)
+            .map(|it| format!("it does not help: {it}"))
     }
 
     /// Whether the pairs, however few, look as they would if the change no longer helped.
@@ -151,14 +164,16 @@ impl Case<'_> {
 
     /// The family's own judgement of the guests whose work is on disks, which stands for their floors.
     pub(super) fn family_verdict(&self) -> Option<Result<String, String>> {
+        self.family.tried()?.custom_verdict(&self.throughputs())
+    }
+
+    fn throughputs(&self) -> Vec<Throughput> {
         let throughput = |(guest, measure, pair): (&GuestPair, Measure, Pair)| Throughput {
             weight: guest.weight,
             before: pair.off / measure.scale,
             after: pair.on / measure.scale,
         };
-        let changed = self.means().into_values();
-        let changed = changed.filter(|(guest, ..)| shares_disk(guest));
-        self.family.tried()?.custom_verdict(&changed.map(throughput).collect::<Vec<_>>())
+        self.means().into_values().filter(|(guest, ..)| shares_disk(guest)).map(throughput).collect()
     }
 
     fn harm(&self) -> Harm {

@@ -1,5 +1,6 @@
 //! What Trimtab has really brought a guest (docs/internals/algorithms/trial.md).
 
+use crate::tuner::objective::Term;
 use crate::tuner::trial::{Pair, t_quantile};
 use crate::units::UnixMs;
 use serde::{Deserialize, Serialize};
@@ -23,6 +24,13 @@ pub struct Gain {
 
 /// The one-sided confidence of each end of a gain's interval.
 const CONFIDENCE: f64 = 0.975;
+/// A guest is owed if it has lost this much of its work, and has had less than this much more of its entitlement than the floor. A
+/// shorter account is too noisy.
+const OWED_LOSS: f64 = 0.02;
+const OWED_MARGIN: f64 = 0.055;
+const OWED_AFTER_S: f64 = 600.0;
+/// What guests that wait for their own I/O would use alone is only estimated, so one of them may be entitled to this much more.
+const SERIAL_DOUBT: f64 = 1.3;
 
 /// What one change does to one measure of one guest's work: a ratio estimator over its pairs, each weighted by the time that it stands for.
 #[derive(Clone, Copy, Debug, Default)]
@@ -119,6 +127,8 @@ pub(crate) struct Account {
     pub(crate) seconds: f64,
     /// For each of [`Tallies`], the seconds saved and half of their interval.
     booked: [(f64, f64); 2],
+    /// The CPU time that it has had, and that it was entitled to and could have used, in seconds of running alone.
+    cpu: (f64, f64),
     has_pairs: bool,
 }
 
@@ -126,6 +136,22 @@ impl Account {
     /// An empty account that begins now.
     pub(crate) fn new(since: UnixMs) -> Self {
         Self { since, ..Self::default() }
+    }
+
+    /// Counts `seconds` of work. `term` is the guest's line in the score.
+    pub(crate) fn pass(&mut self, seconds: f64, term: Option<&Term>) {
+        self.seconds += seconds;
+        if let Some(&Term { run, want, entitled, is_serial, .. }) = term.filter(|it| it.want > 0.0) {
+            let entitled = entitled * if is_serial { SERIAL_DOUBT } else { 1.0 };
+            self.cpu = (self.cpu.0 + seconds * run / want, self.cpu.1 + seconds * entitled.min(want) / want);
+        }
+    }
+
+    /// Whether losses that were each allowed have added up to too much. `floor` is the part of its entitlement that a guest must get.
+    pub(crate) fn is_owed(&self, gain: &Gain, floor: f64) -> bool {
+        self.seconds >= OWED_AFTER_S
+            && gain.mean < -OWED_LOSS
+            && self.cpu.0 < (floor + OWED_MARGIN).min(1.0) * self.cpu.1
     }
 
     /// Closes the tallies of a change.

@@ -97,6 +97,9 @@ pub struct Guest {
     pub from_rules: RuleSettings,
     /// What Trimtab has brought it; `None` until a trial has measured it.
     pub gain: Option<Gain>,
+    /// Whether Trimtab has cost it work, and it has had less than its entitlement, both over its whole account. No change may then take
+    /// CPU time from it.
+    pub is_owed: bool,
 }
 
 impl Guest {

@@ -115,6 +115,7 @@ pub fn propose(host: &Host, families: Families, taken: &[GuestId]) -> Proposals 
         let against = harm(host, &plan, &prediction)
             .or_else(|| family.objection(host, &plan))
             .or_else(|| stalls(host, &plan, &prediction))
+            .or_else(|| overdraws(host, &plan, &prediction))
             .or_else(|| backfires(host, &plan, &prediction));
         let expected = family.expected_gain(host, &plan, prediction.gain(&host.score));
         make_room_first(host, &prediction, &mut plan.steps);
@@ -213,6 +214,16 @@ fn harm(host: &Host, plan: &Plan, then: &Prediction) -> Option<String> {
         [one] => Some(format!("would push {one} below its floor")),
         [one, ..] => Some(format!("would push {one} and {} more below their floors", names.len() - 1)),
     }
+}
+
+/// Says so if the plan would slow a guest that is owed.
+fn overdraws(host: &Host, plan: &Plan, then: &Prediction) -> Option<String> {
+    let pays = |guest: &&Guest| {
+        let speeds = host.score.term(guest.id).zip(then.score.term(guest.id));
+        speeds.is_some_and(|(now, then)| then.speed < now.speed - MIN_SPEEDUP)
+    };
+    let guest = host.present().filter(|guest| guest.is_owed && !plan.undoes).find(pays)?;
+    Some(format!("would cost {}, which has paid enough for others", guest.name))
 }
 
 /// Says so if the plan would slow the guest that it was made for.

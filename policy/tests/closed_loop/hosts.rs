@@ -12,7 +12,7 @@ use trimtab_policy::topology::{Cpu, CpuSet, Topology};
 use trimtab_policy::units::GuestId;
 
 /// The first seed of a full run. Only lower ones may be used to choose the tuner's constants.
-const FIRST_SEED: u64 = 2_000_000;
+const FIRST_SEED: u64 = 3_000_000;
 
 /// A host's CPUs. CPU n and n + cores are siblings.
 #[derive(Clone, Copy, Debug)]

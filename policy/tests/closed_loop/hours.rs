@@ -100,3 +100,15 @@ fn six_hours_of_many_hosts() {
 fn pins_do_not_crowd_a_guest_onto_one_core() {
     assert_eq!(simulate(1_000_014, 6 * 3600).harmed, 0);
 }
+
+/// Whenever the host is crowded, a light writer has more than its entitlement and pays; in between it has less.
+#[test]
+fn losses_that_are_each_allowed_do_not_add_up() {
+    assert_eq!(simulate(2_000_108, 6 * 3600).harmed, 0);
+}
+
+/// The heavier writer gains a little by each trial, and the disk delivers a third less.
+#[test]
+fn trials_of_limits_that_waste_the_disk_are_short() {
+    assert_eq!(simulate(2_000_148, 6 * 3600).harmed, 0);
+}

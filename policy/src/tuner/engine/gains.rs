@@ -70,7 +70,7 @@ impl Engine {
             let Some(guest) = host.guests.get_mut(id).filter(|guest| guest.finding.role.is_active()) else {
                 continue;
             };
-            account.seconds += dt_s;
+            account.pass(dt_s, host.score.term(*id));
             // A later change multiplies what the earlier ones bring.
             let mut seconds = [dt_s; 2];
             let on = changes.iter_mut().filter(|(is_on, _)| *is_on);
@@ -82,6 +82,8 @@ impl Engine {
             }
             let open: Vec<&Tallies> = changes.iter().filter_map(|(_, outcomes)| outcomes.0.get(id)).collect();
             guest.gain = account.gain(&open);
+            guest.is_owed =
+                guest.gain.is_some_and(|gain| account.is_owed(&gain, host.config.arbiter.floor_pct / 100.0));
         }
     }
 

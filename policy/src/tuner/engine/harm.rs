@@ -1,7 +1,7 @@
 //! Whether a change costs any guest more than it may (docs/internals/algorithms/objective.md).
 //!
 //! A guest may lose what it has beyond its entitlement, and a little in any case. One that may be spinning must not lose time in which all
-//! its vCPUs run, whatever CPU time it keeps.
+//! its vCPUs run, whatever CPU time it keeps. One that is owed may lose no more.
 
 use super::blocks::{Compared, GuestPair};
 use super::work::{Measure, Side, Unit};
@@ -38,6 +38,7 @@ struct Series<'p> {
     measure: Measure,
     /// Whether it stands for a time together that is too small to be compared.
     stands_in: bool,
+    is_owed: bool,
     pairs: Vec<Pair>,
     /// Sums of its CPU time without the change, and of what it was entitled to.
     run: f64,
@@ -51,6 +52,7 @@ impl Series<'_> {
             Unit::Together { .. } => TOLERATED,
             _ if self.stands_in => TOLERATED / f64::from(self.guest.vcpus),
             Unit::Promptness => MORE_WAIT,
+            _ if self.is_owed => TOLERATED,
             _ => {
                 let kept = (host.config.arbiter.floor_pct / 100.0 + FLOOR_MARGIN).min(1.0);
                 TOLERATED.max(1.0 - kept * self.due / self.run.max(1e-9))
@@ -65,6 +67,7 @@ impl Series<'_> {
                 format!("{name} may be spinning, and its vCPUs run together less ({what})")
             }
             Unit::Promptness => format!("{name} waits longer for a CPU"),
+            _ if self.is_owed => format!("{name} has paid enough for others, and pays again ({what})"),
             _ => format!("{name} fell to less than it is entitled to ({what})"),
         }
     }
@@ -83,7 +86,8 @@ pub(super) fn harm(host: &Host, compared: &[Compared], false_alarms: f64) -> Har
             if guest.spins && !(stands_in || measure.unit.is_together() || measure.unit.is_io()) {
                 continue;
             }
-            let new = || Series { guest, measure, stands_in, pairs: Vec::new(), run: 0.0, due: 0.0 };
+            let is_owed = host.guests.get(id).is_some_and(|it| it.is_owed);
+            let new = || Series { guest, measure, stands_in, is_owed, pairs: Vec::new(), run: 0.0, due: 0.0 };
             let series = all.entry((*id, measure.unit, stands_in)).or_insert_with(new);
             series.pairs.push(pair);
             (series.run, series.due) = (series.run + guest.run, series.due + guest.due);

@@ -91,6 +91,7 @@ pub(super) struct GuestControl {
     pub(super) stable_since: MonoNs,
     pub(super) hands_off_until: MonoNs,
     pub(super) from_rules: RuleSettings,
+    pub(super) is_owed: bool,
 }
 
 /// The conclusions of a guest's finding.
@@ -183,6 +184,7 @@ fn control(engine: &Engine) -> Control {
         stable_since: guest.stable_since,
         hands_off_until: guest.hands_off_until,
         from_rules: guest.from_rules.clone(),
+        is_owed: guest.is_owed,
     };
     Control {
         now: host.now,

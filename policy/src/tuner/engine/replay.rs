@@ -97,7 +97,7 @@ impl Replay {
         (host.now, host.service_cpus) = (host.now.max(control.now), control.service_cpus);
         for (id, recorded) in control.guests {
             let Some(guest) = host.guests.get_mut(&id) else { continue };
-            guest.knobs = recorded.knobs;
+            (guest.knobs, guest.is_owed) = (recorded.knobs, recorded.is_owed);
             (guest.stable_since, guest.hands_off_until) = (recorded.stable_since, recorded.hands_off_until);
             if !self.has_own_rules {
                 guest.from_rules = recorded.from_rules;

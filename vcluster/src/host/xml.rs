@@ -18,6 +18,9 @@ use trimtab_client::metadata::NAMED_BY_USER;
 pub(super) const NAMESPACE: &str = trimtab_client::metadata::NODE_NAMESPACE;
 /// The network filter that isolated nodes refer to.
 pub(super) const FILTER: &str = include_str!("filter.xml");
+/// Has a node send an ARP request when its card comes up (`arp_notify` in ip-sysctl.rst; Linux 5.8 takes it from the command line). It
+/// sends nothing else unasked that passes the filter, and bridges would go on looking for its MAC where an earlier node has moved it.
+const ANNOUNCE: &str = "sysctl.net.ipv4.conf.all.arp_notify=1";
 
 /// Everything that a node's XML depends on.
 #[derive(Clone, Debug)]
@@ -88,7 +91,7 @@ pub(super) fn domain(node: &Node<'_>, image: &Image, images: &dyn Images) -> Str
          <sysinfo type='fwcfg'><entry name='opt/trimtab/name'>{name}</entry>\
          <entry name='opt/trimtab/address'>{address}/{prefix}</entry>{fw_cfg_entries}</sysinfo>\
          <os><type arch='x86_64' machine='pc'>hvm</type><kernel>{kernel}</kernel><initrd>{initrd}</initrd>\
-         <cmdline>console=ttyS0 quiet loglevel=4 panic=1{mitigations} no_timer_check net.ifnames=0</cmdline></os>\
+         <cmdline>console=ttyS0 quiet loglevel=4 panic=1{mitigations} no_timer_check net.ifnames=0 {ANNOUNCE}</cmdline></os>\
          <features><acpi/><apic/></features>{cpu}<topology sockets='1' dies='1' cores='{vcpus}' threads='1'/></cpu><clock offset='utc'/>\
          <on_poweroff>destroy</on_poweroff><on_reboot>restart</on_reboot><on_crash>destroy</on_crash>\
          <devices><disk type='file' device='disk'><driver name='qemu' type='raw'/>\

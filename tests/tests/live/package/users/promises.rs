@@ -32,6 +32,13 @@ fn live_users_who_do_not_trust_each_other_share_two_hosts() {
         let output = up.wait_with_output().unwrap();
         assert!(output.status.success(), "{}", said(&output));
     }
+    // Nobody has talked to them yet, and a bridge may remember their MACs from nodes that have moved.
+    let ports = [0, 1].map(|host| shared.root(host, "bridge fdb show br br0")).concat();
+    assert_eq!(
+        ports.lines().filter(|it| it.starts_with("52:54:") && it.contains("vnet")).count(),
+        3,
+        "{ports}"
+    );
     assert!(!shared.ok("first", "trimtab-vc ssh one -- cat /proc/cmdline").contains("mitigations"));
     shared.root(0, "ip addr add 10.77.0.60/24 dev br0; ip addr add 10.77.0.61/24 dev br0");
     clusters_are_apart(&shared);

@@ -234,7 +234,7 @@ fn disarm(root: &Path, dir: &Path, private: Private, changes: &mut Changes) -> i
     for entry in entries {
         let (path, here, metadata) = (dir.join(entry.file_name()), entry.path(), entry.metadata()?);
         let (is_dir, mode) = (metadata.is_dir(), metadata.mode());
-        let public = if is_dir { 0o005 } else { 0o004 };
+        let public = if is_dir { 0o055 } else { 0o044 };
         let is_left_out = private == Private::LeftOut && mode & public != public;
         if metadata.is_symlink() {
             continue;

@@ -83,6 +83,7 @@ fn an_imported_root_keeps_no_owner_setuid_bit_or_private_file() {
     let members = [
         ETC,
         (Regular, "etc/shadow", 0o640, "secret"),
+        (Regular, "etc/staff", 0o604, "secret"),
         (Regular, "etc/tool", 0o6755, "text"),
         (Fifo, "etc/passwd", 0o644, ""),
         (Directory, "root", 0o700, ""),
@@ -96,13 +97,13 @@ fn an_imported_root_keeps_no_owner_setuid_bit_or_private_file() {
         ))
     };
     let (root, changes) = host.import(&members, Private::LeftOut).unwrap();
-    let private = vec!["etc/shadow".into(), "root".into()];
+    let private = vec!["etc/shadow".into(), "etc/staff".into(), "root".into()];
     assert_eq!(
         (found(&root).as_str(), changes),
         ("700\n", Changes { private, setuid: vec!["etc/tool".into()] })
     );
     let (root, _) = host.import(&members, Private::Published).unwrap();
-    assert_eq!(found(&root), "700\n./etc/shadow\n./root/key\n");
+    assert_eq!(found(&root), "700\n./etc/shadow\n./etc/staff\n./root/key\n");
     // A directory is treated like an archive.
     let (copy, _) = Root::unpack(&root.dir(), host.0.path(), Private::LeftOut).unwrap();
     assert_eq!((found(&copy).as_str(), copy.text("etc/tool").as_str()), ("700\n", "text"));

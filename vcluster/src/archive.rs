@@ -180,10 +180,21 @@ fn make_dir(dir: &OwnedFd, name: &OsStr, mode: Mode) -> io::Result<OwnedFd> {
 /// Has `make` create something under a new name, and renames that.
 fn replace(dir: &OwnedFd, name: &OsStr, make: impl FnOnce(&str) -> io::Result<()>) -> io::Result<()> {
     let new = format!(".part{:016x}", RandomState::new().hash_one(name));
-    let done = make(&new).and_then(|()| Ok(at::renameat(dir, &new, dir, name)?));
+    let rename = || match at::renameat(dir, &new, dir, name) {
+        Err(Errno::ISDIR) => set_aside(dir, name).and_then(|()| at::renameat(dir, &new, dir, name)),
+        renamed => renamed,
+    };
+    let done = make(&new).and_then(|()| Ok(rename()?));
     // It is still there after a failure, and if both names are links to one file.
     let _ = at::unlinkat(dir, &new, AtFlags::empty());
     done
+}
+
+/// Renames a directory of an earlier run to the first free NAME.~N~, as `cp --backup=numbered` does.
+fn set_aside(dir: &OwnedFd, name: &OsStr) -> Result<(), Errno> {
+    let backups = (1..1000).map(|number| [name, OsStr::new(&format!(".~{number}~"))].join(OsStr::new("")));
+    let mut free = backups.filter(|it| at::statat(dir, it, AtFlags::SYMLINK_NOFOLLOW).is_err());
+    at::renameat(dir, name, dir, free.next().ok_or(Errno::EXIST)?)
 }
 
 fn write(mut file: File, entry: &mut Entry<'_, impl Read>) -> io::Result<()> {

@@ -74,11 +74,23 @@ fn a_file_that_is_cut_short_replaces_nothing() {
 #[test]
 fn an_entry_that_cannot_be_written_costs_no_other() {
     let dir = tempfile::tempdir().unwrap();
-    fs::create_dir_all(dir.path().join("result/old")).unwrap();
     let members = [(Regular, "result", 0o644, "new"), (Regular, "log", 0o644, "done")];
-    let why = Place::open(dir.path()).unwrap().unpack(&archive(&members)[..], drop).unwrap_err();
-    assert!(why.to_string().starts_with("\"result\": "), "{why}");
-    assert!(fs::read(dir.path().join("log")).unwrap() == b"done" && dir.path().join("result/old").is_dir());
+    // No file system takes this name.
+    let mut long = tar::Builder::new(Vec::new());
+    long.append_data(&mut header(members[0], 0), "n".repeat(300), io::empty()).unwrap();
+    let both = [long.into_inner().unwrap(), archive(&members)].concat();
+    let why = Place::open(dir.path()).unwrap().unpack(&both[..], drop).unwrap_err();
+    assert!(why.to_string().starts_with("\"nnn"), "{why}");
+    assert_eq!(fs::read(dir.path().join("log")).unwrap(), b"done");
+}
+
+#[test]
+fn a_directory_of_an_earlier_run_makes_way_for_a_file() {
+    let dir = tempfile::tempdir().unwrap();
+    ["result/new", "result.~1~/old"].iter().for_each(|it| fs::create_dir_all(dir.path().join(it)).unwrap());
+    Place::open(dir.path()).unwrap().unpack(&archive(&[(Regular, "result", 0o644, "x")])[..], drop).unwrap();
+    assert!(["result", "result.~1~/old", "result.~2~/new"].iter().all(|it| dir.path().join(it).exists()));
+    assert!(dir.path().join("result").is_file());
 }
 
 #[test]

@@ -50,7 +50,7 @@ impl Place {
         let read = self.add_all(archive, |path, added| match added {
             Ok(left_out) => report(Unpacked { path, left_out }),
             Err(error) => {
-                _ = first.get_or_insert_with(|| io::Error::new(error.kind(), format!("{path:?}: {error}")))
+                _ = first.get_or_insert_with(|| io::Error::new(error.kind(), format!("{path:?}: {error}")));
             }
         });
         first.map_or(read, Err)

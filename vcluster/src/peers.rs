@@ -24,6 +24,8 @@ use std::time::Duration;
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// How long placement waits for a peer to report its capacity.
 const ROOM_TIMEOUT: Duration = Duration::from_millis(700);
+/// How long a start waits for a trimtabd that may be restarting.
+const RESTART_TIME: Duration = Duration::from_secs(15);
 
 /// The other hosts of the Trimtab cluster.
 pub struct Peers {
@@ -59,9 +61,17 @@ impl Peers {
     /// The names of the peers that should run trimtab-vcd.
     ///
     /// # Errors
-    /// This host's trimtabd does not answer.
+    /// This host's trimtabd does not answer, for longer than its restart would take.
     pub async fn site(&self, config: &Config) -> Result<Vec<String>> {
-        let names = self.refresh().await?.into_iter().map(|peer| peer.name);
+        let begin = tokio::time::Instant::now();
+        let peers = loop {
+            match self.refresh().await {
+                Err(_) if config.hosts.len() > 1 && begin.elapsed() < RESTART_TIME => {}
+                peers => break peers?,
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        };
+        let names = peers.into_iter().map(|peer| peer.name);
         Ok(names.filter(|name| config.range(name).is_ok()).collect())
     }
 

@@ -175,7 +175,9 @@ fn too_much_is_refused(shared: &Shared) {
 /// A silent host would be lost after 15 s.
 fn a_local_failure_ends_nothing(shared: &Shared) {
     shared.root(0, "systemctl stop trimtabd");
-    std::thread::sleep(Duration::from_secs(19));
+    // Without it, what she has on the other host is unknown.
+    refused(shared, 0, "second", "trimtab-vc up x -n 1 --mem 128M", "passes on no orders");
+    std::thread::sleep(Duration::from_secs(4));
     shared.root(0, "systemctl start trimtabd");
     promise_eq!(shared.record("one").map(|it| (it.stage, it.up())), Some((Stage::Ready, 2)));
 }

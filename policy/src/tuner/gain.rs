@@ -24,10 +24,11 @@ pub struct Gain {
 
 /// The one-sided confidence of each end of a gain's interval.
 const CONFIDENCE: f64 = 0.975;
-/// A guest is owed if it has lost this much of its work, and has had less than this much more of its entitlement than the floor. A
-/// shorter account is too noisy.
+/// A guest is owed once it has lost this part of its work,
 const OWED_LOSS: f64 = 0.02;
+/// while the part of its entitlement that it got is below the floor plus this margin,
 const OWED_MARGIN: f64 = 0.055;
+/// both over at least this time. A shorter account is too noisy.
 const OWED_AFTER_S: f64 = 600.0;
 /// What guests that wait for their own I/O would use alone is only estimated, so one of them may be entitled to this much more.
 const SERIAL_DOUBT: f64 = 1.3;

@@ -20,8 +20,8 @@ const CONFIDENCE_KEPT: f64 = 0.95;
 /// A single pair ends a trial if nobody gains and the guests together lose this much, by this many standard errors.
 const CLEAR_LOSS: f64 = 0.1;
 const CLEAR_ERRORS: f64 = 3.0;
-/// A trial of disk limits ends if the guests together lose this much in its latest pair, in bytes or by weight. The limits stand still during a trial, so a
-/// guest whose load has grown would go on paying while the earlier pairs hide that.
+/// A trial of disk limits ends if the guests together lose this much in its latest pair, in bytes or by weight. The limits stand
+/// still during a trial, so a guest whose load has grown would go on paying while the earlier pairs hide that.
 const SUDDEN_LOSS: f64 = 0.25;
 /// The smallest saving of energy that is worth a change.
 const MIN_SAVING: f64 = 0.01;

@@ -3,7 +3,7 @@
 use crate::tuner::decision::Step;
 use crate::tuner::family::{Families, Plan, Spec, Tried, gang, home_node, reach, service_cores};
 use crate::tuner::host::{Guest, Host};
-use crate::tuner::model::{Baseline, Prediction};
+use crate::tuner::model::{Baseline, Prediction, is_elastic};
 use crate::tuner::objective::{Score, Term};
 use crate::tuner::reason::why;
 use crate::units::GuestId;
@@ -50,6 +50,9 @@ pub(crate) const MIN_SPEEDUP: f64 = 0.01;
 const INCIDENTAL: f64 = 0.25;
 /// A change is not tried if it is expected to cost vCPUs that may be spinning this much of their time together.
 pub(crate) const STALLING: f64 = 0.02;
+
+/// From this many elastic guests on, one window of CPU time says too little about each of them.
+const CROWD: usize = 16;
 
 /// A proposal that will not be tried now.
 #[derive(Clone, Debug, PartialEq)]
@@ -112,11 +115,13 @@ pub fn propose(host: &Host, families: Families, taken: &[GuestId]) -> Proposals 
         let prediction = baseline.predict(host, &plan.steps)?;
         let spec = families.named(plan.family)?.spec();
         let family = spec.tried()?;
-        let against = harm(host, &plan, &prediction)
+        let pins = spec.moves_threads && !plan.undoes && plan.recipe != home_node::RECIPE;
+        let against = harm(host, &plan, &prediction, pins)
             .or_else(|| family.objection(host, &plan))
             .or_else(|| stalls(host, &plan, &prediction))
             .or_else(|| overdraws(host, &plan, &prediction))
-            .or_else(|| backfires(host, &plan, &prediction));
+            .or_else(|| backfires(host, &plan, &prediction))
+            .or_else(|| pins.then(|| shortchanges(host, &baseline, &plan))?);
         let expected = family.expected_gain(host, &plan, prediction.gain(&host.score));
         make_room_first(host, &prediction, &mut plan.steps);
         let mut bottlenecks = spec.monitor.into_iter().flat_map(|monitor| monitor.bottlenecks(host));
@@ -202,18 +207,27 @@ pub(crate) fn may_spin(guest: &Guest) -> &'static str {
     }
 }
 
-/// Describes which guests the plan would push below their floors, if any.
-fn harm(host: &Host, plan: &Plan, then: &Prediction) -> Option<String> {
+/// Describes which guests the plan would push below their floors, if any. `is_share_guarded` says that `shortchanges` is asked, too.
+fn harm(host: &Host, plan: &Plan, then: &Prediction, is_share_guarded: bool) -> Option<String> {
     // A guest that comes nearer to its memory needs less CPU time, which the model does not know.
     let goes_home =
         |id: &GuestId| plan.recipe == home_node::RECIPE && plan.steps.iter().any(|step| step.guest == *id);
+    // Among many guests that compute, a few are always below their floors for some seconds.
+    let is_crowd = is_share_guarded && host.present().filter(|it| is_elastic(it)).count() >= CROWD;
     let harmed = then.harmed(&host.score).filter(|id| !goes_home(id)).filter_map(|id| host.guests.get(&id));
+    let harmed = harmed.filter(|guest| !(is_crowd && is_elastic(guest)));
     let names: Vec<&str> = harmed.map(|guest| guest.name.as_str()).collect();
     match names[..] {
         [] => None,
         [one] => Some(format!("would push {one} below its floor")),
         [one, ..] => Some(format!("would push {one} and {} more below their floors", names.len() - 1)),
     }
+}
+
+/// Says so if pins would leave a guest less CPU time than a trial allows. Among many guests, a short trial may not see that.
+fn shortchanges(host: &Host, baseline: &Baseline, plan: &Plan) -> Option<String> {
+    let guest = baseline.shortchanged(host, &plan.steps, host.config.arbiter.kept_part())?;
+    Some(format!("would leave {} less than it is entitled to", guest.name))
 }
 
 /// Says so if the plan would slow a guest that is owed.

@@ -208,3 +208,17 @@ fn a_decision_whose_guests_have_rebooted_is_not_on_probation_with_the_next() {
     let verdicts: Vec<Verdict> = w.decisions().map(|it| it.verdict).collect();
     assert!(w.at_originals() && verdicts == [Verdict::Kept, Verdict::Reverted], "{}", w.story());
 }
+
+/// The burner stays above its floor, so nothing alarms, and checks are too rare to find it.
+#[test]
+fn a_change_that_an_owed_guest_pays_for_goes_without_a_check() {
+    for (luck, goes) in [(1.0, false), (0.85, true)] {
+        let (mut w, b) = kept();
+        w.config.trial.probation_pct = 0.01;
+        w.command(Command::Reconfigure(Box::new(w.config.clone())));
+        w.host.guests.get_mut(&b).unwrap().luck = luck;
+        w.seconds(900);
+        assert_eq!(w.story().contains("reverted on probation: it costs"), goes, "{}", w.story());
+        w.assert_clean();
+    }
+}

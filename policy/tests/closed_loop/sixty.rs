@@ -73,8 +73,16 @@ impl Static {
     }
 }
 
-/// The gain of Trimtab, and that of the best static setting that harms nobody, over `strides` after the tuning.
-fn gains(seed: u64, has_phases: bool, strides: u32) -> (f64, f64) {
+struct Gains {
+    tuned: f64,
+    /// Of the best static setting that harms nobody.
+    best: f64,
+    /// The guests that Trimtab has harmed.
+    harmed: usize,
+}
+
+/// What happens in `strides` after the tuning.
+fn gains(seed: u64, has_phases: bool, strides: u32) -> Gains {
     let (mut w, mut by_hand) = (sixty(seed), sixty(seed));
     let guests: Vec<(GuestId, Load)> = w.host.guests.iter().map(|(id, guest)| (*id, guest.load)).collect();
     if has_phases {
@@ -109,25 +117,31 @@ fn gains(seed: u64, has_phases: bool, strides: u32) -> (f64, f64) {
         "host {seed}, phases {has_phases}: {gain:+.3} and {harmed} harmed; {best:+.3} with {setting:?}"
     );
     eprintln!("  {without_cores:+.3} without cores for I/O");
-    (gain, best)
+    Gains { tuned: gain, best, harmed }
 }
 
 /// Trimtab's mean gain over that of the best static settings.
 fn of_best(seeds: Range<u64>, has_phases: bool, strides: u32) -> f64 {
-    let came: Vec<(f64, f64)> = seeds.map(|seed| gains(seed, has_phases, strides)).collect();
-    hosts::mean(came.iter().map(|it| it.0)) / hosts::mean(came.iter().map(|it| it.1))
+    let came: Vec<Gains> = seeds.map(|seed| gains(seed, has_phases, strides)).collect();
+    hosts::mean(came.iter().map(|it| it.tuned)) / hosts::mean(came.iter().map(|it| it.best))
 }
 
 /// The bounds in docs/figures.toml are for the full set; one host varies more.
 #[test]
 fn sixty_steady_guests_get_most_of_what_the_best_setting_gives() {
-    let part = of_best(0..1, false, 4);
-    assert!(part >= 0.55, "{part}");
+    let part = of_best(6..7, false, 4);
+    assert!(part >= 0.7, "{part}");
+}
+
+/// Its guests first go to their home nodes, one of which is fuller. Cores for I/O would come out of that node's share.
+#[test]
+fn guests_on_the_fuller_node_keep_what_they_are_entitled_to() {
+    assert_eq!(gains(14, false, 6).harmed, 0);
 }
 
 #[test]
 fn sixty_guests_with_phases_get_half_of_it() {
-    let part = of_best(0..1, true, 6);
+    let part = of_best(2..3, true, 6);
     assert!(part >= 0.5, "{part}");
 }
 

@@ -14,6 +14,8 @@ use serde::{Deserialize, Serialize};
 
 /// See [`ArbiterConfig::max_changes`].
 const CHANGES_PER_CPU: usize = 5;
+/// See [`ArbiterConfig::kept_part`].
+const FLOOR_MARGIN: f64 = 0.06;
 
 config_section! {
     /// What Trimtab may do on this host.
@@ -68,6 +70,11 @@ config_section! {
 }
 
 impl ArbiterConfig {
+    /// The part of its entitlement that a kept change must leave a guest: more than the floor, which noise must not take it below.
+    pub(crate) fn kept_part(&self) -> f64 {
+        (self.floor_pct / 100.0 + FLOOR_MARGIN).min(1.0)
+    }
+
     /// The most knob changes in one decision on a host with so many CPUs. Clearing a core takes one for every busy vCPU.
     pub fn max_changes(&self, cpus: usize) -> usize {
         let is_lowered = self.changes_per_decision < Self::default().changes_per_decision;

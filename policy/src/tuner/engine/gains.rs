@@ -32,6 +32,11 @@ impl Outcomes {
         }
     }
 
+    /// The part of the guest's work that the change costs, by the worse of its measures.
+    pub(super) fn loss(&self, guest: GuestId) -> f64 {
+        self.0.get(&guest).map_or(0.0, |[one, other]| 1.0 - one.ratio().min(other.ratio()))
+    }
+
     /// The same measurements, for the time from now on.
     pub(super) fn continued(&self) -> Self {
         Self(self.0.iter().map(|(id, tallies)| (*id, tallies.map(Tally::continued))).collect())

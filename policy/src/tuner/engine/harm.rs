@@ -14,8 +14,6 @@ use std::collections::BTreeMap;
 const TOLERATED: f64 = 0.02;
 /// A time together below this is too small to be compared. The CPU time then stands for it, of which each vCPU's loss counts.
 const STALLED: f64 = 0.03;
-/// A kept change must leave a guest this much more of its entitlement than the floor, which noise must not take it below.
-const FLOOR_MARGIN: f64 = 0.06;
 /// An idle guest may wait this much longer, in CPUs.
 const MORE_WAIT: f64 = 0.005;
 /// The chance that some guest is in doubt although all are just at their limits.
@@ -53,10 +51,7 @@ impl Series<'_> {
             _ if self.stands_in => TOLERATED / f64::from(self.guest.vcpus),
             Unit::Promptness => MORE_WAIT,
             _ if self.is_owed => TOLERATED,
-            _ => {
-                let kept = (host.config.arbiter.floor_pct / 100.0 + FLOOR_MARGIN).min(1.0);
-                TOLERATED.max(1.0 - kept * self.due / self.run.max(1e-9))
-            }
+            _ => TOLERATED.max(1.0 - host.config.arbiter.kept_part() * self.due / self.run.max(1e-9)),
         }
     }
 

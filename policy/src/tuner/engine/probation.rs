@@ -34,6 +34,8 @@ const NEW_HABIT_MS: u64 = 30_000;
 /// How often the model is asked whether a change stalls a guest, and the loss that it may expect: more than would have ruled out a trial.
 const MODEL_MS: u64 = 10_000;
 const STALLING_KEPT: f64 = 2.0 * STALLING;
+/// A change that costs a guest which is owed this part of its work goes without a further check.
+const COSTLY: f64 = 0.05;
 
 /// The probation of one decision, or of several that share knobs.
 #[derive(Clone)]
@@ -93,6 +95,16 @@ impl Probation {
             return self.credit_ms + advance >= self.lift_ms;
         }
         self.credit_ms >= 0.0 && (is_alarmed || self.due <= Some(host.now))
+    }
+
+    /// Says so if the change costs a guest that is owed, and whose account proves a loss. Checks would take long to prove it again.
+    /// An accepted decision has its family's goal instead.
+    fn overdraws(&self, host: &Host, decisions: &[&Decision]) -> Option<String> {
+        let has_lost = |guest: &&Guest| guest.is_owed && guest.gain.is_some_and(|gain| gain.high < 0.0);
+        let guest = host.present().filter(has_lost).find(|guest| self.tallies.loss(guest.id) > COSTLY)?;
+        let loss = 100.0 * self.tallies.loss(guest.id);
+        let why = format!("it costs {} {loss:.0} %, which has paid enough for others", guest.name);
+        decisions.iter().any(|it| it.verdict != Verdict::Accepted).then_some(why)
     }
 
     /// Adds a pair, and returns why the change has to go, if so, and what it is worth.
@@ -290,7 +302,7 @@ impl Engine {
         let is_alarmed = is_new_load || (is_below && !it.load.1) || changed().any(is_new);
         if host.now >= it.modelled.after_ms(MODEL_MS) && !changed().any(|it| self.is_taken(it.id)) {
             it.modelled = host.now;
-            if let Some(why) = self.stalls(it.family, &decisions) {
+            if let Some(why) = self.stalls(it.family, &decisions).or_else(|| it.overdraws(host, &decisions)) {
                 self.dismiss(it, &why);
                 return false;
             }

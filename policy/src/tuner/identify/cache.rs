@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The speed of a thread whose sibling is busy: two threads on a core are taken to do 1.25 times the work of one.
-pub(super) const SIBLING_SPEED: f64 = 0.625;
+pub(crate) const SIBLING_SPEED: f64 = 0.625;
 /// Misses per instruction count as raised from this multiple of the usual ones, and from one in 10,000 instructions.
 const MORE_MISSES: f64 = 1.5;
 const MISSES_MIN: f64 = 1e-4;

@@ -17,7 +17,7 @@ use crate::topology::CpuSet;
 use crate::tuner::decision::Step;
 use crate::tuner::family::{Families, service_cores};
 use crate::tuner::host::{Guest, Host};
-use crate::tuner::identify::GuestRole;
+use crate::tuner::identify::{GuestRole, cache};
 use crate::tuner::knob::{Knob, KnobValue};
 use crate::tuner::objective::{Score, Term, score};
 use crate::tuner::sample::ThreadRole;
@@ -36,6 +36,10 @@ const UNAVOIDABLE_WAIT: f64 = 0.2;
 /// hand-over. Measured: a writer pinned to one of two busy CPUs lost 0.50 and 0.52 of what it lost unpinned, and under
 /// 0.3 with 4 or 8 times the shares.
 const SINGLE_CPU_FACTOR: f64 = 0.6;
+
+/// The part of its wake-ups at which a thread that does I/O misses idler CPUs in other caches: Linux looks for an idle CPU only
+/// within one last-level cache (`select_idle_sibling`).
+const STAYS_IN_CACHE: f64 = 0.5;
 
 /// On at least this many CPUs that only serve I/O, a woken thread mostly finds an idle one.
 const SERVING_MIN: f64 = 4.0;
@@ -101,6 +105,8 @@ struct Raw {
     speed: f64,
     /// Runnable threads that one of its vCPUs meets on its CPU.
     crowd: f64,
+    /// The speed of its threads beside their SMT siblings, over that on cores of their own.
+    core_speed: f64,
     /// See `Scheduling::together`.
     together: Option<f64>,
 }
@@ -123,10 +129,26 @@ impl Baseline {
         Self { families, raw, competition }
     }
 
+    /// An elastic guest whose share these steps would take below `part` of its entitlement. Unlike a prediction, this rests on no
+    /// measurement of its CPU time, which scatters by more than that on a full host.
+    pub fn shortchanged<'h>(&self, host: &'h Host, steps: &[Step], part: f64) -> Option<&'h Guest> {
+        let raw = self.evaluate(host, steps);
+        let scale = host.capacity() / host.cpus().len() as f64;
+        let is_short = |(guest, (now, then)): &(&Guest, (&Raw, Raw))| {
+            let due = host.score.term(guest.id).map_or(0.0, |term| term.entitled.min(term.want));
+            is_elastic(guest) && then.run < part * now.run && then.run * scale < part * due
+        };
+        host.present().zip(self.raw.iter().zip(raw)).find(is_short).map(|(guest, _)| guest)
+    }
+
+    fn evaluate(&self, host: &Host, steps: &[Step]) -> Vec<Raw> {
+        let changed: Changed<'_> = steps.iter().map(|c| ((c.guest, c.knob), &c.to)).collect();
+        evaluate(host, self.families, &changed, Some(&self.competition)).0
+    }
+
     /// Predicts the effect of `steps`; `None` if no guest is active.
     pub fn predict(&self, host: &Host, steps: &[Step]) -> Option<Prediction> {
-        let changed: Changed<'_> = steps.iter().map(|c| ((c.guest, c.knob), &c.to)).collect();
-        let (raw, _) = evaluate(host, self.families, &changed, Some(&self.competition));
+        let raw = self.evaluate(host, steps);
         let mut terms = Vec::new();
         for (i, guest) in host.present().enumerate() {
             let Some(mut term) = guest.term() else { continue };
@@ -141,6 +163,12 @@ impl Baseline {
             } else {
                 ((speed * factor(then.speed, now.speed)).clamp(0.0, 1.0), run * factor(then.run, now.run))
             };
+            // Only throughput shows this in any trial.
+            if term.is_serial {
+                let on_cpus = (run / speed.max(0.01)).min(1.0);
+                let takes = 1.0 + on_cpus * (now.core_speed / then.core_speed - 1.0);
+                term.other_loss = (1.0 - (1.0 - term.other_loss) / takes).max(0.0);
+            }
             terms.push(term);
         }
         let scored = score(terms, host.capacity(), host.config.arbiter.floor_pct);
@@ -155,7 +183,7 @@ fn slowed(speed: f64, now: f64, then: f64) -> f64 {
 }
 
 /// Whether a guest takes all CPU that it is given, so that its speed is its share.
-fn is_elastic(subject: &Guest) -> bool {
+pub(crate) fn is_elastic(subject: &Guest) -> bool {
     match subject.finding.role {
         GuestRole::Io | GuestRole::Idle => false,
         // Without measurements, assume the worst.
@@ -183,7 +211,17 @@ fn evaluate(
         .iter()
         .map(|c| (&c.affinity, weights[c.guest] * c.runnable / runnable[c.guest].max(1e-9)))
         .collect();
-    let spread = spread(&cpus, &loads);
+    let mut spread = spread(&cpus, &loads);
+    let spans_caches = |class: &Class| {
+        let mut caches =
+            host.topology.cpus.iter().filter(|it| class.affinity.contains(it.cpu)).map(|it| it.llc);
+        caches.next().is_some_and(|first| caches.any(|llc| llc != first))
+    };
+    for (n, class) in classes.iter().enumerate() {
+        if !class.computes && spread.parts[n].len() > 1 && spans_caches(class) {
+            spread.even_out(n, STAYS_IN_CACHE);
+        }
+    }
     let competition = competition(&classes, &spread, &weights, service_cores::is_on(host));
     let run_now: Vec<f64> = sum_by_guest(subjects.len(), &classes, |c| c.run);
     // A latency guest's speed follows from its waiting, and its demand from its speed.
@@ -211,6 +249,7 @@ fn evaluate(
         .collect();
     let got = fill(&claims);
     let crowds = crowds(&classes, &spread, subjects.len());
+    let core_speeds = core_speeds(host, &classes, &spread, &got);
     let mut raw = Vec::with_capacity(subjects.len());
     for g in 0..subjects.len() {
         let mine = || classes_of(&classes, g);
@@ -225,6 +264,7 @@ fn evaluate(
             run: if run_now[g] > 0.0 { run } else { 0.0 },
             speed,
             crowd: crowds[g],
+            core_speed: 1.0 - mine().map(|i| got[i] * (1.0 - core_speeds[i])).sum::<f64>() / run.max(1e-9),
             together: limits[g].together,
         });
     }
@@ -384,6 +424,20 @@ fn crowds(classes: &[Class], spread: &spread::Spread, guests: usize) -> Vec<f64>
         *runnable += class.runnable;
     }
     sums.into_iter().map(|(sum, runnable)| sum / f64::max(runnable, 1e-9)).collect()
+}
+
+/// For each class, its speed beside busy SMT siblings. `got` is the CPU time of each.
+fn core_speeds(host: &Host, classes: &[Class], spread: &spread::Spread, got: &[f64]) -> Vec<f64> {
+    let mut busy = vec![0.0; spread.sizes.len()];
+    for ((class, got), parts) in classes.iter().zip(got).zip(&spread.parts) {
+        parts.iter().for_each(|&(g, f)| busy[g] += if class.fills { class.runnable } else { got * f });
+    }
+    let speed = |(cpus, busy): (&Vec<u32>, f64)| {
+        let cores = host.topology.cores_in(&cpus.iter().copied().collect());
+        1.0 - cache::crowded(busy.min(cpus.len() as f64), cores as f64) * (1.0 - cache::SIBLING_SPEED)
+    };
+    let speeds: Vec<f64> = spread.groups.iter().zip(busy).map(speed).collect();
+    spread.parts.iter().map(|parts| parts.iter().map(|&(g, f)| f * speeds[g]).sum()).collect()
 }
 
 /// How much a competitor of weight `other` delays a thread of weight `own`: 1 for equal weights, and less than 2.

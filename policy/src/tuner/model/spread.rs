@@ -19,6 +19,16 @@ pub(crate) struct Spread {
     pub(crate) parts: Vec<Vec<(usize, f64)>>,
 }
 
+impl Spread {
+    /// Spreads this `part` of a class evenly over its CPUs, whatever their load.
+    pub(crate) fn even_out(&mut self, class: usize, part: f64) {
+        let cpus: f64 = self.parts[class].iter().map(|&(g, _)| self.sizes[g]).sum();
+        for (g, f) in &mut self.parts[class] {
+            *f += part * (self.sizes[*g] / cpus - *f);
+        }
+    }
+}
+
 /// Spreads classes of the given affinity and load over `cpus`.
 pub(crate) fn spread(cpus: &[u32], classes: &[(&CpuSet, f64)]) -> Spread {
     let mut masks: Vec<&CpuSet> = classes.iter().map(|(m, _)| *m).collect();

@@ -34,6 +34,7 @@ use crate::tuner::decision::Step;
 use crate::tuner::host::{Guest, Host};
 use crate::tuner::identify::{Bottleneck, GuestRole};
 use crate::tuner::knob::{Knob, KnobValue, Name};
+use crate::tuner::objective::Term;
 use crate::tuner::sample::ThreadRole;
 use crate::tuner::tuners::Tuner;
 use crate::units::GuestId;
@@ -60,6 +61,9 @@ pub fn iothread(n: u32) -> Knob {
 
 /// The loss of CPU speed or memory locality that is still ignored.
 const PLACEMENT_TOLERANCE: f64 = 0.02;
+/// The parts of the I/O guests' headroom that K may get. With all of it the others end up below their entitlement, because the demand
+/// falls once the I/O has idle SMT siblings.
+const HEADROOM_PARTS: [f64; 3] = [0.0, 0.25, 0.5];
 /// A NUMA node with at least this fraction of a guest's memory counts as a home node.
 const HOME_NODE_SHARE: f64 = 0.25;
 
@@ -252,12 +256,16 @@ impl<'a> Partition<'a> {
         (!io.is_empty() && cores.len() >= 2).then_some(Self { host, io, rivals, cores })
     }
 
-    /// The candidates for K: one core, enough for the I/O guests' demand, and enough for what they claim of their entitlement.
+    /// The candidates for K: one core, enough for the demand of the I/O, and some of the headroom that its guests are entitled to.
+    /// Guests that do I/O without waiting count too, because the kernel sends them to the idle CPUs of K.
     fn sizes(&self) -> Vec<CpuSet> {
-        let terms: Vec<_> = self.io.iter().filter_map(|s| self.host.score.term(s.id)).collect();
-        let want: f64 = terms.iter().map(|t| t.want).sum();
-        let entitled: f64 = terms.iter().map(|t| t.entitled.min(t.claim())).sum();
-        let mut counts = vec![1, self.cores_for(want), self.cores_for(entitled)];
+        let does_io = |t: &&Term| t.is_serial || self.io.iter().any(|it| it.id == t.guest);
+        let terms = || self.host.score.terms.iter().filter(does_io);
+        let want: f64 = terms().map(|t| t.want).sum();
+        let headroom = terms().map(|t| t.entitled.min(t.claim())).sum::<f64>() - want;
+        let mut counts = vec![1];
+        counts.extend(HEADROOM_PARTS.map(|part| self.cores_for(want + part * headroom)));
+        counts.push(self.cores_for(want + headroom.min(0.0)));
         counts.sort_unstable();
         counts.dedup();
         counts.retain(|&n| n >= 1 && n < self.cores.len());

@@ -105,7 +105,11 @@ fn json(out: &mut impl Write, head: &[String], rows: impl Iterator<Item = Row>) 
 }
 
 fn csv(out: &mut impl Write, head: &[String], rows: impl Iterator<Item = Row>) -> io::Result<()> {
-    let field = |text: String| {
+    let field = |mut text: String| {
+        // A spreadsheet would run it as a formula (OWASP, "CSV Injection").
+        if text.trim_start().starts_with(['=', '+', '-', '@']) && !text.parse().is_ok_and(f64::is_finite) {
+            text.insert(0, '\'');
+        }
         if text.contains([',', '"', '\n', '\r']) {
             format!("\"{}\"", text.replace('"', "\"\""))
         } else {
@@ -150,5 +154,18 @@ fn shown(value: &Value) -> String {
             trimtab_stats::text::significant(number.as_f64().unwrap_or_default())
         }
         other => plain(other).replace(['\n', '\t'], " "),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    #[test]
+    fn no_cell_of_a_csv_file_is_a_formula() {
+        let row = [json!("=3+3"), json!(-1.5), json!("-2"), json!(" @x"), json!("-2+A1,"), json!("a=b")];
+        let mut out = Vec::new();
+        super::csv(&mut out, &["+h".to_owned()], [Ok(row.to_vec())].into_iter()).unwrap();
+        assert_eq!(String::from_utf8(out).unwrap(), "'+h\n'=3+3,-1.5,-2,' @x,\"'-2+A1,\",a=b\n");
     }
 }

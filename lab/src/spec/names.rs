@@ -4,6 +4,10 @@ use super::Invalid;
 
 /// A pattern for more names than this is taken for a mistake.
 const MAX_NAMES: usize = 10_000;
+/// The most pairs of brackets in a pattern.
+const MAX_BRACKETS: usize = 8;
+/// The most digits of a number in them, with leading zeros.
+const MAX_DIGITS: usize = 16;
 
 /// A name that a pattern stands for, and what each of its brackets became.
 #[derive(Debug, PartialEq, Eq)]
@@ -25,13 +29,16 @@ impl Name {
 
 /// All names of a pattern, in order. Numbers keep the width of the first one: `[01-32]`, `[1-8,11]`.
 pub(crate) fn expand(pattern: &str) -> Result<Vec<Name>, Invalid> {
+    if pattern.matches('[').count() > MAX_BRACKETS {
+        return Err(format!("has more than {MAX_BRACKETS} pairs of brackets").into());
+    }
     let Some((before, rest)) = pattern.split_once('[') else {
         return Ok(vec![Name { text: pattern.to_owned(), parts: Vec::new() }]);
     };
     let (inside, after) = rest.split_once(']').ok_or("a [ without its ]")?;
     let (numbers, after) = (numbers(inside)?, expand(after)?);
     if numbers.len() * after.len() > MAX_NAMES {
-        return Err(format!("stands for more than {MAX_NAMES} names").into());
+        return Err(too_many());
     }
     let mut names = Vec::new();
     for number in numbers {
@@ -43,6 +50,10 @@ pub(crate) fn expand(pattern: &str) -> Result<Vec<Name>, Invalid> {
     Ok(names)
 }
 
+fn too_many() -> Invalid {
+    format!("stands for more than {MAX_NAMES} names").into()
+}
+
 fn numbers(list: &str) -> Result<Vec<String>, Invalid> {
     let wrong = || Invalid::from(format!("[{list}] is not a list of numbers such as [1-4] or [1,3]"));
     let mut all = Vec::new();
@@ -51,8 +62,11 @@ fn numbers(list: &str) -> Result<Vec<String>, Invalid> {
         let width = first.len();
         let (first, last): (u32, u32) =
             (first.parse().map_err(|_| wrong())?, last.parse().map_err(|_| wrong())?);
-        if first > last || last - first >= MAX_NAMES as u32 {
+        if width > MAX_DIGITS || first > last || last - first >= MAX_NAMES as u32 {
             return Err(wrong());
+        }
+        if all.len() > MAX_NAMES {
+            return Err(too_many());
         }
         all.extend((first..=last).map(|number| format!("{number:0width$}")));
     }
@@ -61,19 +75,21 @@ fn numbers(list: &str) -> Result<Vec<String>, Invalid> {
 
 /// Whether `pattern`, with `*` for any text and `?` for one character, is this name.
 pub(crate) fn matches(pattern: &str, name: &str) -> bool {
-    let mut characters = pattern.chars();
-    match characters.next() {
-        None => name.is_empty(),
-        Some('*') => {
-            let rest = characters.as_str();
-            name.char_indices().map(|(at, _)| at).chain([name.len()]).any(|at| matches(rest, &name[at..]))
-        }
-        Some(wanted) => {
-            let mut others = name.chars();
-            others.next().is_some_and(|found| wanted == '?' || wanted == found)
-                && matches(characters.as_str(), others.as_str())
+    // For each length, whether the pattern so far is that much of the name.
+    let name: Vec<char> = name.chars().collect();
+    let mut is_match: Vec<bool> = (0..=name.len()).map(|length| length == 0).collect();
+    for wanted in pattern.chars() {
+        if wanted == '*' {
+            let first = is_match.iter().position(|it| *it).unwrap_or(is_match.len());
+            is_match[first..].fill(true);
+        } else {
+            for (at, found) in name.iter().enumerate().rev() {
+                is_match[at + 1] = is_match[at] && (wanted == '?' || wanted == *found);
+            }
+            is_match[0] = false;
         }
     }
+    is_match[name.len()]
 }
 
 #[cfg(test)]
@@ -93,7 +109,9 @@ mod tests {
             expand("n[1-2]g[1,3]").unwrap()[3].fill("root@{name} on n{1}, g{2}"),
             "root@n2g3 on n2, g3"
         );
-        for wrong in ["n[1", "n[a-b]", "n[3-1]", "n[]", "n[1-200]g[1-200]"] {
+        let (deep, long) = ("[1]".repeat(50_000), format!("[{}1]", "1-9999,".repeat(100_000)));
+        let wide = format!("[{}1]", "0".repeat(70_000));
+        for wrong in ["n[1", "n[a-b]", "n[3-1]", "n[]", "n[1-200]g[1-200]", &deep, &long, &wide] {
             assert!(expand(wrong).is_err(), "{wrong}");
         }
     }
@@ -107,6 +125,8 @@ mod tests {
             ("n?", "n12", false),
             ("*", "", true),
             ("n1", "n1", true),
+            (&("*a".repeat(30) + "b"), &"a".repeat(60), false),
+            (&"*".repeat(100_000), "n1", true),
         ] {
             assert_eq!(matches(pattern, name), is, "{pattern} {name}");
         }

@@ -4,6 +4,9 @@ use super::Invalid;
 use minijinja::{Environment, UndefinedBehavior};
 use serde_json::{Map, Value};
 
+/// The longest placeholder. minijinja recurses once for each operator of an expression.
+const MAX_BYTES: usize = 500;
+
 /// Names and values for templates.
 pub(crate) type Names = Map<String, Value>;
 
@@ -12,6 +15,9 @@ pub(crate) fn fill(template: &str, names: &Names) -> Result<String, Invalid> {
     let (mut filled, mut rest) = (String::new(), template);
     while let Some((before, after)) = rest.split_once("{{") {
         let (inside, after) = after.split_once("}}").ok_or("a {{ without its }}")?;
+        if inside.len() > MAX_BYTES {
+            return Err(format!("{{{{ }}}} holds at most {MAX_BYTES} bytes").into());
+        }
         filled += before;
         filled += &value(&format!("{{{{{inside}}}}}"), names)?;
         rest = after;
@@ -53,5 +59,8 @@ mod tests {
         let error = fill("{{ sice }}", names).unwrap_err().to_string();
         assert!(error.contains("{{ sice }} is unknown") && error.contains("size"), "{error}");
         assert!(fill("{{ size", names).is_err());
+        let sum = |terms| fill(&format!("{{{{{}}}}}", vec!["n"; terms].join("+")), names);
+        assert_eq!(sum(250).as_deref(), Ok("1000"));
+        assert!(sum(100_000).unwrap_err().to_string().contains("at most 500 bytes"));
     }
 }

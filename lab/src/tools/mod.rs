@@ -2,6 +2,7 @@
 //! raw lines, so a corrected parser also corrects old batches: increase `version`.
 
 mod documents;
+mod hpc;
 mod iozone;
 pub(crate) mod number;
 mod pairs;
@@ -35,7 +36,7 @@ pub(crate) struct Tool {
 pub(crate) const NAME: &str = "name";
 
 /// Every known tool.
-pub(crate) static TOOLS: [Tool; 11] = [
+pub(crate) static TOOLS: [Tool; 15] = [
     table::VMSTAT,
     table::MPSTAT,
     table::SAR,
@@ -47,6 +48,10 @@ pub(crate) static TOOLS: [Tool; 11] = [
     documents::TRIMTAB_BENCH,
     iozone::IOZONE,
     documents::FIO,
+    hpc::IOR,
+    hpc::MDTEST,
+    hpc::XHPL,
+    hpc::OSU,
 ];
 
 impl PartialEq for Tool {

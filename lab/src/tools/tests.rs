@@ -4,6 +4,7 @@ use super::*;
 use rusqlite::types::Value;
 
 mod domstats;
+mod hpc;
 mod json;
 mod perf;
 mod tables;

@@ -9,6 +9,7 @@ pub mod cli;
 pub mod compare;
 pub mod counters;
 mod cpu;
+mod crew;
 pub mod document;
 pub mod driver;
 pub mod entry;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
+use crate::crew::{Crew, MAX_THREADS, THREADS};
 use crate::error::{Error, Result};
 use crate::spec::{Spec, Variant};
 use crate::team::Team;
@@ -150,6 +151,15 @@ impl Setup<'_> {
             Some("no") => Ok(false),
             Some(other) => Err(self.invalid(name, other, "expected yes or no")),
         }
+    }
+
+    /// Starts the threads of a kernel that has the parameter [`THREADS`].
+    pub(crate) fn crew(&self) -> Result<Crew> {
+        let threads = self.get::<usize>(THREADS.name)?.unwrap_or(1);
+        if !(1..=MAX_THREADS).contains(&threads) {
+            return Err(self.invalid(THREADS.name, threads, format!("must be 1 to {MAX_THREADS}")));
+        }
+        Crew::new(threads)
     }
 
     /// An error about one parameter.

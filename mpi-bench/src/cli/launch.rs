@@ -78,7 +78,7 @@ pub(super) fn with_mpi(timeout: Option<Duration>, body: impl FnOnce(&Team) -> Re
     watchdog::start(rank_from_environment())?;
     watchdog::phase("the start of MPI", timeout);
     // Same level as the originals' MPI_Init. Higher levels make Open MPI take locks, which cost a third of small-message
-    // latency. The watchdog threads never call MPI.
+    // latency. Other threads call MPI only to abort the job after a panic.
     let Some((_universe, _)) = mpi::initialize_with_threading(Threading::Single) else {
         return Err(Error::Environment("MPI did not start".to_owned()));
     };

@@ -7,7 +7,7 @@ use clap::Args;
 use crate::error::{Exit, Result};
 use crate::host::memory;
 use crate::kernels::hpcc::stream_program::{self, Settings};
-use crate::say;
+use crate::{crew, say};
 
 /// OMP_NUM_THREADS sets the number of threads; the default is one per available CPU.
 #[derive(Debug, Clone, Args)]
@@ -33,11 +33,8 @@ fn define(text: &str) -> Result<Define, String> {
     .ok_or_else(|| "expected STREAM_ARRAY_SIZE=N from 1 or NTIMES=N from 2".to_owned())
 }
 
-/// The thread count. Only the first value in OMP_NUM_THREADS applies; the rest are for nested loops.
 fn threads() -> usize {
-    let asked = std::env::var("OMP_NUM_THREADS").ok();
-    let asked =
-        asked.and_then(|list| list.split(',').next()?.trim().parse().ok()).filter(|threads| *threads > 0);
+    let asked = crew::from_environment().map_err(|why| say::warn(&why)).unwrap_or_default();
     asked.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, NonZero::get))
 }
 

@@ -6,6 +6,7 @@ mod progress;
 mod repeat;
 mod rows;
 mod tally;
+mod threads;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -123,6 +124,10 @@ pub fn run(
     mut warn: impl FnMut(&str),
 ) -> Result<Finished> {
     check_usage(world, items, options)?;
+    let (items, warnings) = threads::assign(world, items);
+    if world.is_root() {
+        warnings.iter().for_each(|words| warn(words));
+    }
     let of_item = |(at, item)| variants(item, options).into_iter().map(move |v| (at, item, v));
     let runs: Vec<(usize, &Item, Variant)> = items.iter().enumerate().flat_map(of_item).collect();
     let mut progress = Progress::new(world.is_root(), runs.len());

@@ -24,3 +24,4 @@ mod outputs;
 mod pictures;
 mod quick;
 mod slurm;
+mod threads;

@@ -5,6 +5,7 @@
 
 use super::libc_rand::{LibcRand, RAND_MAX};
 use super::{EPS, THRESHOLD};
+use crate::crew::{Crew, THREADS};
 use crate::error::Result;
 use crate::kernel::{Check, Facts, Family, Kernel, Lap, Metric, Reading, Spec, Variant, facts, param};
 use crate::linalg::{Mat, MatMut, Product, gemv, norm_inf};
@@ -19,7 +20,9 @@ pub(super) struct Dgemm {
     a: Array<f64>,
     b: Array<f64>,
     c: Array<f64>,
-    product: Product,
+    crew: Crew,
+    /// One for each thread, which computes its own columns of C.
+    products: Vec<Product>,
 }
 
 impl Dgemm {
@@ -44,7 +47,7 @@ impl Kernel for Dgemm {
         variants: &[Variant::Single, Variant::Star],
         min_ranks: 1,
         metrics: &[Metric::rate("gflops", "GF/s")],
-        params: &[param("n", "order of the matrices (default: from --size, 24 n (n+1) bytes)")],
+        params: &[param("n", "order of the matrices (default: from --size, 24 n (n+1) bytes)"), THREADS],
     };
 
     fn setup(setup: &Setup<'_>) -> Result<Self> {
@@ -55,13 +58,15 @@ impl Kernel for Dgemm {
         }
         setup.require_memory("n", n, (n as u64).saturating_mul(n as u64).saturating_mul(24))?;
         let matrix = || Array::zeroed(n * n, Pages::Huge);
+        let crew = setup.crew()?;
+        let product = |_| Product::new((n, n.div_ceil(crew.threads()), n));
+        let products = (0..crew.threads()).map(product).collect::<Result<_>>()?;
         // The original seeds with time(), so any 32-bit value will do.
-        let (seed, product) = (setup.seed as u32, Product::new((n, n, n))?);
-        Ok(Self { n, seed, a: matrix()?, b: matrix()?, c: matrix()?, product })
+        Ok(Self { n, seed: setup.seed as u32, a: matrix()?, b: matrix()?, c: matrix()?, crew, products })
     }
 
     fn params(&self) -> Facts {
-        facts! { "n": self.n }
+        self.crew.described(facts! { "n": self.n })
     }
 
     fn run(&mut self, team: &Team) -> Result<Lap> {
@@ -69,10 +74,15 @@ impl Kernel for Dgemm {
             fill(matrix, self.seed);
         }
         let (n, (alpha, beta)) = (self.n, self.scale());
+        let (a, share) = (Mat { data: &self.a, ld: n }, n * n.div_ceil(self.crew.threads()));
+        let mut parts: Vec<_> =
+            self.b.chunks(share).zip(self.c.chunks_mut(share)).zip(&mut self.products).collect();
         team.barrier_with_peers();
         let begin = mpi::time();
-        let (a, b) = (Mat { data: &self.a, ld: n }, Mat { data: &self.b, ld: n });
-        self.product.gemm((n, n, n), alpha, a, b, beta, &mut MatMut { data: &mut self.c, ld: n });
+        self.crew.each(&mut parts, |((b, c), product)| {
+            let (shape, b) = ((n, c.len() / n, n), Mat { data: b, ld: n });
+            product.gemm(shape, alpha, a, b, beta, &mut MatMut { data: c, ld: n });
+        });
         Ok(Lap(vec![mpi::time() - begin]))
     }
 

@@ -2,6 +2,7 @@
 
 mod b_eff;
 mod dgemm;
+mod doubling;
 mod fft;
 mod grid;
 mod hpl;

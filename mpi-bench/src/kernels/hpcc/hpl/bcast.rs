@@ -5,10 +5,15 @@
 
 use std::str::FromStr;
 
-use crate::mpi_raw::{irecv, isend, sendrecv};
+use crate::mpi_raw::{Pending, irecv, isend, sendrecv};
 use crate::team::Team;
 
 const TAG: i32 = 17;
+/// Columns to update between two polls. Without a poll, MPI need not move a long message.
+const PIECE: usize = 1024;
+
+/// Updates up to so many columns, and returns whether there were any.
+type Work<'a> = dyn FnMut(usize) -> bool + 'a;
 
 /// HPL's broadcast algorithms, in the order of their BCAST numbers. `Long` covers both long forms.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,43 +83,27 @@ impl Topology {
     }
 }
 
-/// Broadcasts the root's `panel` along the row while calling `work`, which does one piece of the update and returns
-/// whether more remains.
-pub(super) fn broadcast(
-    row: &Team,
-    topology: Topology,
-    root: usize,
-    panel: &mut [f64],
-    work: &mut dyn FnMut() -> bool,
-) {
+/// Broadcasts the root's `panel` along the row, and does `work` for as long as that takes.
+pub(super) fn broadcast(row: &Team, topology: Topology, root: usize, panel: &mut [f64], work: &mut Work<'_>) {
     let (size, comm) = (row.len(), row.comm());
     let at = (row.index() + size - root) % size;
     let rank = |at: usize| ((root + at) % size) as i32;
-    if size == 1 {
-        while work() {}
-    } else if topology == Topology::Long {
-        long(row, root, panel, work);
-    } else if let Some(from) = topology.previous(at, size) {
-        let mut receive = irecv(comm, panel, rank(from), TAG);
-        let mut more = true;
-        while more && !receive.test() {
-            more = work();
-        }
-        receive.wait();
-        let sends: Vec<_> =
-            topology.next(at, size).into_iter().map(|to| isend(comm, panel, rank(to), TAG)).collect();
-        while more && work() {}
-        drop(sends);
-    } else {
-        let sends: Vec<_> =
-            topology.next(at, size).into_iter().map(|to| isend(comm, panel, rank(to), TAG)).collect();
-        while work() {}
-        drop(sends);
+    if topology == Topology::Long {
+        return long(row, root, panel, work);
     }
+    if let Some(from) = topology.previous(at, size) {
+        complete(vec![irecv(comm, panel, rank(from), TAG)], work);
+    }
+    complete(topology.next(at, size).into_iter().map(|to| isend(comm, panel, rank(to), TAG)).collect(), work);
+}
+
+/// Works until the messages have gone or come. Dropping them waits if the work ends first.
+fn complete(mut messages: Vec<Pending<'_>>, work: &mut Work<'_>) {
+    while !messages.iter_mut().all(Pending::test) && work(PIECE) {}
 }
 
 /// Scatter while working, then roll the pieces around the ring.
-fn long(row: &Team, root: usize, panel: &mut [f64], work: &mut dyn FnMut() -> bool) {
+fn long(row: &Team, root: usize, panel: &mut [f64], work: &mut Work<'_>) {
     let (size, comm) = (row.len(), row.comm());
     let at = (row.index() + size - root) % size;
     let rank = |at: usize| ((root + at) % size) as i32;
@@ -124,15 +113,12 @@ fn long(row: &Team, root: usize, panel: &mut [f64], work: &mut dyn FnMut() -> bo
     };
     let pieces: Vec<_> = (0..size).map(piece).collect();
     if at == 0 {
-        let sends: Vec<_> =
-            (1..size).map(|to| isend(comm, &panel[pieces[to].clone()], rank(to), TAG)).collect();
-        while work() {}
-        drop(sends);
+        complete((1..size).map(|to| isend(comm, &panel[pieces[to].clone()], rank(to), TAG)).collect(), work);
     } else {
-        let receive = irecv(comm, &mut panel[pieces[at].clone()], rank(0), TAG);
-        while work() {}
-        receive.wait();
+        complete(vec![irecv(comm, &mut panel[pieces[at].clone()], rank(0), TAG)], work);
     }
+    // Rolling needs all ranks at once, and the root begins late.
+    while work(usize::MAX) {}
     let (right, left) = (rank((at + 1) % size), rank((at + size - 1) % size));
     let mut incoming = Vec::new();
     for step in 0..size - 1 {

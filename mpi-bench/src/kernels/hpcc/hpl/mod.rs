@@ -9,15 +9,16 @@ mod columns;
 mod matrix;
 mod panel;
 mod solve;
+mod swap;
 pub mod text;
 mod update;
 
 use super::grid::{Cyclic, MAX_N, block_size, shape};
 use super::{EPS, THRESHOLD};
+use crate::crew::{Crew, THREADS};
 use crate::error::Result;
 use crate::io::head;
 use crate::kernel::{Check, Facts, Family, Kernel, Lap, Metric, Reading, Spec, Variant, facts, param};
-use crate::mpi_raw;
 use crate::setup::Setup;
 use crate::team::Team;
 use bcast::Topology;
@@ -35,6 +36,7 @@ pub(super) struct Hpl {
     algorithm: Algorithm,
     matrix: Matrix,
     buffers: Buffers,
+    crew: Crew,
     x: Vec<f64>,
     norms: Norms,
     seconds: f64,
@@ -68,6 +70,7 @@ impl Kernel for Hpl {
             param("depth", "look-ahead, 0 or 1 (default 1)"),
             param("bcast", "panel broadcast: 1rg, 1rm (default), 2rg, 2rm or lng"),
             param("threshold", "the scaled residual must be below (default 16)"),
+            THREADS,
         ],
     };
 
@@ -97,16 +100,13 @@ impl Kernel for Hpl {
         }
         let topology = setup.get::<Topology>("bcast")?.unwrap_or(Topology::RingModified);
         let (rows, cols) = (Cyclic { n, nb, procs: p }, Cyclic { n: n + 1, nb, procs: q });
-        let gathered = update::words(nb, cols.local_len(0), p)[2];
-        if gathered > mpi_raw::most() {
-            return Err(setup.invalid("nb", nb, format!("MPI cannot gather {gathered} numbers at a time")));
-        }
-        let buffers = buffer_words(nb, (rows.local_len(0), cols.local_len(0)), p);
+        let crew = setup.team.agree(setup.crew())?;
+        let buffers = buffer_words(nb, (rows.local_len(0), cols.local_len(0)), p, crew.threads());
         let words = matrix::local_words(rows, cols) + buffers;
         setup.require_memory("n", n, (words as u64).saturating_mul(8))?;
         let grid = Grid::new(setup.team, p, q, column_major);
         let matrix = Matrix::new(n, nb, &grid)?;
-        let buffers = Buffers::new(&matrix, &grid)?;
+        let buffers = Buffers::new(&matrix, &grid, crew.threads())?;
         Ok(Self {
             n,
             nb,
@@ -115,6 +115,7 @@ impl Kernel for Hpl {
             algorithm: Algorithm { topology, look_ahead },
             matrix,
             buffers,
+            crew,
             x: Vec::new(),
             norms: Norms::default(),
             seconds: f64::NAN,
@@ -124,7 +125,7 @@ impl Kernel for Hpl {
     }
 
     fn params(&self) -> Facts {
-        facts! {
+        self.crew.described(facts! {
             "n": self.n,
             "nb": self.nb,
             "p": self.grid.p,
@@ -132,7 +133,7 @@ impl Kernel for Hpl {
             "pmap": if self.column_major { "column" } else { "row" },
             "depth": u32::from(self.algorithm.look_ahead),
             "bcast": self.algorithm.topology.name(),
-        }
+        })
     }
 
     fn run(&mut self, team: &Team) -> Result<Lap> {
@@ -140,7 +141,7 @@ impl Kernel for Hpl {
         team.barrier();
         self.wall[0] = head::time();
         let begin = mpi::time();
-        factorise(team, &mut self.matrix, &self.grid, self.algorithm, &mut self.buffers)?;
+        factorise(team, &self.crew, &mut self.matrix, &self.grid, self.algorithm, &mut self.buffers)?;
         self.x = back_substitute(&self.matrix, &self.grid);
         self.seconds = team.max(mpi::time() - begin);
         self.wall[1] = head::time();

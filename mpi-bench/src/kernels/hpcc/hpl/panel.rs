@@ -5,14 +5,16 @@
 //! process row that holds the diagonal block, the first `jb` rows of W are unused after pivoting: their values have moved to the top
 //! block, of which every process row keeps a copy.
 
-use mpi::traits::CommunicatorCollectives;
-
+use super::super::doubling::hops;
+use super::super::grid::Cyclic;
 use super::columns::{eliminate, scale};
 use super::matrix::{Grid, Matrix};
 use crate::error::Result;
 use crate::linalg::{Mat, MatMut, Product};
 use crate::memory::Buffer;
+use crate::mpi_raw::sendrecv_counted;
 
+const TAG: i32 = 19;
 /// Panel width at which the recursion stops.
 pub(super) const BASE: usize = 12;
 
@@ -21,6 +23,10 @@ pub(super) const BASE: usize = 12;
 pub(super) struct Panel {
     pub(super) j0: usize,
     pub(super) jb: usize,
+    /// How the matrix's rows are distributed, the distance between its local columns, and the local row at which W begins.
+    rows: Cyclic,
+    ld: usize,
+    pub(super) first_row: usize,
     /// Number of local rows of W.
     pub(super) m: usize,
     /// The first row of W that belongs to L21.
@@ -37,14 +43,15 @@ impl Panel {
     /// Allocates for the largest block column of the matrix.
     pub(super) fn new(matrix: &Matrix) -> Result<Self> {
         let buffer = Buffer::new(words(matrix.rows.nb, matrix.height()))?;
-        Ok(Self { j0: 0, jb: 0, m: 0, skip: 0, buffer })
+        Ok(Self { j0: 0, jb: 0, rows: matrix.rows, ld: matrix.ld, first_row: 0, m: 0, skip: 0, buffer })
     }
 
     /// Resizes the panel for block column `block`, leaving its content undefined.
     pub(super) fn shape(&mut self, matrix: &Matrix, block: usize) {
         self.j0 = block * matrix.rows.nb;
         self.jb = matrix.rows.block_len(block);
-        self.m = matrix.height() - matrix.first_row(self.j0);
+        self.first_row = matrix.first_row(self.j0);
+        self.m = matrix.height() - self.first_row;
         self.skip = if matrix.rows.owner(self.j0) == matrix.row { self.jb } else { 0 };
         self.buffer.set_len(words(self.jb, self.m));
     }
@@ -65,33 +72,33 @@ impl Panel {
         self.buffer.get(start..).unwrap_or_default()
     }
 
-    /// Takes the block column out of the matrix, factorises it, and writes U11 back for the final back substitution.
-    pub(super) fn factorise(&mut self, matrix: &mut Matrix, grid: &Grid, product: &mut Product) {
-        let (first_row, first_col) = (matrix.first_row(self.j0), matrix.first_col(self.j0));
-        let (jb, m) = (self.jb, self.m);
+    /// Takes the block column out of the matrix's local `columns`, which begin with it. Factorises it, and writes U11 back for the final
+    /// back substitution.
+    pub(super) fn factorise(&mut self, columns: &mut [f64], grid: &Grid, product: &mut Product) {
+        let Self { jb, m, rows, ld, first_row, .. } = *self;
         let (head, w) = self.buffer.split_at_mut(jb * (jb + 1));
         for (c, column) in w.chunks_exact_mut(m.max(1)).enumerate() {
-            column.copy_from_slice(&matrix.data[first_row + (first_col + c) * matrix.ld..][..m]);
+            column.copy_from_slice(&columns[first_row + c * ld..][..m]);
         }
         let (top, pivots) = head.split_at_mut(jb * jb);
         let mut work = Work {
             jb,
             m,
-            holder: matrix.rows.owner(self.j0),
             diagonal: self.skip > 0,
             first_row,
-            matrix,
+            rows,
             grid,
             top,
             pivots,
             w,
-            messages: Vec::new(),
+            best: Vec::new(),
+            theirs: Vec::new(),
             product,
         };
         work.recurse(0, jb);
         if self.skip > 0 {
             for c in 0..jb {
-                let target = &mut matrix.data[first_row + (first_col + c) * matrix.ld..][..jb];
+                let target = &mut columns[first_row + c * ld..][..jb];
                 target.copy_from_slice(&self.buffer[c * jb..][..jb]);
             }
         }
@@ -102,17 +109,18 @@ impl Panel {
 struct Work<'a> {
     jb: usize,
     m: usize,
-    /// The process row that holds the diagonal block.
-    holder: usize,
     /// Whether this process row holds the diagonal block.
     diagonal: bool,
     first_row: usize,
-    matrix: &'a Matrix,
+    rows: Cyclic,
     grid: &'a Grid,
     top: &'a mut [f64],
     pivots: &'a mut [f64],
     w: &'a mut [f64],
-    messages: Vec<f64>,
+    /// The best pivot so far: its size, its global row, its `jb` values, and those of the row that it replaces once they are known.
+    best: Vec<f64>,
+    /// The same from another process row.
+    theirs: Vec<f64>,
     product: &'a mut Product,
 }
 
@@ -180,51 +188,52 @@ impl Work<'_> {
         if self.grid.p == 1 {
             // One process row: it holds the diagonal, and a candidate exists because row j itself is one.
             let at = candidate.unwrap_or(j);
-            self.pivots[j] = self.matrix.rows.global(self.first_row + at, self.matrix.row) as f64;
+            self.pivots[j] = self.global(at);
             for c in 0..self.jb {
                 self.top[j + c * self.jb] = self.w[at + c * self.m];
                 self.w[at + c * self.m] = self.w[j + c * self.m];
             }
             return;
         }
-        let winner = self.select_pivot(j, candidate);
-        let length = 2 + 2 * self.jb;
-        let row_of_winner = &self.messages[winner * length..][..length];
-        self.pivots[j] = row_of_winner[1];
-        for c in 0..self.jb {
-            self.top[j + c * self.jb] = row_of_winner[2 + c];
+        self.select_pivot(j, candidate);
+        let (pivot_row, displaced) = self.best[2..].split_at(self.jb);
+        self.pivots[j] = self.best[1];
+        for (c, value) in pivot_row.iter().enumerate() {
+            self.top[j + c * self.jb] = *value;
         }
-        if winner == self.grid.row {
-            let displaced = &self.messages[self.holder * length + 2 + self.jb..][..self.jb];
-            if let Some(at) = candidate {
-                for (c, value) in displaced.iter().enumerate() {
-                    self.w[at + c * self.m] = *value;
-                }
+        if let Some(at) = candidate.filter(|&at| self.global(at).total_cmp(&self.best[1]).is_eq()) {
+            for (c, value) in displaced.iter().enumerate() {
+                self.w[at + c * self.m] = *value;
             }
         }
     }
 
-    /// Gathers every process row's pivot candidate, plus row `j` from its owner. Returns the process row with the
-    /// largest one; ties go to the lowest global row.
-    fn select_pivot(&mut self, j: usize, candidate: Option<usize>) -> usize {
-        let length = 2 + 2 * self.jb;
-        let mut mine = vec![0.0; length];
-        mine[0] = -1.0;
-        if let Some(at) = candidate {
-            mine[0] = self.w[at + j * self.m].abs();
-            mine[1] = self.matrix.rows.global(self.first_row + at, self.matrix.row) as f64;
-            for c in 0..self.jb {
-                mine[2 + c] = self.w[at + c * self.m];
-            }
-        }
+    /// The global index of a row of W, as it is stored and sent.
+    fn global(&self, at: usize) -> f64 {
+        self.rows.global(self.first_row + at, self.grid.row) as f64
+    }
+
+    /// Leaves the largest candidate of all process rows in `best`, and row `j` behind it. Ties go to the lowest global row.
+    fn select_pivot(&mut self, j: usize, candidate: Option<usize>) {
+        let (w, m, jb, short) = (&*self.w, self.m, self.jb, 2 + self.jb);
+        let row = |at: usize| (0..jb).map(move |c| w[at + c * m]);
+        let head = candidate.map_or([-1.0, 0.0], |at| [w[at + j * m].abs(), self.global(at)]);
+        let (best, theirs) = (&mut self.best, &mut self.theirs);
+        best.clear();
+        best.extend(head.into_iter().chain(candidate.into_iter().flat_map(row)));
+        best.resize(short, 0.0);
         if self.diagonal {
-            for c in 0..self.jb {
-                mine[2 + self.jb + c] = self.w[j + c * self.m];
+            best.extend(row(j));
+        }
+        theirs.resize(short + jb, 0.0);
+        for hop in hops(self.grid.row, self.grid.p) {
+            let (out, into) = ((&best[..], hop.ahead as i32), (&mut theirs[..], hop.behind as i32));
+            if sendrecv_counted(self.grid.in_col.comm(), out, into, TAG) > best.len() {
+                best.extend(&theirs[short..]);
+            }
+            if theirs[0].total_cmp(&best[0]).then(best[1].total_cmp(&theirs[1])).is_gt() {
+                best[..short].copy_from_slice(&theirs[..short]);
             }
         }
-        self.messages.resize(self.grid.p * length, 0.0);
-        self.grid.in_col.comm().all_gather_into(&mine[..], &mut self.messages[..]);
-        let key = |p: usize| (self.messages[p * length], -self.messages[p * length + 1]);
-        (1..self.grid.p).fold(0, |best, p| if key(p) > key(best) { p } else { best })
     }
 }

@@ -6,7 +6,8 @@ use mpi::traits::{Communicator, Root};
 use super::bcast::{Topology, broadcast};
 use super::matrix::{Grid, Matrix};
 use super::panel::{self, Panel};
-use super::update::{self, Exchange};
+use super::update::{self, Rows, Update, Workspace};
+use crate::crew::Crew;
 use crate::error::Result;
 use crate::mpi_raw::all_reduce_in_place;
 use crate::team::Team;
@@ -19,79 +20,74 @@ pub(super) struct Algorithm {
     pub(super) look_ahead: bool,
 }
 
-/// Work space of the factorisation: the current and next panel, and the row exchange.
+/// Work space of the factorisation: the current and next panel, the rows of U, and that of each thread.
 #[derive(Debug)]
 pub(super) struct Buffers {
     now: Panel,
     next: Panel,
-    exchange: Exchange,
+    rows: Rows,
+    workspaces: Vec<Workspace>,
 }
 
 /// Total length of the buffers for a local matrix of this size, with `p` process rows.
-pub(super) fn buffer_words(nb: usize, (height, width): (usize, usize), p: usize) -> usize {
-    2 * panel::words(nb, height) + update::words(nb, width, p).iter().sum::<usize>()
+pub(super) fn buffer_words(nb: usize, (height, width): (usize, usize), p: usize, threads: usize) -> usize {
+    2 * panel::words(nb, height) + update::words(nb, width, p, threads)
 }
 
 impl Buffers {
     /// Allocates all buffers at their maximum size.
-    pub(super) fn new(matrix: &Matrix, grid: &Grid) -> Result<Self> {
+    pub(super) fn new(matrix: &Matrix, grid: &Grid, threads: usize) -> Result<Self> {
         let (now, next) = (Panel::new(matrix)?, Panel::new(matrix)?);
-        Ok(Self { now, next, exchange: Exchange::new(matrix, grid)? })
+        let workspaces = (0..threads).map(|_| Workspace::new(matrix, threads)).collect::<Result<_>>()?;
+        Ok(Self { now, next, rows: Rows::new(matrix, grid)?, workspaces })
     }
 }
 
-/// Columns to update between polls for an incoming panel that has to be forwarded.
-const PIECE: usize = 1024;
-
 /// Factorises the matrix in place. U ends up in its upper triangle, L^-1 P b in its last column.
+///
+/// The rank's own thread factorises and broadcasts the next panel while the others update, and then joins them.
 ///
 /// # Errors
 /// The phase timed out.
 pub(super) fn factorise(
     team: &Team,
+    crew: &Crew,
     matrix: &mut Matrix,
     grid: &Grid,
     algorithm: Algorithm,
     buffers: &mut Buffers,
 ) -> Result<()> {
-    let Buffers { now, next, exchange } = buffers;
+    let Buffers { now, next, rows, workspaces } = buffers;
     let blocks = matrix.rows.blocks();
     now.shape(matrix, 0);
     if grid.col == 0 {
-        now.factorise(matrix, grid, exchange.product());
+        now.factorise(&mut matrix.data, grid, &mut workspaces[0].product);
     }
-    broadcast(&grid.in_row, algorithm.topology, 0, &mut now.buffer, &mut || false);
+    broadcast(&grid.in_row, algorithm.topology, 0, &mut now.buffer, &mut |_| false);
     let mut steps = team.steps();
     for block in 0..blocks {
         steps.next(team)?;
-        exchange.prepare(now);
-        let width = matrix.width();
-        let mut from = matrix.first_col(now.j0 + now.jb);
-        if block + 1 == blocks {
-            exchange.update(matrix, grid, now, from, width);
-            break;
-        }
-        next.shape(matrix, block + 1);
-        let root = matrix.cols.owner(next.j0);
-        if !algorithm.look_ahead {
-            exchange.update(matrix, grid, now, from, width);
-            from = width;
-        }
-        if grid.col == root {
-            if algorithm.look_ahead {
-                exchange.update(matrix, grid, now, from, from + next.jb);
-                from += next.jb;
+        let root = (block + 1 < blocks).then(|| {
+            next.shape(matrix, block + 1);
+            matrix.cols.owner(next.j0)
+        });
+        let update = Update::begin(matrix, grid, now, rows, crew.threads());
+        let ahead = (root == Some(grid.col)).then(|| update.take(|_| next.jb));
+        let own = |workspace: &mut Workspace| {
+            if !algorithm.look_ahead {
+                update.finish(workspace);
             }
-            next.factorise(matrix, grid, exchange.product());
-        }
-        let piece = if grid.q > 2 { PIECE } else { width };
-        let mut work = || {
-            let to = (from + piece).min(width);
-            exchange.update(matrix, grid, now, from, to);
-            from = to;
-            from < width
+            if let Some(mut piece) = ahead {
+                update.apply(&mut piece, workspace);
+                next.factorise(piece.columns, grid, &mut workspace.product);
+            }
+            if let Some(root) = root {
+                let work = &mut |most| update.step(most, workspace);
+                broadcast(&grid.in_row, algorithm.topology, root, &mut next.buffer, work);
+            }
+            update.finish(workspace);
         };
-        broadcast(&grid.in_row, algorithm.topology, root, &mut next.buffer, &mut work);
+        crew.run(workspaces, own, |workspace| update.finish(workspace));
         std::mem::swap(now, next);
     }
     Ok(())

@@ -1,247 +1,223 @@
-//! The trailing update: row swaps, triangular solve and rank-jb update of the columns to the right of a panel.
+//! The trailing update: row swaps, triangular solve and rank-jb update of the columns to the right of a panel. The rank's threads take
+//! these columns piece by piece.
 
-use std::collections::BTreeMap;
-
-use mpi::datatype::PartitionMut;
-use mpi::traits::CommunicatorCollectives;
+use std::mem::take;
+use std::sync::{Mutex, PoisonError};
 
 use super::matrix::{Grid, Matrix};
 use super::panel::Panel;
+use super::swap::Swaps;
 use crate::error::Result;
 use crate::linalg::{Mat, MatMut, Product};
-use crate::memory::{Buffer, prefetch};
-use crate::mpi_raw::{count, displacements, recv, send};
-
-const TAG: i32 = 18;
+use crate::memory::Buffer;
 
 /// Order of the diagonal blocks of L11 that are inverted: larger ones cost flops, smaller ones make thin products.
 const INVERTED_BLOCK_SIZE: usize = 64;
+/// The fewest columns that a thread takes. L21 is packed anew for each piece.
+const MIN_PIECE: usize = 96;
 
-/// A panel's row swaps and inverted diagonal blocks, prepared once per panel.
+/// The rows of U, and as much room for their way between process rows.
 #[derive(Debug)]
-pub(super) struct Exchange {
-    /// Global row whose content becomes row r of the block.
-    sources: Vec<usize>,
-    /// Rows below the block that change, as (global row, block row whose old content it receives).
-    displaced: Vec<(usize, usize)>,
-    /// Inverses of the diagonal blocks of L11, `INVERTED_BLOCK_SIZE` x `INVERTED_BLOCK_SIZE` each.
-    inverses: Vec<f64>,
+pub(super) struct Rows {
     u: Buffer<f64>,
-    packed: Buffer<f64>,
-    gathered: Buffer<f64>,
-    product: Product,
+    travelling: Buffer<f64>,
 }
 
-/// Maximum lengths of `u`, `packed` and `gathered` for `width` columns, block size `nb` and `p` process rows.
-pub(super) fn words(nb: usize, width: usize, p: usize) -> [usize; 3] {
-    let between = if p > 1 { nb * width } else { 0 };
-    [nb * width, between.max(INVERTED_BLOCK_SIZE.min(nb) * width), between]
+/// What one thread needs for the update and for a panel.
+#[derive(Debug)]
+pub(super) struct Workspace {
+    pub(super) product: Product,
+    /// Some rows of a piece of U.
+    block: Buffer<f64>,
 }
 
-impl Exchange {
+/// Total length of [`Rows`] and the workspaces, for `width` columns, block size `nb` and `p` process rows.
+pub(super) fn words(nb: usize, width: usize, p: usize, threads: usize) -> usize {
+    p.min(2) * nb * width + threads * block_words(nb, width, threads)
+}
+
+fn block_words(nb: usize, width: usize, threads: usize) -> usize {
+    INVERTED_BLOCK_SIZE.min(nb) * piece_width(width, threads).max(nb)
+}
+
+/// The columns that a thread takes of those that are `left`. Pieces shrink, so that all threads end together.
+fn piece_width(left: usize, threads: usize) -> usize {
+    left.div_ceil(threads).max(MIN_PIECE).min(left)
+}
+
+impl Rows {
     /// Allocates for the largest panel of the matrix.
     pub(super) fn new(matrix: &Matrix, grid: &Grid) -> Result<Self> {
-        let [u, packed, gathered] = words(matrix.rows.nb, matrix.width(), grid.p);
+        let words = matrix.rows.nb * matrix.width();
+        Ok(Self { u: Buffer::new(words)?, travelling: Buffer::new(if grid.p > 1 { words } else { 0 })? })
+    }
+}
+
+impl Workspace {
+    /// Allocates for one of `threads` threads.
+    pub(super) fn new(matrix: &Matrix, threads: usize) -> Result<Self> {
+        let (nb, width) = (matrix.rows.nb, matrix.width());
         Ok(Self {
-            sources: Vec::new(),
-            displaced: Vec::new(),
-            inverses: Vec::new(),
-            u: Buffer::new(u)?,
-            packed: Buffer::new(packed)?,
-            gathered: Buffer::new(gathered)?,
-            product: Product::new((matrix.height(), matrix.width(), matrix.rows.nb))?,
+            product: Product::new((matrix.height(), piece_width(width, threads).max(nb), nb))?,
+            block: Buffer::new(block_words(nb, width, threads))?,
         })
     }
+}
 
-    /// Works out where rows go and inverts the diagonal blocks.
-    pub(super) fn prepare(&mut self, panel: &Panel) {
-        let (j0, jb) = (panel.j0, panel.jb);
-        let mut content = BTreeMap::new();
-        for (r, pivot) in panel.pivots().enumerate() {
-            let here = content.get(&(j0 + r)).copied().unwrap_or(j0 + r);
-            let there = content.get(&pivot).copied().unwrap_or(pivot);
-            content.insert(j0 + r, there);
-            content.insert(pivot, here);
-        }
-        self.sources = (j0..j0 + jb).map(|row| content.get(&row).copied().unwrap_or(row)).collect();
-        self.displaced.clear();
-        // A row outside the block can only get what was in the block: contents move by exchanges with block rows.
-        self.displaced.extend(content.range(j0 + jb..).map(|(&row, &from)| (row, from - j0)));
-        self.invert(panel);
-    }
+/// Whole local columns, and their part of U.
+#[derive(Debug)]
+pub(super) struct Piece<'a> {
+    pub(super) columns: &'a mut [f64],
+    u: &'a mut [f64],
+}
 
-    /// The GEMM work space, shared with the panel factorisation.
-    pub(super) fn product(&mut self) -> &mut Product {
-        &mut self.product
-    }
+/// The update by one panel.
+#[derive(Debug)]
+pub(super) struct Update<'a> {
+    jb: usize,
+    top: &'a [f64],
+    l21: Mat<'a>,
+    /// The first local row of the panel, and how many from there on belong to U.
+    first_row: usize,
+    skip: usize,
+    /// Distance between the matrix's columns.
+    ld: usize,
+    /// Inverses of the diagonal blocks of L11, `INVERTED_BLOCK_SIZE` x `INVERTED_BLOCK_SIZE` each.
+    inverses: Vec<f64>,
+    /// The swaps that are still to be made in each piece.
+    swaps: Option<Swaps>,
+    threads: usize,
+    /// The columns that no thread has taken yet.
+    rest: Mutex<Piece<'a>>,
+}
 
-    fn invert(&mut self, panel: &Panel) {
-        let (jb, top) = (panel.jb, panel.top());
-        self.inverses.clear();
-        self.inverses
-            .resize(jb.div_ceil(INVERTED_BLOCK_SIZE) * INVERTED_BLOCK_SIZE * INVERTED_BLOCK_SIZE, 0.0);
-        for (block, inverse) in
-            self.inverses.chunks_exact_mut(INVERTED_BLOCK_SIZE * INVERTED_BLOCK_SIZE).enumerate()
-        {
-            let start = block * INVERTED_BLOCK_SIZE;
-            let order = INVERTED_BLOCK_SIZE.min(jb - start);
-            for c in 0..order {
-                let column = &mut inverse[c * INVERTED_BLOCK_SIZE..][..order];
-                column[c] = 1.0;
-                for k in c..order {
-                    let value = column[k];
-                    let l = &top[start + (start + k) * jb..][..order];
-                    for row in k + 1..order {
-                        column[row] -= l[row] * value;
-                    }
-                }
-            }
-        }
-    }
-
-    /// Applies the panel to local columns `from .. to` of the matrix. Collective over the process column.
-    pub(super) fn update(&mut self, matrix: &mut Matrix, grid: &Grid, panel: &Panel, from: usize, to: usize) {
-        let width = to.saturating_sub(from);
-        if width == 0 {
-            return;
-        }
-        self.u.set_len(panel.jb * width);
-        if grid.p == 1 {
-            self.swap_local(matrix, panel, from, width);
-        } else {
-            self.swap_distributed(matrix, grid, panel, from, width);
-        }
-        self.solve(panel, width);
-        let first_row = matrix.first_row(panel.j0);
-        let (jb, ld) = (panel.jb, matrix.ld);
-        if panel.skip > 0 {
-            for (c, column) in self.u.chunks_exact(jb).enumerate() {
-                matrix.data[first_row + (from + c) * ld..][..jb].copy_from_slice(column);
-            }
-        }
-        let (below, rows) = (first_row + panel.skip, panel.m - panel.skip);
-        if rows > 0 {
-            let l = Mat { data: panel.l21(), ld: panel.m };
-            let mut c = MatMut { data: &mut matrix.data[below + from * ld..], ld };
-            self.product.gemm((rows, width, jb), -1.0, l, Mat { data: &self.u, ld: jb }, 1.0, &mut c);
-        }
-    }
-
-    /// Swaps rows when there is a single process row.
-    fn swap_local(&mut self, matrix: &mut Matrix, panel: &Panel, from: usize, width: usize) {
-        let (ld, j0) = (matrix.ld, panel.j0);
-        for (c, u) in self.u.chunks_exact_mut(panel.jb).enumerate().take(width) {
-            let column = &mut matrix.data[(from + c) * ld..][..ld];
-            let next = column.as_ptr().wrapping_add(ld);
-            for (value, &source) in u.iter_mut().zip(&self.sources) {
-                // Pivot rows are scattered, so prefetch them for the next column. The stores below hit the same lines.
-                prefetch(next.wrapping_add(source));
-                *value = column[source];
-            }
-            for &(row, block_row) in &self.displaced {
-                column[row] = column[j0 + block_row];
-            }
-        }
-    }
-
-    /// Swaps rows across process rows: each contributes its pivot rows to U and receives block rows in return.
-    fn swap_distributed(
-        &mut self,
-        matrix: &mut Matrix,
+impl<'a> Update<'a> {
+    /// Does what needs other ranks. Collective over the process column.
+    pub(super) fn begin(
+        matrix: &'a mut Matrix,
         grid: &Grid,
-        panel: &Panel,
-        from: usize,
-        width: usize,
-    ) {
-        let rows = matrix.rows;
-        let holder = rows.owner(panel.j0);
-        let of = |p: usize, list: &[usize]| -> Vec<usize> {
-            list.iter().copied().filter(|&row| rows.owner(row) == p).collect()
-        };
-        let mine = of(grid.row, &self.sources);
-        self.packed.set_len(mine.len() * width);
-        for (c, packed) in self.packed.chunks_exact_mut(mine.len().max(1)).enumerate() {
-            for (value, &row) in packed.iter_mut().zip(&mine) {
-                *value = matrix.data[rows.local(row) + (from + c) * matrix.ld];
-            }
+        panel: &'a Panel,
+        rows: &'a mut Rows,
+        threads: usize,
+    ) -> Self {
+        let (jb, ld, from) = (panel.jb, matrix.ld, matrix.first_col(panel.j0 + panel.jb));
+        let swaps = Swaps::of(panel);
+        rows.u.set_len(jb * (matrix.width() - from));
+        if grid.p > 1 && !rows.u.is_empty() {
+            rows.travelling.set_len(rows.u.len());
+            swaps.exchange(matrix, grid, from, &mut rows.u, &mut rows.travelling);
         }
-        let lengths: Vec<usize> = (0..grid.p).map(|p| of(p, &self.sources).len()).collect();
-        let counts: Vec<i32> = lengths.iter().map(|n| count(n * width)).collect();
-        let starts = displacements(&counts);
-        self.gathered.set_len(panel.jb * width);
-        let mut into = PartitionMut::new(&mut self.gathered[..], &counts[..], &starts[..]);
-        grid.in_col.comm().all_gather_varcount_into(&self.packed[..], &mut into);
-        let mut taken = vec![0; grid.p];
-        for (r, &source) in self.sources.iter().enumerate() {
-            let p = rows.owner(source);
-            let part = &self.gathered[starts[p] as usize..];
-            for c in 0..width {
-                self.u[r + c * panel.jb] = part[taken[p] + c * lengths[p]];
-            }
-            taken[p] += 1;
+        Self {
+            jb,
+            top: panel.top(),
+            l21: Mat { data: panel.l21(), ld: panel.m },
+            first_row: panel.first_row,
+            skip: panel.skip,
+            ld,
+            inverses: inverses(jb, panel.top()),
+            swaps: (grid.p == 1).then_some(swaps),
+            threads,
+            rest: Mutex::new(Piece { columns: &mut matrix.data[from * ld..], u: &mut rows.u }),
         }
-        self.send_displaced(matrix, grid, holder, panel.j0, from, width);
     }
 
-    /// Sends the block's displaced rows to the process rows that supplied pivots.
-    fn send_displaced(
-        &mut self,
-        matrix: &mut Matrix,
-        grid: &Grid,
-        holder: usize,
-        j0: usize,
-        from: usize,
-        width: usize,
-    ) {
-        let (rows, ld) = (matrix.rows, matrix.ld);
-        for p in 0..grid.p {
-            let list: Vec<_> = self.displaced.iter().filter(|(row, _)| rows.owner(*row) == p).collect();
-            if list.is_empty() || (grid.row != holder && grid.row != p) {
-                continue;
+    /// Takes the next columns; `width` gets the number of those that are left.
+    pub(super) fn take(&self, width: impl FnOnce(usize) -> usize) -> Piece<'a> {
+        let mut rest = self.rest.lock().unwrap_or_else(PoisonError::into_inner);
+        let width = width(rest.u.len() / self.jb);
+        let (columns, u);
+        (columns, rest.columns) = take(&mut rest.columns).split_at_mut(width * self.ld);
+        (u, rest.u) = take(&mut rest.u).split_at_mut(width * self.jb);
+        Piece { columns, u }
+    }
+
+    /// Updates the next piece, of at most so many columns. Returns whether there was one.
+    pub(super) fn step(&self, most: usize, workspace: &mut Workspace) -> bool {
+        let mut piece = self.take(|left| piece_width(left, self.threads).min(most));
+        let is_any = !piece.u.is_empty();
+        if is_any {
+            self.apply(&mut piece, workspace);
+        }
+        is_any
+    }
+
+    /// Updates pieces until none is left.
+    pub(super) fn finish(&self, workspace: &mut Workspace) {
+        while self.step(usize::MAX, workspace) {}
+    }
+
+    /// Updates a piece, which must not be empty.
+    pub(super) fn apply(&self, Piece { columns, u }: &mut Piece<'_>, workspace: &mut Workspace) {
+        let (jb, ld) = (self.jb, self.ld);
+        if let Some(swaps) = &self.swaps {
+            swaps.apply(columns, ld, u);
+        }
+        self.solve(u, workspace);
+        if self.skip > 0 {
+            for (column, u) in columns.chunks_exact_mut(ld).zip(u.chunks_exact(jb)) {
+                column[self.first_row..][..jb].copy_from_slice(u);
             }
-            self.packed.set_len(list.len() * width);
-            if grid.row == holder {
-                for (c, packed) in self.packed.chunks_exact_mut(list.len()).enumerate() {
-                    for (value, (_, block_row)) in packed.iter_mut().zip(&list) {
-                        *value = matrix.data[rows.local(j0 + block_row) + (from + c) * ld];
-                    }
-                }
-                if p != holder {
-                    send(grid.in_col.comm(), &self.packed, p as i32, TAG);
-                }
-            } else {
-                recv(grid.in_col.comm(), &mut self.packed, holder as i32, TAG);
-            }
-            if grid.row == p {
-                for (c, packed) in self.packed.chunks_exact(list.len()).enumerate() {
-                    for (value, (row, _)) in packed.iter().zip(&list) {
-                        matrix.data[rows.local(*row) + (from + c) * ld] = *value;
-                    }
-                }
-            }
+        }
+        let shape = (self.l21.ld - self.skip, u.len() / jb, jb);
+        if shape.0 > 0 {
+            let mut c = MatMut { data: &mut columns[self.first_row + self.skip..], ld };
+            workspace.product.gemm(shape, -1.0, self.l21, Mat { data: u, ld: jb }, 1.0, &mut c);
         }
     }
 
     /// U <- L11^-1 U, block by block from the top: the rows above are subtracted, then the inverted block is applied.
-    fn solve(&mut self, panel: &Panel, width: usize) {
-        let (jb, top) = (panel.jb, panel.top());
+    fn solve(&self, u: &mut [f64], Workspace { product, block }: &mut Workspace) {
+        let (jb, width) = (self.jb, u.len() / self.jb);
         for start in (0..jb).step_by(INVERTED_BLOCK_SIZE) {
             let order = INVERTED_BLOCK_SIZE.min(jb - start);
-            self.packed.set_len(order * width);
-            for (c, block) in self.packed.chunks_exact_mut(order).enumerate() {
-                block.copy_from_slice(&self.u[start + c * jb..][..order]);
+            block.set_len(order * width);
+            for (c, column) in block.chunks_exact_mut(order).enumerate() {
+                column.copy_from_slice(&u[start + c * jb..][..order]);
             }
             if start > 0 {
-                let above = Mat { data: &self.u, ld: jb };
-                let mut rest = MatMut { data: &mut self.packed, ld: order };
-                let l = Mat { data: &top[start..], ld: jb };
-                self.product.gemm((order, width, start), -1.0, l, above, 1.0, &mut rest);
+                let (l, above) = (Mat { data: &self.top[start..], ld: jb }, Mat { data: u, ld: jb });
+                product.gemm(
+                    (order, width, start),
+                    -1.0,
+                    l,
+                    above,
+                    1.0,
+                    &mut MatMut { data: block, ld: order },
+                );
             }
             let inverse =
                 Mat { data: &self.inverses[start * INVERTED_BLOCK_SIZE..], ld: INVERTED_BLOCK_SIZE };
-            let mut solved = MatMut { data: &mut self.u[start..], ld: jb };
-            let packed = Mat { data: &self.packed, ld: order };
-            self.product.gemm((order, width, order), 1.0, inverse, packed, 0.0, &mut solved);
+            let mut solved = MatMut { data: &mut u[start..], ld: jb };
+            product.gemm(
+                (order, width, order),
+                1.0,
+                inverse,
+                Mat { data: block, ld: order },
+                0.0,
+                &mut solved,
+            );
         }
     }
+}
+
+/// Inverts the diagonal blocks of the unit lower triangle of `top`.
+fn inverses(jb: usize, top: &[f64]) -> Vec<f64> {
+    const WORDS: usize = INVERTED_BLOCK_SIZE * INVERTED_BLOCK_SIZE;
+    let mut inverses = vec![0.0; jb.div_ceil(INVERTED_BLOCK_SIZE) * WORDS];
+    for (block, inverse) in inverses.chunks_exact_mut(WORDS).enumerate() {
+        let start = block * INVERTED_BLOCK_SIZE;
+        let order = INVERTED_BLOCK_SIZE.min(jb - start);
+        for c in 0..order {
+            let column = &mut inverse[c * INVERTED_BLOCK_SIZE..][..order];
+            column[c] = 1.0;
+            for k in c..order {
+                let value = column[k];
+                let l = &top[start + (start + k) * jb..][..order];
+                for row in k + 1..order {
+                    column[row] -= l[row] * value;
+                }
+            }
+        }
+    }
+    inverses
 }

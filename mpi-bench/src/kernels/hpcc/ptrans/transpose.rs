@@ -48,10 +48,6 @@ impl Placement {
         list
     }
 
-    fn place(&self, at: usize) -> (usize, usize) {
-        (at / self.cols.procs, at % self.cols.procs)
-    }
-
     /// Position of block (i, j)'s first element in the local array, and the distance between columns.
     fn position(&self, i: usize, j: usize) -> (usize, usize) {
         let ld = self.rows.local_len(self.row);
@@ -71,15 +67,23 @@ pub(super) fn add_transposed(
     for block in placement.blocks(me, me) {
         unpack(placement, &[block], pack(placement, &[block], a, &mut buffers.send), c);
     }
-    let places = placement.ranks.len();
-    let own = placement.row * placement.cols.procs + placement.col;
-    for step in 1..places {
-        let (to, from) = ((own + step) % places, (own + places - step) % places);
-        let outgoing = placement.blocks(me, placement.place(to));
-        let incoming = placement.blocks(placement.place(from), me);
-        let peers = (placement.ranks[to], placement.ranks[from]);
-        exchange(team, placement, peers, (&outgoing, &incoming), (a, c), buffers);
+    for partner in partners(me, (placement.rows.procs, placement.cols.procs)).filter(|it| *it != me) {
+        let (outgoing, incoming) = (placement.blocks(me, partner), placement.blocks(partner, me));
+        let peer = placement.ranks[partner.0 * placement.cols.procs + partner.1];
+        exchange(team, placement, peer, (&outgoing, &incoming), (a, c), buffers);
     }
+}
+
+/// The places of a P x Q grid that a place has blocks for: (P / g) (Q / g) of them, where g is the greatest common divisor. Its n-th
+/// partner has it as the n-th, too, so that both send at once.
+fn partners((row, col): (usize, usize), (p, q): (usize, usize)) -> impl Iterator<Item = (usize, usize)> {
+    let (mut g, mut rest) = (p, q);
+    while rest > 0 {
+        (g, rest) = (rest, g % rest);
+    }
+    let opposite = move |step: usize, own: usize, all: usize| g * ((step + all / g - own / g) % (all / g));
+    let steps = (0..p / g).flat_map(move |s| (0..q / g).map(move |t| (s, t)));
+    steps.map(move |(s, t)| (col % g + opposite(s, row, p), row % g + opposite(t, col, q)))
 }
 
 /// Message buffers, allocated up front to keep their page faults out of the timed region.
@@ -97,11 +101,11 @@ impl Buffers {
     }
 }
 
-/// Sends `outgoing` blocks of A to one peer while adding `incoming` ones from another.
+/// Sends `outgoing` blocks of A to a peer while adding its `incoming` ones.
 fn exchange(
     team: &Team,
     placement: &Placement,
-    (to, from): (i32, i32),
+    peer: i32,
     (outgoing, incoming): (&[Block], &[Block]),
     (a, c): (&[f64], &mut [f64]),
     buffers: &mut Buffers,
@@ -114,8 +118,8 @@ fn exchange(
     loop {
         let (sending, receiving) = (sends.next(), receives.next());
         let requests = (
-            receiving.map(|blocks| irecv(team.comm(), &mut current[..elements(placement, blocks)], from, 0)),
-            sending.map(|blocks| isend(team.comm(), pack(placement, blocks, a, send), to, 0)),
+            receiving.map(|blocks| irecv(team.comm(), &mut current[..elements(placement, blocks)], peer, 0)),
+            sending.map(|blocks| isend(team.comm(), pack(placement, blocks, a, send), peer, 0)),
         );
         unpack(placement, arrived, previous, c);
         drop(requests);
@@ -189,7 +193,24 @@ fn add_block((m, n): (usize, usize), a: &[f64], lda: usize, c: &mut [f64], ldc: 
 
 #[cfg(test)]
 mod tests {
-    use super::add_block;
+    use std::collections::BTreeSet;
+
+    use super::{add_block, partners};
+
+    #[test]
+    fn partners_meet_in_the_same_step_and_have_all_transposed_blocks() {
+        for (p, q) in [(1, 1), (1, 7), (3, 3), (2, 4), (6, 4), (5, 7), (316, 316), (250, 400)] {
+            for me @ (row, col) in [(0, 0), (p / 2, q / 3), (p - 1, q - 1)] {
+                let transposed = |i| (0..p).map(move |n| ((col + n * q) % p, i % q));
+                let needed: BTreeSet<_> = (0..q).flat_map(|n| transposed(row + n * p)).collect();
+                let planned: Vec<_> = partners(me, (p, q)).collect();
+                assert!(planned.len() == needed.len() && needed.iter().all(|it| planned.contains(it)));
+                for (step, partner) in planned.into_iter().enumerate() {
+                    assert_eq!(partners(partner, (p, q)).nth(step), Some(me), "{p} x {q}");
+                }
+            }
+        }
+    }
 
     #[test]
     fn a_block_of_any_shape_is_added_transposed() {

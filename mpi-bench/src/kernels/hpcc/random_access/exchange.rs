@@ -1,12 +1,13 @@
 //! RandomAccess over all ranks: each generates its part of the stream in chunks and hands updates to their owners.
 //!
-//! A chunk is at most 1024 values, the look-ahead that the rules allow. On a power of two of ranks, updates travel along the
-//! edges of a hypercube (log2 P messages per chunk); otherwise straight to the owner (P - 1 messages per chunk).
+//! A chunk is at most 1024 values, the look-ahead that the rules allow. Updates travel around the ring of ranks in hops
+//! of halving distance, so a chunk takes ceil(log2 P) messages on any number of ranks.
 
 use mpi::datatype::PartitionMut;
 use mpi::topology::SimpleCommunicator;
 use mpi::traits::CommunicatorCollectives;
 
+use super::super::doubling::{Hop, hops};
 use super::sequence::Sequence;
 use crate::error::Result;
 use crate::memory::prefetch_for_write;
@@ -44,6 +45,12 @@ impl Layout {
     /// Entries on this rank.
     pub(super) fn len(&self) -> usize {
         (self.least + u64::from(self.rank < self.remainder)) as usize
+    }
+
+    /// How far a global index is ahead of this rank's first, around the end of the table.
+    #[inline]
+    fn ahead(&self, index: u64) -> u64 {
+        index.wrapping_sub(self.first()) & ((1 << self.log_size) - 1)
     }
 
     /// The rank that holds a global index.
@@ -112,72 +119,36 @@ struct Router<'a> {
     layout: &'a Layout,
     data: Vec<u64>,
     outgoing: Vec<u64>,
-    buckets: Vec<Vec<u64>>,
+    /// Each hop, farthest first, with the number of entries from this rank's first to the first of the rank ahead.
+    hops: Vec<(Hop, u64)>,
 }
 
 impl<'a> Router<'a> {
     fn new(team: &'a Team, layout: &'a Layout) -> Self {
-        let buckets = if layout.ranks.is_power_of_two() { 0 } else { team.len() };
-        Self {
-            comm: team.comm(),
-            layout,
-            data: vec![0; CAPACITY],
-            outgoing: vec![0; CAPACITY],
-            buckets: (0..buckets).map(|_| Vec::with_capacity(CHUNK)).collect(),
-        }
+        let with_reach = |hop: Hop| (hop, layout.ahead(Layout { rank: hop.ahead as u64, ..*layout }.first()));
+        let hops = hops(team.index(), team.len()).rev().map(with_reach).collect();
+        Self { comm: team.comm(), layout, data: vec![0; CAPACITY], outgoing: vec![0; CAPACITY], hops }
     }
 
     /// Routes the first `count` values of `data` to their owners and returns the updates for this rank.
-    fn deliver<S: Sequence>(&mut self, count: usize) -> &[u64] {
-        let count =
-            if self.buckets.is_empty() { self.hypercube::<S>(count) } else { self.direct::<S>(count) };
-        &self.data[..count]
-    }
-
-    fn hypercube<S: Sequence>(&mut self, mut count: usize) -> usize {
-        let log_local = self.layout.log_size - self.layout.ranks.trailing_zeros();
-        for dimension in 0..self.layout.ranks.trailing_zeros() {
-            let bit = log_local + dimension;
-            let here = self.layout.rank >> dimension & 1;
+    fn deliver<S: Sequence>(&mut self, mut count: usize) -> &[u64] {
+        let layout = *self.layout;
+        for &(hop, reach) in &self.hops {
             let (mut kept, mut sent) = (0, 0);
             for at in 0..count {
                 let value = self.data[at];
-                let away = ((S::index(value, self.layout.log_size) as u64 >> bit & 1) ^ here) as usize;
+                let away = usize::from(layout.ahead(S::index(value, layout.log_size) as u64) >= reach);
                 // Store to both and advance one counter, which avoids an unpredictable branch.
                 self.outgoing[sent] = value;
                 self.data[kept] = value;
                 sent += away;
                 kept += 1 - away;
             }
-            let partner = (self.layout.rank ^ (1 << dimension)) as i32;
-            let (outgoing, incoming) = (&self.outgoing[..sent], &mut self.data[kept..]);
-            count = kept + mpi_raw::sendrecv_counted(self.comm, (outgoing, partner), (incoming, partner), 0);
+            let outgoing = (&self.outgoing[..sent], hop.ahead as i32);
+            let incoming = (&mut self.data[kept..], hop.behind as i32);
+            count = kept + mpi_raw::sendrecv_counted(self.comm, outgoing, incoming, 0);
         }
-        count
-    }
-
-    fn direct<S: Sequence>(&mut self, count: usize) -> usize {
-        for bucket in &mut self.buckets {
-            bucket.clear();
-        }
-        for &value in &self.data[..count] {
-            self.buckets[self.layout.owner(S::index(value, self.layout.log_size))].push(value);
-        }
-        let (ranks, rank) = (self.layout.ranks as usize, self.layout.rank as usize);
-        let mine = &self.buckets[rank];
-        self.data[..mine.len()].copy_from_slice(mine);
-        let mut here = mine.len();
-        for step in 1..ranks {
-            let (to, from) = ((rank + step) % ranks, (rank + ranks - step) % ranks);
-            let incoming = &mut self.data[here..];
-            here += mpi_raw::sendrecv_counted(
-                self.comm,
-                (&self.buckets[to], to as i32),
-                (incoming, from as i32),
-                0,
-            );
-        }
-        here
+        &self.data[..count]
     }
 }
 

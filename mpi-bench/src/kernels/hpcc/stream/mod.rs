@@ -7,6 +7,7 @@
 mod loops;
 pub mod program;
 
+use crate::crew::{Crew, THREADS};
 use crate::error::Result;
 use crate::kernel::{Check, Facts, Family, Join, Kernel, Lap, Metric, Reading, Spec, Variant, facts, param};
 use crate::linalg::max_or_nan;
@@ -17,6 +18,8 @@ use crate::watchdog::timed_out;
 use loops::Loops;
 
 const ROUNDS: usize = 10;
+/// The threads' parts of a vector are multiples of this many elements: 4 KiB, so that they share no page.
+const PAGE: usize = 512;
 const SCALAR: f64 = 0.42;
 /// The original's limit on the average relative error.
 const TOLERANCE: f64 = 1e-13;
@@ -36,7 +39,7 @@ const SPEC: Spec = Spec {
     variants: &[Variant::Single, Variant::Star],
     min_ranks: 1,
     metrics: METRICS,
-    params: &[param("n", "elements of each vector (default: from --size, 24 n bytes)")],
+    params: &[param("n", "elements of each vector (default: from --size, 24 n bytes)"), THREADS],
 };
 
 /// Copy, scale, add or triad on the vectors a, b and c.
@@ -66,24 +69,33 @@ fn error(vector: &[f64], expected: f64) -> f64 {
 /// The `stream` kernel, or `stream-tuned` if `TUNED`.
 pub(super) struct Stream<const TUNED: bool> {
     loops: Loops,
+    crew: Crew,
     a: Array<f64>,
     b: Array<f64>,
     c: Array<f64>,
 }
 
 impl<const TUNED: bool> Stream<TUNED> {
+    /// Has each thread do `job` with its part of a, b and c.
+    fn in_parts(&mut self, job: impl Fn([&mut [f64]; 3]) + Sync) {
+        let share = self.a.len().div_ceil(self.crew.threads()).next_multiple_of(PAGE);
+        let parts = self.a.chunks_mut(share).zip(self.b.chunks_mut(share)).zip(self.c.chunks_mut(share));
+        self.crew.each(&mut parts.collect::<Vec<_>>(), |((a, b), c)| job([a, b, c]));
+    }
+
+    /// The first call also places each thread's part on its NUMA node.
     fn initialise(&mut self) {
-        self.a.fill(1.0);
-        self.b.fill(2.0);
-        self.c.fill(0.0);
-        // The original doubles `a` to estimate the clock's granularity; the expected values count on it.
-        for value in &mut *self.a {
-            *value *= 2.0;
-        }
+        self.in_parts(|[a, b, c]| {
+            // The original begins with 1, 2 and 0, and doubles `a` to estimate its clock.
+            a.fill(2.0);
+            b.fill(2.0);
+            c.fill(0.0);
+        });
     }
 
     fn operation(&mut self, which: usize) {
-        operation(&self.loops, which, [&mut self.a, &mut self.b, &mut self.c], SCALAR);
+        let loops = self.loops;
+        self.in_parts(|vectors| operation(&loops, which, vectors, SCALAR));
     }
 
     /// Picks the fastest implementation of each operation. Candidates are timed in turns, so that noise affects all
@@ -123,8 +135,10 @@ impl<const TUNED: bool> Kernel for Stream<TUNED> {
             return Err(setup.invalid("n", n, "must be at least 1"));
         }
         setup.require_memory("n", n, (n as u64).saturating_mul(24))?;
-        let vector = || Array::zeroed(n, if TUNED { Pages::Huge } else { Pages::Default });
-        let mut stream = Self { loops: loops::PLAIN, a: vector()?, b: vector()?, c: vector()? };
+        let vector = || Array::untouched(n, if TUNED { Pages::Huge } else { Pages::Default });
+        let mut stream =
+            Self { loops: loops::PLAIN, crew: setup.crew()?, a: vector()?, b: vector()?, c: vector()? };
+        stream.initialise();
         if TUNED {
             stream.tune();
         }
@@ -132,7 +146,7 @@ impl<const TUNED: bool> Kernel for Stream<TUNED> {
     }
 
     fn params(&self) -> Facts {
-        let mut params = facts! { "n": self.a.len() };
+        let mut params = self.crew.described(facts! { "n": self.a.len() });
         if TUNED {
             params.insert("loops".to_owned(), self.loops.names().into());
         }

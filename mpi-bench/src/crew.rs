@@ -1,0 +1,164 @@
+//! The threads of a rank, which work on parts of one task. Only the rank's own thread calls MPI.
+
+use std::fs::read_to_string;
+use std::sync::Mutex;
+
+use rayon_core::{ThreadPool, ThreadPoolBuilder};
+use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
+
+use crate::error::{Error, Result};
+use crate::result::Facts;
+use crate::spec::{Param, param};
+
+/// The parameter of the kernels that have threads.
+pub(crate) const THREADS: Param = param("threads", "threads of each rank (default: OMP_NUM_THREADS, else 1)");
+/// The most threads of a rank.
+pub(crate) const MAX_THREADS: usize = 1024;
+
+/// The calling thread and its helpers. Each is bound to its own part of the CPUs that the launcher has given the rank.
+#[derive(Debug)]
+pub(crate) struct Crew {
+    helpers: Option<ThreadPool>,
+    /// The CPUs of the calling thread before it was bound.
+    before: Option<CpuSet>,
+}
+
+impl Crew {
+    /// # Errors
+    /// A thread cannot be started.
+    pub(crate) fn new(threads: usize) -> Result<Self> {
+        if threads <= 1 {
+            return Ok(Self { helpers: None, before: None });
+        }
+        let stays_free = std::env::var("OMP_PROC_BIND").is_ok_and(|it| it.eq_ignore_ascii_case("false"));
+        let mut cpus = if stays_free { Vec::new() } else { allowed_cpus() };
+        cpus.sort_by_cached_key(|&cpu| (topology(cpu, "physical_package_id"), topology(cpu, "core_id")));
+        let helpers = ThreadPoolBuilder::new().num_threads(threads - 1).build();
+        let helpers = helpers
+            .map_err(|error| Error::Environment(format!("cannot start {threads} threads: {error}")))?;
+        let before = sched_getaffinity(None).ok();
+        helpers.broadcast(|helper| bind(place(&cpus, helper.index() + 1, threads)));
+        bind(place(&cpus, 0, threads));
+        Ok(Self { helpers: Some(helpers), before })
+    }
+
+    pub(crate) fn threads(&self) -> usize {
+        1 + self.helpers.as_ref().map_or(0, ThreadPool::current_num_threads)
+    }
+
+    /// Adds the number of threads to a kernel's parameters, if there are several.
+    pub(crate) fn described(&self, mut params: Facts) -> Facts {
+        params.extend(self.helpers.as_ref().map(|_| (THREADS.name.to_owned(), self.threads().into())));
+        params
+    }
+
+    /// Does `job` with every part at once. The n-th part always goes to the n-th thread.
+    pub(crate) fn each<T: Send>(&self, parts: &mut [T], job: impl Fn(&mut T) + Sync) {
+        self.run(parts, &job, &job);
+    }
+
+    /// As [`Crew::each`], but the calling thread does `own` with the first part.
+    ///
+    /// # Panics
+    /// There are more parts than threads.
+    pub(crate) fn run<T: Send>(
+        &self,
+        parts: &mut [T],
+        own: impl FnOnce(&mut T),
+        job: impl Fn(&mut T) + Sync,
+    ) {
+        assert!(parts.len() <= self.threads(), "{} parts for {} threads", parts.len(), self.threads());
+        let Some((first, others)) = parts.split_first_mut() else { return };
+        let Some(helpers) = &self.helpers else { return own(first) };
+        let others: Vec<Mutex<&mut T>> = others.iter_mut().map(Mutex::new).collect();
+        helpers.in_place_scope(|scope| {
+            scope.spawn_broadcast(|_, helper| {
+                if let Some(mut part) = others.get(helper.index()).and_then(|part| part.lock().ok()) {
+                    job(&mut part);
+                }
+            });
+            own(first);
+        });
+    }
+}
+
+impl Drop for Crew {
+    fn drop(&mut self) {
+        if let Some(before) = &self.before {
+            let _ = sched_setaffinity(None, before);
+        }
+    }
+}
+
+/// The CPUs that the calling thread may use; none if the kernel does not say.
+pub(crate) fn allowed_cpus() -> Vec<usize> {
+    let listed = |set: CpuSet| (0..CpuSet::MAX_CPU).filter(|&cpu| set.is_set(cpu)).collect();
+    sched_getaffinity(None).map(listed).unwrap_or_default()
+}
+
+fn topology(cpu: usize, name: &str) -> Option<i64> {
+    read_to_string(format!("/sys/devices/system/cpu/cpu{cpu}/topology/{name}")).ok()?.trim().parse().ok()
+}
+
+/// One of `threads` equal parts of the CPUs, which are in the order of their cores; none if there are too few. Parts rather than single
+/// CPUs leave room for other ranks with the same CPUs.
+fn place(cpus: &[usize], thread: usize, threads: usize) -> &[usize] {
+    if cpus.len() < threads {
+        &[]
+    } else {
+        &cpus[thread * cpus.len() / threads..(thread + 1) * cpus.len() / threads]
+    }
+}
+
+/// Binds the calling thread, unless there are no CPUs. A refusal costs only speed.
+fn bind(cpus: &[usize]) {
+    if !cpus.is_empty() {
+        let mut set = CpuSet::new();
+        cpus.iter().for_each(|&cpu| set.set(cpu));
+        let _ = sched_setaffinity(None, &set);
+    }
+}
+
+/// The number of threads that OMP_NUM_THREADS asks for. Only its first value applies; the rest are for nested loops.
+///
+/// # Errors
+/// A warning that its value is not understood.
+pub(crate) fn from_environment() -> Result<Option<usize>, String> {
+    let Some(list) = std::env::var("OMP_NUM_THREADS").ok().filter(|it| !it.trim().is_empty()) else {
+        return Ok(None);
+    };
+    let first = list.split(',').next().and_then(|first| first.trim().parse().ok());
+    let threads = first.filter(|threads| *threads > 0);
+    threads.map(Some).ok_or_else(|| format!("OMP_NUM_THREADS={list:?} is ignored: it is no number above 0"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Barrier;
+
+    use super::{Crew, allowed_cpus, place};
+
+    #[test]
+    fn threads_get_equal_parts_of_the_cpus_or_stay_free() {
+        let cpus = [0, 4, 1, 5, 2, 6, 3, 7];
+        assert_eq!([0, 3].map(|thread| place(&cpus, thread, 4)), [[0, 4], [3, 7]]);
+        assert_eq!((0..3).flat_map(|thread| place(&cpus, thread, 3)).copied().collect::<Vec<_>>(), cpus);
+        assert!(place(&cpus, 0, 9).is_empty());
+    }
+
+    #[test]
+    fn threads_work_at_once_on_cpus_of_their_own_and_the_binding_ends_with_them() {
+        let before = allowed_cpus();
+        let (crew, both) = (Crew::new(2).expect("two threads"), Barrier::new(2));
+        let mut seen = [Vec::new(), Vec::new()];
+        crew.each(&mut seen, |cpus| {
+            both.wait();
+            *cpus = allowed_cpus();
+        });
+        drop(crew);
+        assert_eq!(allowed_cpus(), before);
+        let mut all = seen.concat();
+        all.sort_unstable();
+        assert!(all == before || before.len() == 1, "{seen:?} of {before:?}");
+    }
+}

@@ -93,6 +93,11 @@ pub fn parse_bytes(text: &str) -> Option<u64> {
 /// Parameters by name: `n` for every kernel that has it, `hpl.n` for one.
 pub type ParamMap = BTreeMap<String, String>;
 
+/// What the user has given for a kernel's parameter.
+pub(crate) fn param_text<'p>(params: &'p ParamMap, spec: &Spec, name: &str) -> Option<&'p String> {
+    params.get(&format!("{}.{name}", spec.name)).or_else(|| params.get(name))
+}
+
 /// Everything that a kernel needs to set itself up on one rank.
 #[derive(Debug)]
 pub struct Setup<'a> {
@@ -119,8 +124,7 @@ impl Setup<'_> {
     /// The text does not parse as `T`.
     pub fn get<T: FromStr>(&self, name: &'static str) -> Result<Option<T>> {
         debug_assert!(self.spec.params.iter().any(|p| p.name == name), "{name} is not in the spec");
-        let scoped = format!("{}.{name}", self.spec.name);
-        let Some(text) = self.params.get(&scoped).or_else(|| self.params.get(name)) else { return Ok(None) };
+        let Some(text) = param_text(self.params, self.spec, name) else { return Ok(None) };
         match text.parse() {
             Ok(value) => Ok(Some(value)),
             Err(_) => Err(self.invalid(name, text, "not a value of this kind; see `list`")),

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::Item;
 use crate::crew::{self, MAX_THREADS, THREADS};
+use crate::setup::param_text;
 use crate::team::Team;
 
 const MORE_CPUS: &str =
@@ -18,8 +19,7 @@ pub(super) fn assign(world: &Team, items: &[Item]) -> (Vec<Item>, Vec<String>) {
     let (with, without): (Vec<&mut Item>, Vec<&mut Item>) =
         items.iter_mut().partition(|item| item.entry.spec.params.iter().any(|it| it.name == THREADS.name));
     let given = |item: &Item| {
-        let scoped = item.params.get(&format!("{}.{}", item.entry.spec.name, THREADS.name));
-        scoped.or_else(|| item.params.get(THREADS.name)).map(|text| text.parse::<u64>().unwrap_or(1))
+        param_text(&item.params, item.entry.spec, THREADS.name).map(|text| text.parse::<u64>().unwrap_or(1))
     };
     let left_alone = without.iter().filter(|item| given(item).unwrap_or(asked) > 1);
     let names: BTreeSet<&str> = left_alone.map(|item| item.entry.spec.name).collect();

@@ -37,7 +37,7 @@ use source::Source;
 use std::collections::BTreeMap;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
-use together::OverlapSampler;
+use together::Overlap;
 use trimtab_policy::knob::Name;
 use trimtab_policy::metrics::Catalogue;
 use trimtab_policy::sample::{CpuGroups, HostSample, PsiSet, ThreadSample, Wanted};
@@ -177,7 +177,7 @@ pub struct Sensors {
     /// One-line description of the host.
     about: String,
     sources: Vec<Box<dyn Source>>,
-    together: OverlapSampler,
+    together: Overlap,
 }
 
 /// Which cgroup version has the CPU controller on this host, and so gives shares their scale. Process 1 settles that at boot.
@@ -220,7 +220,7 @@ impl Sensors {
             config,
             about: status::describe_host(),
             sources: Vec::new(),
-            together: OverlapSampler::default(),
+            together: Overlap::default(),
         })
     }
 
@@ -247,6 +247,7 @@ impl Sensors {
         self.context.tick += 1;
         let tick = self.context.tick;
         self.guests.retain(|_, guest| guest.sampled_at + FORGET_TICKS >= tick);
+        self.together.retain(|pid| self.guests.contains_key(&pid));
         let held: usize = self.guests.values().map(|g| g.threads.descriptors() + g.group.descriptors()).sum();
         self.budget.set_used(held + self.host.descriptors() + self.topology.descriptors());
         if tick >= self.vhost_due {
@@ -338,12 +339,13 @@ impl Sensors {
     }
 
     /// Fraction of the time since the last call in which all vCPUs ran simultaneously. Expensive, so only measured while `wanted`.
-    fn together(&self, pid: i32, wanted: bool, threads: &[ThreadSample]) -> Option<f64> {
+    fn together(&mut self, pid: i32, wanted: bool, threads: &[ThreadSample]) -> Option<f64> {
         if !wanted {
             self.together.forget(pid);
             return None;
         }
-        self.together.of(&self.config.proc_root, pid, threads)
+        let has_perf = |thread: &ThreadSample| self.perf.level(thread.last_cpu) != perf::Level::Off;
+        self.together.of(&self.config.proc_root, pid, threads, has_perf)
     }
 
     /// Reads the guest's throttled time and its memory per NUMA node. `quota_changed` forces a new search for quotas.

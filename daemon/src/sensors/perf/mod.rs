@@ -85,10 +85,14 @@ impl PerfSensor {
         }
     }
 
+    /// The level for a thread that last ran on this CPU.
+    pub(super) fn level(&self, last_cpu: Option<u32>) -> Level {
+        if last_cpu.is_some_and(|cpu| self.isolated.contains(cpu)) { Level::Off } else { self.level }
+    }
+
     /// The events for a thread that last ran on this CPU.
     pub(super) fn request(&self, is_kvm_vcpu: bool, last_cpu: Option<u32>) -> Request {
-        let level =
-            if last_cpu.is_some_and(|cpu| self.isolated.contains(cpu)) { Level::Off } else { self.level };
+        let level = self.level(last_cpu);
         Request { level, guest_only: is_kvm_vcpu && level == Level::Hardware }
     }
 

@@ -1,21 +1,19 @@
-//! Measures how often all vCPUs of a guest run simultaneously, for which the kernel has no counter.
+//! The overlap of threads from their run times, which a background thread samples every few milliseconds while it is needed.
 //!
-//! A background thread, which only exists while needed, samples their run times every few milliseconds. The kernel updates those at its
-//! scheduler tick, so single readings are coarse, but their mean over a second is accurate.
+//! The kernel updates run times at its scheduler tick, and each wakeup of this thread may reorder the vCPUs on its CPU. Both draw the
+//! result towards that of independent threads, most on a host with few CPUs.
 
-use super::parse;
+use super::MIN_OBSERVED;
+use crate::sensors::parse;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
-use trimtab_policy::sample::{ThreadRole, ThreadSample};
 
 /// Sampling interval: half of a typical vCPU time slice.
 const INTERVAL: Duration = Duration::from_millis(4);
-/// Minimum observation time for a usable mean.
-const MIN_OBSERVED: Duration = Duration::from_millis(200);
 
 /// The vCPUs of one guest.
 #[derive(Debug)]
@@ -34,22 +32,19 @@ type Guests = Option<BTreeMap<i32, Watched>>;
 
 /// Handle of the background sampler.
 #[derive(Debug, Default)]
-pub(super) struct OverlapSampler(Arc<Mutex<Guests>>);
+pub(super) struct Sampler(Arc<Mutex<Guests>>);
 
-impl OverlapSampler {
+impl Sampler {
     /// Fraction of the time since the last call in which all vCPUs ran. The first call starts watching and returns `None`.
-    pub(super) fn of(&self, proc_root: &Path, pid: i32, threads: &[ThreadSample]) -> Option<f64> {
+    pub(super) fn of(&self, proc_root: &Path, pid: i32, tids: &[i32]) -> Option<f64> {
         let mut guests = lock(&self.0);
         if let Some(watched) = guests.as_mut().and_then(|guests| guests.get_mut(&pid)) {
             let (of, together) = (watched.watched, watched.together);
             (watched.watched, watched.together) = Default::default();
             return (of >= MIN_OBSERVED).then(|| together.as_secs_f64() / of.as_secs_f64());
         }
-        let vcpus = threads.iter().filter(|thread| matches!(thread.role, ThreadRole::Vcpu(_)));
-        let open = |thread: &ThreadSample| {
-            File::open(proc_root.join(format!("{pid}/task/{}/schedstat", thread.tid)))
-        };
-        let sched_stats = vcpus.map(open).collect::<Result<Vec<File>, _>>().ok()?;
+        let open = |tid: &i32| File::open(proc_root.join(format!("{pid}/task/{tid}/schedstat")));
+        let sched_stats = tids.iter().map(open).collect::<Result<Vec<File>, _>>().ok()?;
         let ran_ns = read(&sched_stats)?;
         let (watched, together) = Default::default();
         let new = Watched { sched_stats, ran_ns, at: Instant::now(), watched, together };
@@ -154,8 +149,8 @@ mod tests {
     #[test]
     fn the_thread_ends_with_the_last_guest() {
         let pid = i32::try_from(std::process::id()).unwrap();
-        let threads = [ThreadSample { tid: pid, role: ThreadRole::Vcpu(0), ..blank() }];
-        let together = OverlapSampler::default();
+        let threads = [pid];
+        let together = Sampler::default();
         assert_eq!(together.of(Path::new("/proc"), pid, &threads), None);
         std::thread::sleep(MIN_OBSERVED * 2);
         assert!(together.of(Path::new("/proc"), pid, &threads).is_some());
@@ -163,9 +158,5 @@ mod tests {
         while lock(&together.0).is_some() {
             std::thread::sleep(INTERVAL);
         }
-    }
-
-    fn blank() -> ThreadSample {
-        super::super::thread::Thread::new(0, ThreadRole::Emulator, false).blank()
     }
 }

@@ -116,7 +116,7 @@ impl Tally {
     }
 }
 
-/// The tallies of one change for one guest. Where it is unknown whether the guest spins, they differ: one counts the time in which all
+/// The tallies of one change for one guest. Where the guest may spin, they differ: one counts the time in which all
 /// its vCPUs run, the other its CPU time.
 pub(crate) type Tallies = [Tally; 2];
 
@@ -166,15 +166,20 @@ impl Account {
 
     /// The gain, with the changes that are still `open`. They may share pairs with booked ones, so their errors add up in full. Of two
     /// measures of work the lower one counts, and the interval spans both.
-    pub(crate) fn gain(&self, open: &[&Tallies]) -> Option<Gain> {
+    ///
+    /// A gang is known to wait for its vCPUs, but not how often. It gains as much as its time together if that is many times in a time
+    /// slice, and as its CPU time if it is seldom, so the estimate lies midway. A loss of time together counts in full.
+    pub(crate) fn gain(&self, open: &[&Tallies], is_gang: bool) -> Option<Gain> {
         let is_measured = self.has_pairs || open.iter().any(|tallies| tallies[0].ratio.is_some());
         let [one, other] = [0, 1].map(|n| {
             let each = open.iter().map(|tallies| tallies[n].saved());
             let (saved, half) = each.fold(self.booked[n], |sum, it| (sum.0 + it.0, sum.1 + it.1));
             [saved, saved - half, saved + half].map(|seconds| (seconds / self.seconds).max(-1.0))
         });
+        let other = if is_gang && one[0] < 0.0 { one } else { other };
+        let midway = ((1.0 + one[0]) * (1.0 + other[0])).sqrt() - 1.0;
         (is_measured && self.seconds > 0.0).then(|| Gain {
-            mean: one[0].min(other[0]),
+            mean: if is_gang { midway } else { one[0].min(other[0]) },
             low: one[1].min(other[1]),
             high: one[2].max(other[2]),
             since: self.since,
@@ -200,9 +205,9 @@ mod tests {
     #[test]
     fn a_failed_trial_and_the_time_without_a_change_are_costs() {
         let mut account = Account { seconds: 100.0, ..Account::default() };
-        assert_eq!(account.gain(&[]), None);
+        assert_eq!(account.gain(&[], false), None);
         account.book(&[tally(5.0, &[(0.4, 0.2); 2]); 2]);
-        let gain = account.gain(&[&[tally(20.0, &[(0.4, 0.8); 3]); 2]]).unwrap();
+        let gain = account.gain(&[&[tally(20.0, &[(0.4, 0.8); 3]); 2]], false).unwrap();
         assert!((gain.mean - 0.55).abs() < 1e-9 && gain.low > 0.54 && gain.high < 0.56, "{gain:?}");
     }
 
@@ -223,7 +228,18 @@ mod tests {
     #[test]
     fn the_interval_spans_both_measures_of_a_guest_that_may_spin() {
         let account = Account { seconds: 30.0, ..Account::default() };
-        let gain = account.gain(&[&[tally(10.0, &[(0.1, 0.4); 3]), tally(10.0, &[(0.5, 0.5); 3])]]).unwrap();
-        assert!(gain.mean.abs() < 1e-9 && gain.low < 0.0 && gain.high > 3.0, "{gain:?}");
+        let tallies = [tally(10.0, &[(0.1, 0.4); 3]), tally(10.0, &[(0.5, 0.5); 3])];
+        for (is_gang, mean) in [(false, 0.0), (true, 1.0)] {
+            let gain = account.gain(&[&tallies], is_gang).unwrap();
+            assert!((gain.mean - mean).abs() < 1e-9 && gain.low < 0.0 && gain.high > 3.0, "{gain:?}");
+        }
+    }
+
+    #[test]
+    fn a_gang_has_lost_when_its_time_together_has() {
+        let account = Account { seconds: 30.0, ..Account::default() };
+        let tallies = [tally(10.0, &[(0.4, 0.2); 3]), tally(10.0, &[(0.5, 0.5); 3])];
+        let gain = account.gain(&[&tallies], true).unwrap();
+        assert!((gain.mean + 0.5).abs() < 1e-9 && gain.high < 0.0, "{gain:?}");
     }
 }

@@ -4,6 +4,7 @@ use super::Engine;
 use super::blocks::{Arm, Compared};
 use super::work::{Subjects, Unit};
 use crate::tuner::gain::{Account, Tallies, Tally};
+use crate::tuner::host::Guest;
 use crate::units::GuestId;
 use std::collections::BTreeMap;
 
@@ -24,17 +25,18 @@ impl Outcomes {
             let Some((measure, work)) = guest.work.filter(|(it, _)| it.unit != Unit::Promptness) else {
                 continue;
             };
-            let is_unsure = measure.unit.is_together() && !guest.spins;
-            let other = guest.guards.first().filter(|_| is_unsure).map_or(work, |(_, pair)| *pair);
+            let other =
+                guest.guards.first().filter(|_| measure.unit.is_together()).map_or(work, |(_, pair)| *pair);
             let [one, second] = self.0.entry(*id).or_default();
             one.add(work);
             second.add(other);
         }
     }
 
-    /// The part of the guest's work that the change costs, by the worse of its measures.
-    pub(super) fn loss(&self, guest: GuestId) -> f64 {
-        self.0.get(&guest).map_or(0.0, |[one, other]| 1.0 - one.ratio().min(other.ratio()))
+    /// The part of the guest's work that the change costs, by the worse of its measures. CPU time is no work of a gang.
+    pub(super) fn loss(&self, guest: &Guest) -> f64 {
+        let Some([one, other]) = self.0.get(&guest.id) else { return 0.0 };
+        1.0 - if guest.meta.gang { one.ratio() } else { one.ratio().min(other.ratio()) }
     }
 
     /// The same measurements, for the time from now on.
@@ -86,7 +88,7 @@ impl Engine {
                 }
             }
             let open: Vec<&Tallies> = changes.iter().filter_map(|(_, outcomes)| outcomes.0.get(id)).collect();
-            guest.gain = account.gain(&open);
+            guest.gain = account.gain(&open, guest.meta.gang);
             guest.is_owed =
                 guest.gain.is_some_and(|gain| account.is_owed(&gain, host.config.arbiter.floor_pct / 100.0));
         }

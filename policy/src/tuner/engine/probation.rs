@@ -101,8 +101,8 @@ impl Probation {
     /// An accepted decision has its family's goal instead.
     fn overdraws(&self, host: &Host, decisions: &[&Decision]) -> Option<String> {
         let has_lost = |guest: &&Guest| guest.is_owed && guest.gain.is_some_and(|gain| gain.high < 0.0);
-        let guest = host.present().filter(has_lost).find(|guest| self.tallies.loss(guest.id) > COSTLY)?;
-        let loss = 100.0 * self.tallies.loss(guest.id);
+        let guest = host.present().filter(has_lost).find(|guest| self.tallies.loss(guest) > COSTLY)?;
+        let loss = 100.0 * self.tallies.loss(guest);
         let why = format!("it costs {} {loss:.0} %, which has paid enough for others", guest.name);
         decisions.iter().any(|it| it.verdict != Verdict::Accepted).then_some(why)
     }

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Less overlap counts as this much, like the lowest speed. A job that has none could not be compared with itself.
 const TOGETHER_MIN: f64 = 0.01;
-/// The most vCPUs of unmarked guests whose overlap one trial measures, which costs 250 reads a second for each.
+/// The most vCPUs of unmarked guests whose overlap one trial measures, which may cost 250 reads a second for each.
 const WATCHED_VCPUS: u32 = 32;
 
 /// How a guest's work is measured.

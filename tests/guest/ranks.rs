@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 use std::{env, fs, thread};
 
-/// Steps of work between two rounds: some 0.1 ms where a CPU runs natively, a good millisecond under emulation.
-const STEPS: u32 = 20_000;
+/// Steps of work between two rounds: about half a millisecond under emulation, well below a time slice.
+const STEPS: u32 = 10_000;
 
 static ARRIVED: AtomicU64 = AtomicU64::new(0);
 

@@ -12,6 +12,8 @@ pub const NAMES: [&str; 2] = ["job", "neighbour"];
 const SETTLE: Duration = Duration::from_secs(2);
 /// Tuning has settled once a decision is kept and no trial has run for this long.
 const QUIET: Duration = Duration::from_secs(4);
+/// How long the guests are measured with a setting before it is switched.
+const BLOCK: Duration = Duration::from_secs(2);
 
 /// Metadata that marks a guest as a gang.
 const GANG: &str = "<trimtab:guest xmlns:trimtab='urn:trimtab:guest:1'><trimtab:job gang='yes'>demo</trimtab:job></trimtab:guest>";
@@ -67,7 +69,12 @@ pub struct Tuned {
     pub first_kept: Option<Duration>,
     /// The daemon's diagnosis of each guest before the measurement.
     pub seen: Vec<HeldBack>,
+    /// The MPI guest's shares and limit during the measurement.
+    pub setting: Setting,
 }
+
+/// A guest's CPU shares and limit, as arguments of `virsh schedinfo`.
+pub struct Setting(String);
 
 impl<'a> Pair<'a> {
     /// Starts both guests; `load` and `vcpus` describe the neighbour.
@@ -111,6 +118,38 @@ impl<'a> Pair<'a> {
         Ok(job)
     }
 
+    /// Switches the MPI guest between its present setting and `other` in short blocks, which cancels a machine's changing speed. Returns
+    /// each guest's work per second with the one and with the other.
+    pub fn alternate(&mut self, other: &Setting, pairs: u32) -> Result<[[f64; 2]; 2]> {
+        let present = self.setting()?;
+        let mut means = [[0.0; 2]; 2];
+        for pair in 0..pairs {
+            for side in if pair % 2 == 0 { [0, 1] } else { [1, 0] } {
+                self.set([&present, other][side])?;
+                for (mean, speed) in means[side].iter_mut().zip(self.measure(BLOCK)?) {
+                    *mean += speed / f64::from(pairs);
+                }
+            }
+        }
+        self.set(&present).map(|()| means)
+    }
+
+    fn setting(&self) -> Result<Setting> {
+        let text = self.host.virsh(&[&format!("schedinfo {}", NAMES[0])])?;
+        let argument = |line: &str| {
+            let (key, value) = line.split_once(':').map(|(key, value)| (key.trim(), value.trim()))?;
+            // No limit is shown as a huge number, and set as -1.
+            let value = value.parse::<i32>().unwrap_or(-1);
+            ["cpu_shares", "global_period", "global_quota"].contains(&key).then(|| format!("{key}={value}"))
+        };
+        Ok(Setting(text.lines().filter_map(argument).collect::<Vec<_>>().join(" ")))
+    }
+
+    fn set(&self, setting: &Setting) -> Result<()> {
+        self.host.virsh(&[&format!("schedinfo {} --live {}", NAMES[0], setting.0)])?;
+        Ok(())
+    }
+
     /// Starts a daemon with an empty journal, lets it settle for up to `patience`, measures, and stops it, which restores the knobs.
     pub fn under_trimtab(&mut self, name: &str, patience: Duration, length: Duration) -> Result<Tuned> {
         let state_dir = Some(self.host.dir().join(name));
@@ -133,10 +172,10 @@ impl<'a> Pair<'a> {
         trimtab.ctl(&["pause"])?;
         std::thread::sleep(SETTLE);
         let speeds = self.measure(length)?;
-        let decisions = trimtab.decisions()?;
+        let (decisions, setting) = (trimtab.decisions()?, self.setting()?);
         trimtab.stop()?;
         std::thread::sleep(SETTLE);
-        Ok(Tuned { speeds, decisions, first_kept, seen })
+        Ok(Tuned { speeds, decisions, first_kept, seen, setting })
     }
 }
 

@@ -10,17 +10,17 @@ use std::path::Path;
 use std::time::Duration;
 use trimtab_stats::chart::{Axis, Line, Panel};
 
-/// Length of one measurement.
-const WINDOW: Duration = Duration::from_secs(10);
-/// Measuring time for the MPI guest running alone.
-const ALONE: Duration = Duration::from_secs(5);
+/// How long the guests are shown untouched, under Trimtab, and the MPI guest alone.
+const WINDOW: Duration = Duration::from_secs(5);
+/// The gain is measured in this many pairs of blocks: a shared machine's speed changes twofold within seconds.
+const PAIRS: u32 = 8;
 /// Longest wait for a kept decision. It allows for the longest trial.
 const PATIENCE: Duration = Duration::from_secs(120);
 /// To count as a gain, the job must speed up by `FASTER`, and its neighbour must keep `KEEPS` of its CPU time.
 const FASTER: f64 = 1.3;
 const KEEPS: f64 = 0.8;
 /// Estimated duration, for the progress bar.
-const PLANNED: Duration = Duration::from_secs(100);
+const PLANNED: Duration = Duration::from_secs(120);
 
 /// Runs the demo, prints its table, and writes the report and optionally JSON. Returns whether there was a gain.
 pub fn run(json: Option<&Path>, report_file: &Path) -> Result<bool> {
@@ -31,23 +31,22 @@ pub fn run(json: Option<&Path>, report_file: &Path) -> Result<bool> {
     let others = Others::watch(site.host(0))?;
     let mut parts = vec![(pair.course.now(), "untouched")];
     progress.step("untouched");
-    let before = pair.measure(WINDOW)?;
+    pair.measure(WINDOW)?;
     parts.push((pair.course.now(), "Trimtab"));
     progress.step("Trimtab looks, tries and keeps");
     let mut tuned = pair.under_trimtab("trimtab-gang", PATIENCE, WINDOW)?;
-    parts.push((pair.course.now(), "untouched"));
-    progress.step("untouched again");
-    let again = pair.measure(WINDOW)?;
+    parts.push((pair.course.now(), "its setting, off and on"));
+    progress.step("what Trimtab has kept is switched off and on");
+    let [untouched, kept] = pair.alternate(&tuned.setting, PAIRS)?;
     parts.push((pair.course.now(), "alone"));
     progress.step("the MPI guest alone");
-    let alone = pair.alone(ALONE)?;
+    let alone = pair.alone(WINDOW)?;
     tuned.decisions.reverse();
     let guests = [0, 1].map(|i| Compared {
         name: NAMES[i],
         unit: pair.works[i].unit(),
-        // Averaging both baselines cancels linear drift.
-        untouched: f64::midpoint(before[i], again[i]),
-        trimtab: tuned.speeds[i],
+        untouched: untouched[i],
+        trimtab: kept[i],
         alone: (i == 0).then_some(alone),
     });
     let gain = |i: usize| guests[i].trimtab / guests[i].untouched;
@@ -55,7 +54,7 @@ pub fn run(json: Option<&Path>, report_file: &Path) -> Result<bool> {
         "The MPI guest is {:.1} times as fast under Trimtab as untouched: with half of the CPU time it does {:.0} % of what it does alone. \
          Its neighbour keeps {:.0} % of its CPU time.",
         gain(0),
-        100.0 * tuned.speeds[0] / alone,
+        100.0 * kept[0] / alone,
         gain(1) * 100.0
     );
     let panel = |i: usize| Panel {
@@ -70,7 +69,9 @@ pub fn run(json: Option<&Path>, report_file: &Path) -> Result<bool> {
         course: &pair.course,
         parts: &parts,
     };
-    let no_gain = verdict(gain(0), gain(1), tuned.seen, others.taken());
+    // Without a decision both settings are the same, and any difference is noise.
+    let job = if tuned.first_kept.is_some() { gain(0) } else { 1.0 };
+    let no_gain = verdict(job, gain(1), tuned.seen, others.taken());
     let shown = Shown { guests: guests.to_vec(), decisions: tuned.decisions, no_gain };
     shown.tell(&progress, story, json, report_file)
 }

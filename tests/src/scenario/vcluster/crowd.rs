@@ -7,6 +7,7 @@ use crate::testbed::wait_for;
 use crate::{Error, Nodes, Site};
 use serde::Deserialize;
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
@@ -47,10 +48,12 @@ struct Node {
 pub fn play() -> Result<f64> {
     let site = Site::of(2).vcd(Nodes::Stubs, CONFIG).start()?;
     let begin = Instant::now();
+    let said = site.work().join("ups.log");
     let up = |number: usize| -> Result<Child> {
         let (name, nodes) = (format!("c{number}"), NODES.to_string());
         let mut up = site.services[0].command(&["up", &name, "-n", &nodes, "--mem", "96M"]);
-        Ok(up.stdout(Stdio::null()).stderr(Stdio::null()).spawn().map_err(Error::io("trimtab-vc"))?)
+        let log = File::options().create(true).append(true).open(&said).map_err(Error::io("open a log"))?;
+        Ok(up.stdout(Stdio::null()).stderr(log).spawn().map_err(Error::io("trimtab-vc"))?)
     };
     let ups = (0..CLUSTERS).map(up).collect::<Result<Vec<_>>>()?;
     let list = || -> Result<Vec<Cluster>> {
@@ -61,9 +64,8 @@ pub fn play() -> Result<f64> {
         wait_for("200 nodes", Duration::from_secs(60), || {
             let all = list().map_err(|error| error.to_string())?;
             let so = all.iter().filter(|cluster| cluster.nodes.len() == NODES && holds(cluster)).count();
-            let log = site.services[0].log();
-            let last = log.lines().last().unwrap_or_default();
-            if so == CLUSTERS { Ok(all) } else { Err(format!("{so} of {} clusters; {last}", all.len())) }
+            let said = std::fs::read_to_string(&said).unwrap_or_default();
+            if so == CLUSTERS { Ok(all) } else { Err(format!("{so} of {} clusters\n{said}", all.len())) }
         })
     };
     all(|cluster| cluster.nodes.iter().all(|node| node.address.is_some()))?;

@@ -54,6 +54,16 @@ pub fn can_migrate() -> bool {
     !is_old
 }
 
+/// Whether the guest's kernel has kept room for more CPUs. Linux 6.12.122 does not under emulation. If not, the test is skipped aloud.
+pub fn can_hot_plug(guest: &crate::Guest) -> bool {
+    let is_full =
+        guest.shell("cmp -s /sys/devices/system/cpu/possible /sys/devices/system/cpu/present").is_ok();
+    if is_full {
+        only_with("a guest kernel that takes hot-plugged CPUs, such as Debian 12's");
+    }
+    !is_full
+}
+
 /// Reports that the test is skipped because something is missing.
 ///
 /// # Panics

@@ -1,6 +1,7 @@
 //! Guest specifications and their libvirt domain XML.
 
 use super::Accel;
+use super::image::HEARTBEAT;
 use std::collections::hash_map::DefaultHasher;
 use std::hash::{Hash, Hasher};
 use std::path::{Path, PathBuf};
@@ -42,6 +43,8 @@ pub struct GuestSpec {
     pub max_mem_mib: u64,
     /// Enables the balloon's autodeflate, which lending memory requires.
     pub lends: bool,
+    /// Whether it runs Linux. Otherwise it only ticks, and has no shell, load or drivers, but boots at no cost.
+    pub linux: bool,
     /// Initial load: a comma-separated list of `idle`, `cpu:N`, `ranks:N`, `io` and `mem:MiB`.
     pub load: String,
     /// The disk vda.
@@ -77,6 +80,7 @@ impl GuestSpec {
             mem_mib: 96,
             max_mem_mib: 96,
             lends: false,
+            linux: true,
             load: "idle".to_owned(),
             disk: Some(Disk { mib: 16, place: Place::Local }),
             second_disk: None,
@@ -221,7 +225,7 @@ impl GuestSpec {
             "<domain type='{kind}'><name>{name}</name><uuid>{uuid}</uuid>{metadata}\
              <memory unit='MiB'>{max_mem}</memory><currentMemory unit='MiB'>{mem}</currentMemory>\
              <vcpu current='{vcpus}'>{max_vcpus}</vcpu>{iothreads}{tune}\
-             <os><type arch='x86_64' machine='pc'>hvm</type><kernel>{guest}/vmlinuz</kernel><initrd>{guest}/initrd</initrd>\
+             <os><type arch='x86_64' machine='pc'>hvm</type><kernel>{guest}/{kernel}</kernel><initrd>{guest}/initrd</initrd>\
              <cmdline>console=ttyS0 quiet loglevel=4 panic=1 oops=panic mitigations=off no_timer_check cryptomgr.notests tb.load={load}{ip}</cmdline></os>\
              <features><acpi/><apic/></features>{cpu}<clock offset='utc'/>\
              <on_poweroff>destroy</on_poweroff><on_reboot>restart</on_reboot><on_crash>destroy</on_crash>\
@@ -230,6 +234,7 @@ impl GuestSpec {
              <serial type='unix'><source mode='bind' path='/run/guests/{name}.ctl'/><target port='1'/></serial>\
              <memballoon model='virtio'{lends}><stats period='2'/></memballoon>{devices}</devices></domain>",
             devices = self.devices,
+            kernel = if self.linux { "vmlinuz" } else { HEARTBEAT },
             lends = if self.lends { " autodeflate='on'" } else { "" },
             kind = accel.domain_type(),
             uuid = uuid(&[tag, &self.name]),

@@ -75,6 +75,9 @@ impl Host {
 
 impl Guest {
     pub(crate) fn start(host: &Host, spec: &GuestSpec) -> Result<Self> {
+        if !spec.linux {
+            super::image::heartbeat(&host.work().join("guest"))?;
+        }
         let mut caches = Vec::new();
         for (name, disk) in spec.disks() {
             let inside = spec.disk_file(name, disk, host.work()).display().to_string();

@@ -17,6 +17,8 @@ use std::process::Command;
 const INIT: &str = include_str!("scripts/guest-init.sh");
 /// The program behind the load `ranks:N` (tests/guest/ranks.rs).
 const RANKS: &[u8] = include_bytes!(env!("RANKS"));
+/// The file name of the kernel of guests without Linux (tests/guest/heartbeat.s).
+pub(super) const HEARTBEAT: &str = "heartbeat";
 
 /// Kernel modules in load order; built-in ones are skipped.
 const MODULES: [&str; 11] = [
@@ -77,6 +79,18 @@ pub fn image() -> Result<Image> {
         fs::rename(&part, &initrd).map_err(Error::io(format!("rename {}", part.display())))?;
     }
     Ok(Image { kernel, initrd })
+}
+
+/// Builds [`HEARTBEAT`] in `dir`, unless it is there.
+pub(super) fn heartbeat(dir: &Path) -> Result<()> {
+    let kernel = dir.join(HEARTBEAT);
+    if !kernel.exists() {
+        let source = kernel.with_extension("s");
+        write(&source, include_str!("../../guest/heartbeat.s"))?;
+        let link = "-Wl,--oformat=binary,-Ttext=0,--entry=0,--build-id=none";
+        run(Command::new("gcc").args(["-nostdlib", "-static", link]).arg(source).arg("-o").arg(kernel))?;
+    }
+    Ok(())
 }
 
 fn only_entry(dir: &Path) -> Result<String> {

@@ -7,7 +7,7 @@ use trimtab_tests::{Disk, Guest, GuestSpec, Place};
 
 #[test]
 fn live_a_hung_qemu_holds_up_nobody() {
-    let stage = stage!();
+    let stage = stage!(linux: &["writer"]);
     let pulse = stage.pulse();
     let others = Pulse::of([stage.writer.clone(), stage.burners[1].clone()]);
     let hung = &stage.burners[0];

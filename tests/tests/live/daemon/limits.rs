@@ -84,7 +84,7 @@ fn loaded_a_job_is_limited_paused_and_left_by_a_killed_daemon() {
 
 #[test]
 fn live_a_limited_disk_gets_company_and_is_unplugged() {
-    let stage = stage!();
+    let stage = stage!(linux: &["burner2"]);
     let rules = stage.host.dir().join("trimtab/rules.d");
     std::fs::create_dir_all(&rules).unwrap();
     let rule = "[rule.slow]\nguests = \"burner2\"\ndisk_mb_per_s = 5\ndisk_iops = 400\n";

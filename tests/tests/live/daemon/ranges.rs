@@ -40,7 +40,7 @@ fn shows_figures(trimtab: &Trimtab, config: &str) {
 /// The shortest time-outs are met only on an idle machine.
 #[test]
 fn loaded_both_ends_of_every_key_leave_figures_and_an_honest_status() {
-    let stage = stage!();
+    let stage = stage!(linux: &["writer"]);
     let pulse = stage.pulse();
     stage.trickle();
     for (end, interval_end) in [(0, 0), (1, 0), (0, 1), (1, 1)] {

@@ -20,15 +20,23 @@ pub(crate) const SOON: Duration = Duration::from_secs(60);
 /// Timeout for a verdict, which may take several trials.
 pub(crate) const VERDICT: Duration = Duration::from_secs(150);
 
-/// Starts a [`Stage`] with scripted counters, or with these real loads. Returns from the test if it cannot run here.
+/// Starts a [`Stage`] with scripted counters, where only the guests named after `linux:` run Linux, or with these real loads. Returns from
+/// the test if it cannot run here.
 macro_rules! stage {
     () => {
-        $crate::daemon::stage::Stage::scripted(stage!(["idle"; 3]))
+        stage!(linux: &[])
+    };
+    (linux: $names:expr) => {
+        $crate::daemon::stage::Stage::scripted(stage!(["idle"; 3], $names))
     };
     ($loads:expr) => {
+        stage!($loads, &["writer", "burner1", "burner2"])
+    };
+    ($loads:expr, $linux:expr) => {
         $crate::daemon::stage::Stage::start(
             trimtab_tests::live!(trimtab_tests::Site::of(1).cpus(&$crate::daemon::stage::CPUS)),
             $loads,
+            $linux,
         )
     };
 }
@@ -83,7 +91,7 @@ pub(crate) struct ShownOriginal {
 
 impl Stage {
     /// Boots the guests with these loads.
-    pub(crate) fn start(site: Site, [writer, burner1, burner2]: [&str; 3]) -> Self {
+    pub(crate) fn start(site: Site, [writer, burner1, burner2]: [&str; 3], linux: &[&str]) -> Self {
         let burner = |name: &str, load: &str| {
             let spec = GuestSpec::new(name).load(load);
             if load.contains("ranks") { spec } else { spec.independent() }
@@ -94,7 +102,9 @@ impl Stage {
             burner("burner2", burner2),
         ];
         let host = site.host(0).clone();
-        let guests = host.guests(&specs.map(|spec| GuestSpec { shares: Some(SHARES), ..spec })).unwrap();
+        let specs =
+            specs.map(|spec| GuestSpec { shares: Some(SHARES), linux: linux.contains(&&*spec.name), ..spec });
+        let guests = host.guests(&specs).unwrap();
         let [writer, burners @ ..]: [Guest; 3] = guests.try_into().unwrap();
         let stage = Self { host, writer, burners, counters: None, _site: site };
         // libvirt would call a guest without pins one that may use all CPUs of the machine.

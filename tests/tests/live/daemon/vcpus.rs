@@ -2,6 +2,7 @@
 
 use super::counters::Counters;
 use super::stage::{Ask, CPUS, SOON, endless_trial};
+use trimtab_tests::outcome::can_hot_plug;
 use trimtab_tests::testbed::wait_for;
 use trimtab_tests::trimtab::Trimtab;
 use trimtab_tests::{Error, GuestSpec, Site, live};
@@ -19,6 +20,9 @@ fn live_a_busy_guest_gets_a_vcpu_and_does_no_more_once_that_is_undone() {
     };
     let guest = site.host(0).guest(&spec).unwrap();
     guest.booted().unwrap();
+    if !can_hot_plug(&guest) {
+        return;
+    }
     let _counters = Counters::start(site.host(0), &[&guest], &CPUS);
     let trimtab = Trimtab::start(site.host(0), &endless_trial()).unwrap();
     let plugged = trimtab.open_trial();

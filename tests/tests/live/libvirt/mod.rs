@@ -241,6 +241,9 @@ async fn check_backup(host: &Host, actuator: &Actuator<LibvirtDbus>, a: &Guest, 
 
 /// Hot-plug a vCPU. Without KVM it cannot be unplugged, but the undo still counts as successful.
 async fn check_hot_plug(actuator: &Actuator<LibvirtDbus>, a: &Guest) {
+    if !trimtab_tests::outcome::can_hot_plug(a) {
+        return;
+    }
     let (two, three) = (KnobValue::Number(2), KnobValue::Number(3));
     assert_eq!(turn(actuator, a, vcpus::KNOB, &two, &three).await, Outcome::Done);
     let uses = || if a.console().contains("cpus=0-2") { Ok(()) } else { Err(a.console()) };

@@ -38,8 +38,10 @@ fn long_a_node_that_hangs_after_a_broken_restore_is_restored_again() {
 }
 
 #[test]
-fn live_a_job_survives_each_fault_of_a_move() {
-    moving(1..2);
+fn live_a_job_survives_the_death_of_libvirtd_in_a_move() {
+    if can_migrate() {
+        play(&[("libvirtd is killed", kill_during_move)], &(1..2));
+    }
 }
 
 #[test]
@@ -91,9 +93,7 @@ fn moving(rounds: Range<usize>) {
         ("trimtabd is killed", |site, round| {
             while_moving(site, round, |site, host| Ok(site.restart_daemon(host)?))
         }),
-        ("libvirtd is killed", |site, round| {
-            while_moving(site, round, |site, host| kill(site, host, Daemon::Libvirtd))
-        }),
+        ("libvirtd is killed", kill_during_move),
         ("libvirt-dbus is killed", |site, round| {
             while_moving(site, round, |site, host| kill(site, host, Daemon::LibvirtDbus))
         }),
@@ -282,6 +282,10 @@ fn while_moving(site: &mut Site, round: usize, fault: impl Fn(&mut Site, usize) 
         evacuate(site, source).map_err(|why| why.to_string())
     };
     Ok(wait_for("an empty host", 2 * SOON, empty).map(drop)?)
+}
+
+fn kill_during_move(site: &mut Site, round: usize) -> Result<()> {
+    while_moving(site, round, |site, host| kill(site, host, Daemon::Libvirtd))
 }
 
 /// The nodes stay, and the admin is told why. They move once there is room.

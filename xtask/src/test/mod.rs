@@ -48,11 +48,17 @@ pub(crate) struct Args {
     /// Skip trimtab-bench and its two MPI libraries
     #[arg(long, conflicts_with = "require_live")]
     no_mpi: bool,
+    /// Run only the tests of trimtab-bench with MPICH
+    #[arg(long, conflicts_with_all = ["live", "long", "no_mpi", "no_mpich"])]
+    mpich: bool,
+    /// Skip those
+    #[arg(long)]
+    no_mpich: bool,
 }
 
 impl Args {
     fn has_checks(&self) -> bool {
-        !self.live && !self.long && self.filter.is_none()
+        !self.live && !self.long && !self.mpich && self.filter.is_none()
     }
 
     /// Whether only the short set of live tests is wanted.

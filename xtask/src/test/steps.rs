@@ -64,11 +64,14 @@ pub(super) fn lints(args: &Args) -> Vec<Step> {
 
 /// The tests, in order.
 pub(super) fn tests(args: &Args) -> Vec<Step> {
+    if args.mpich {
+        return with_mpi(args);
+    }
     let mut steps = vec![programs()];
     if !args.live && !args.long {
         // First, because the tests of the released interfaces run trimtab-bench.
         if !args.no_mpi {
-            with_mpi(&mut steps, args);
+            steps.extend(with_mpi(args));
         }
         unit(&mut steps, args);
     }
@@ -163,10 +166,11 @@ const ANY_LIBRARY: [&str; 8] = [
 ];
 
 /// trimtab-bench with each MPI library, each in its own build directory. Lints and unit tests once: they call no MPI.
-fn with_mpi(steps: &mut Vec<Step>, args: &Args) {
-    let mut first = true;
+fn with_mpi(args: &Args) -> Vec<Step> {
+    let (mut steps, mut first) = (Vec::new(), !args.mpich);
     let all = args.all || args.filter.is_some();
-    for library in mpi::LIBRARIES.iter().take(if all { mpi::LIBRARIES.len() } else { 1 }) {
+    let wanted = [!args.mpich, args.mpich || (all && !args.no_mpich)];
+    for (library, _) in mpi::LIBRARIES.iter().zip(wanted).filter(|(_, is_wanted)| *is_wanted) {
         let name = format!("trimtab-bench with {}", library.name);
         if let Err(why) = library.usable() {
             steps.push(Step::Skip { name, why });
@@ -190,6 +194,7 @@ fn with_mpi(steps: &mut Vec<Step>, args: &Args) {
         }
         steps.push(plain_tests(&name, test));
     }
+    steps
 }
 
 fn cargo(args: &[&str]) -> Command {
@@ -209,6 +214,20 @@ fn plain_tests(name: &str, command: Command) -> Step {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn mpich_can_be_tested_apart_with_the_same_command() {
+        let mpi = |args: Args| -> Vec<String> {
+            let shown = tests(&args).into_iter().map(|step| match step {
+                Step::Run { name, command, .. } => format!("{name}: {command:?}"),
+                Step::Skip { name, .. } => name,
+            });
+            shown.filter(|step| step.contains("trimtab-bench with")).collect()
+        };
+        let all = || Args { all: true, ..Args::default() };
+        let apart = [Args { no_mpich: true, ..all() }, Args { mpich: true, ..Args::default() }].map(mpi);
+        assert_eq!((apart[1].len(), apart.concat()), (1, mpi(all())));
+    }
 
     /// nextest is content with a filter that matches nothing.
     #[test]

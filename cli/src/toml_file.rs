@@ -1,6 +1,7 @@
 //! Errors in TOML files, with line, column and key.
 
 use serde::de::DeserializeOwned;
+use std::collections::HashMap;
 use std::fmt;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -8,7 +9,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 /// An error in a file, printed as `FILE:LINE:COLUMN: KEY: what`, the form that editors understand.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct FileError {
     /// Path of the file.
     pub file: PathBuf,
@@ -34,10 +35,39 @@ impl FileError {
 
     /// An error at a key, or at its closest parent if the file does not set it.
     pub fn at_key(file: &Path, text: &str, key: &str, what: String) -> Self {
+        Places::of(text).error(file, key, what)
+    }
+}
+
+/// Line and column of each key of a file, so that many errors need only one reading of it.
+#[derive(Debug)]
+pub struct Places(HashMap<String, (usize, usize)>);
+
+impl Places {
+    /// Empty if the syntax is invalid.
+    pub fn of(text: &str) -> Self {
+        let mut entries = entries(text);
+        entries.sort_by_key(|entry| entry.name.start);
+        let (mut places, mut offset, mut at) = (HashMap::new(), 0, (1, 1));
+        for Entry { key, name, .. } in entries {
+            let (line, column) = place(&text[offset..], name.start - offset);
+            at = if line == 1 { (at.0, at.1 + column - 1) } else { (at.0 + line - 1, column) };
+            offset = name.start;
+            places.entry(key).or_insert(at);
+        }
+        Self(places)
+    }
+
+    /// Where a dotted key is set, if it is.
+    pub fn get(&self, key: &str) -> Option<(usize, usize)> {
+        self.0.get(key).copied()
+    }
+
+    /// As [`FileError::at_key`].
+    pub fn error(&self, file: &Path, key: &str, what: String) -> FileError {
         let parents = key.rmatch_indices(['.', '[']).map(|(end, _)| &key[..end]);
-        let span = std::iter::once(key).chain(parents).find_map(|key| span_of(text, key));
-        let key = (!key.is_empty()).then(|| key.to_owned());
-        Self { file: file.to_owned(), place: span.map(|span| place(text, span.start)), key, what }
+        let place = std::iter::once(key).chain(parents).find_map(|key| self.get(key));
+        FileError { file: file.to_owned(), place, key: (!key.is_empty()).then(|| key.to_owned()), what }
     }
 }
 
@@ -168,6 +198,17 @@ mod tests {
         assert_eq!(at("run[2].onn"), "f:5:1: run[2].onn: what");
         assert_eq!(at("measure.a.metric"), "f:7:7: measure.a.metric: what");
         assert_eq!(at("measure.a.absent"), "f:7:1: measure.a.absent: what");
+    }
+
+    #[test]
+    fn each_key_has_the_place_of_its_name() {
+        for text in [TEXT, ARRAYS, "a = { 'é' = 1, b = { 'ü' = 2, c = 3 } }\r\n  d.e = 4"] {
+            let places = Places::of(text);
+            assert!(places.0.len() > 4);
+            for Entry { key, name, .. } in entries(text) {
+                assert_eq!(places.get(&key), Some(place(text, name.start)), "{key}");
+            }
+        }
     }
 
     #[test]

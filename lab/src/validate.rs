@@ -8,9 +8,10 @@ use crate::spec::{Experiment, Invalid, Node, names, nth, tables};
 use crate::tools::Tool;
 use crate::tune::SEARCH_ARM;
 use crate::{knobs, plan, units};
+use indexmap::IndexSet;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
-use trimtab_cli::toml_file::{self, FileError};
+use trimtab_cli::toml_file::{self, FileError, Places};
 
 /// Names that the store and `export` use themselves.
 const OWN_TABLES: [&str; 8] = ["batch", "node", "run", "process", "line", "clock", "summary", "runs"];
@@ -26,21 +27,18 @@ pub(crate) enum Origin {
     Stored,
 }
 
-/// Text and path of the file, and what is wrong with it.
+/// The file, and what is wrong with it.
 struct Problems<'a> {
     path: &'a Path,
-    text: &'a str,
-    list: Vec<FileError>,
+    places: Places,
+    list: IndexSet<FileError>,
 }
 
 impl Problems<'_> {
     fn add(&mut self, key: &[&str], what: impl Into<Invalid>) {
         let Invalid { key: inner, why } = what.into();
         let key: Vec<&str> = key.iter().copied().chain(inner.iter().map(String::as_str)).collect();
-        let problem = FileError::at_key(self.path, self.text, &key.join(".").replace(".[", "["), why);
-        if !self.list.contains(&problem) {
-            self.list.push(problem);
-        }
+        self.list.insert(self.places.error(self.path, &key.join(".").replace(".[", "["), why));
     }
 }
 
@@ -57,13 +55,13 @@ pub(crate) fn read(path: &Path) -> Result<Experiment, Vec<FileError>> {
 /// Like [`read`], from a string; `path` is for messages.
 pub(crate) fn parse(path: &Path, text: String, origin: Origin) -> Result<Experiment, Vec<FileError>> {
     let file: File = toml_file::parse(path, &text).map_err(|error| vec![error])?;
-    let mut problems = Problems { path, text: &text, list: Vec::new() };
+    let mut problems = Problems { path, places: Places::of(&text), list: IndexSet::new() };
     let nodes = nodes(&file, &mut problems);
     let (tables, refused) = tables::tables(&file);
     refused.into_iter().for_each(|why| problems.add(&[], why));
     // Further checks would only repeat these errors.
     if !problems.list.is_empty() {
-        return Err(problems.list);
+        return Err(Vec::from_iter(problems.list));
     }
     let stem = path.file_stem().map(|stem| stem.to_string_lossy().into_owned()).unwrap_or_default();
     let name = file.name.clone().unwrap_or(stem);
@@ -79,7 +77,11 @@ pub(crate) fn parse(path: &Path, text: String, origin: Origin) -> Result<Experim
     }
     pictures(&experiment, &mut problems);
     tune(&experiment, &mut problems);
-    if problems.list.is_empty() { Ok(Experiment { text, ..experiment }) } else { Err(problems.list) }
+    if problems.list.is_empty() {
+        Ok(Experiment { text, ..experiment })
+    } else {
+        Err(Vec::from_iter(problems.list))
+    }
 }
 
 fn nodes(file: &File, problems: &mut Problems<'_>) -> Vec<Node> {

@@ -1,13 +1,13 @@
 //! Finds, reads and merges the configuration files, without interpreting their keys.
 
 use super::error::{ConfigError, ConfigErrors};
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::fs;
 use std::io::{self, Read as _};
-use std::ops::Range;
 use std::path::PathBuf;
-use trimtab_cli::toml_file;
+use trimtab_cli::toml_file::{self, Places};
 
 /// Name of the main file in each directory.
 const MAIN: &str = "trimtab.toml";
@@ -22,17 +22,15 @@ pub(super) struct Fragment {
     path: PathBuf,
     text: String,
     table: toml::Table,
+    places: OnceCell<Places>,
 }
 
 impl Fragment {
     /// An error for each top-level key other than `rule`.
     pub(super) fn non_rule_errors(&self) -> Vec<ConfigError> {
         let others = self.table.keys().filter(|key| *key != "rule");
-        let error = |key: &String| {
-            let at = self.span_of(key).map_or(0, |span| span.start);
-            self.error(at, Some(key.clone()), "is not a rule ([rule.NAME]): it belongs in config.d")
-        };
-        others.map(error).collect()
+        let what = "is not a rule ([rule.NAME]): it belongs in config.d";
+        others.filter_map(|key| self.error(key, key, what)).collect()
     }
     /// Whether the file is in `rules.d`.
     pub(super) fn is_in_rules_dir(&self) -> bool {
@@ -61,13 +59,11 @@ impl Fragment {
     pub(super) fn into_path(self) -> PathBuf {
         self.path
     }
-    /// Where the key is set, if it is.
-    pub(super) fn span_of(&self, key: &str) -> Option<Range<usize>> {
-        toml_file::span_of(&self.text, key)
-    }
-    /// An error at a byte offset in this file.
-    pub(super) fn error(&self, offset: usize, key: Option<String>, what: &str) -> ConfigError {
-        ConfigError { key, ..ConfigError::at_offset(&self.path, &self.text, offset, what) }
+    /// An error about `key` at the place of the key `at`, if the file sets that.
+    pub(super) fn error(&self, at: &str, key: &str, what: &str) -> Option<ConfigError> {
+        let place = self.places.get_or_init(|| Places::of(&self.text)).get(at)?;
+        let what = what.split_whitespace().collect::<Vec<_>>().join(" ");
+        Some(ConfigError { file: self.path.clone(), place: Some(place), key: Some(key.to_owned()), what })
     }
 }
 
@@ -127,7 +123,7 @@ pub(super) fn parse(path: PathBuf, bytes: Vec<u8>) -> Result<Fragment, ConfigErr
         ConfigError::at_offset(&path, &text, good, "is not UTF-8 from here on")
     })?;
     let table = toml_file::parse(&path, &text)?;
-    Ok(Fragment { path, text, table })
+    Ok(Fragment { path, text, table, places: OnceCell::new() })
 }
 
 /// Merges `over` into `under`. Tables are merged key by key; other values are replaced.

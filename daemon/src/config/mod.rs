@@ -161,7 +161,7 @@ fn combine(fragments: Vec<Fragment>, mut errors: Vec<ConfigError>) -> Result<Con
 
 /// The violation as an error at the place where `fragment` sets `key`, if it does.
 fn error_in(violation: &Violation, fragment: &Fragment, key: &str) -> Option<ConfigError> {
-    Some(fragment.error(fragment.span_of(key)?.start, Some(violation.key.clone()), &violation.text))
+    fragment.error(key, &violation.key, &violation.text)
 }
 
 /// The violation as an error in the last fragment that sets its key or the key that it conflicts with.

@@ -31,6 +31,15 @@ fn errors(files: &[(usize, &str, &str)]) -> Vec<String> {
     found.to_string().lines().map(|line| line.replace(&prefix, "")).collect()
 }
 
+/// Reading the file once for each of them would take an hour.
+#[test]
+fn ten_thousand_errors_are_found_at_once() {
+    let rule = |n| format!("[rule.r{n}]\nguests = \"a\"\nweight = 0\n");
+    let found = errors(&[(1, "rules.d/9.toml", &(0..10_000).map(rule).collect::<Vec<_>>().concat())]);
+    let last = "etc/rules.d/9.toml:30000:1: rule.r9999.weight: ";
+    assert!(found.iter().any(|error| error.starts_with(last)), "{:?}", found.last());
+}
+
 #[test]
 fn files_with_rules_set_nothing_else() {
     let text = "[rule.a]\nguests = \"a\"\nweight = 7\n[policy]\nmode = \"enforce\"\n";

@@ -306,12 +306,16 @@ impl Case<'_> {
         let change = |pair: &Pair| (pair.on / pair.off.max(1e-9) - 1.0).abs();
         let mut guests: Vec<_> = self.means().into_values().collect();
         guests.sort_by(|a, b| change(&b.2).total_cmp(&change(&a.2)));
+        // A job's own speed may change far less.
+        let is_together =
+            guests.iter().any(|(guest, it, _)| guest.side == Side::Gains && it.unit.is_together());
+        let unit = if is_together { " in time together" } else { "" };
         let named = guests
             .iter()
             .take(MAX_NAMED)
             .map(|(guest, measure, pair)| measure.describe(&guest.name, pair.off, pair.on));
         format!(
-            "{:+.1} % (between {:+.1} and {:+.1} %) for {} in {pairs}; {}",
+            "{:+.1} % (between {:+.1} and {:+.1} %){unit} for {} in {pairs}; {}",
             own.gain * 100.0,
             own.low.max(-1.0) * 100.0,
             own.high * 100.0,

@@ -31,7 +31,7 @@ fn errors(files: &[(usize, &str, &str)]) -> Vec<String> {
     found.to_string().lines().map(|line| line.replace(&prefix, "")).collect()
 }
 
-/// Reading the file once for each of them would take an hour.
+/// The file must not be parsed again for each of them.
 #[test]
 fn ten_thousand_errors_are_found_at_once() {
     let rule = |n| format!("[rule.r{n}]\nguests = \"a\"\nweight = 0\n");

@@ -51,7 +51,7 @@ pub(crate) struct Args {
     /// Run only the tests of trimtab-bench with MPICH
     #[arg(long, conflicts_with_all = ["live", "long", "no_mpi", "no_mpich"])]
     mpich: bool,
-    /// Skip those
+    /// Skip the tests of trimtab-bench with MPICH
     #[arg(long)]
     no_mpich: bool,
 }

@@ -2,8 +2,9 @@
 
 use std::fs::read_to_string;
 use std::sync::Mutex;
+use std::{hint, io, thread};
 
-use rayon_core::{ThreadPool, ThreadPoolBuilder};
+use rayon_core::{ThreadBuilder, ThreadPool, ThreadPoolBuilder};
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
 use crate::error::{Error, Result};
@@ -33,7 +34,7 @@ impl Crew {
         let stays_free = std::env::var("OMP_PROC_BIND").is_ok_and(|it| it.eq_ignore_ascii_case("false"));
         let mut cpus = if stays_free { Vec::new() } else { allowed_cpus() };
         cpus.sort_by_cached_key(|&cpu| (topology(cpu, "physical_package_id"), topology(cpu, "core_id")));
-        let helpers = ThreadPoolBuilder::new().num_threads(threads - 1).build();
+        let helpers = ThreadPoolBuilder::new().num_threads(threads - 1).spawn_handler(start).build();
         let helpers = helpers
             .map_err(|error| Error::Environment(format!("cannot start {threads} threads: {error}")))?;
         let before = sched_getaffinity(None).ok();
@@ -88,6 +89,16 @@ impl Drop for Crew {
             let _ = sched_setaffinity(None, before);
         }
     }
+}
+
+/// Starts a helper, unless that would use up the address space (`ulimit -v`). Threads that have just started still allocate, and glibc
+/// aborts the program if they cannot. The room is more than the 64 MiB that glibc reserves for a thread's arena at once.
+fn start(helper: ThreadBuilder) -> io::Result<()> {
+    const ROOM: usize = 96 << 20;
+    let mut room = Vec::<u8>::new();
+    room.try_reserve_exact(ROOM).map_err(|_| io::ErrorKind::OutOfMemory)?;
+    drop(hint::black_box(room));
+    thread::Builder::new().spawn(|| helper.run()).map(drop)
 }
 
 /// The CPUs that the calling thread may use; none if the kernel does not say.

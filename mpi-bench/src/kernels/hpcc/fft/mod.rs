@@ -5,9 +5,11 @@
 //! the order of the result would cancel in the inverse, one coefficient is also summed by the definition.
 
 mod bcnrand;
+mod columns;
 mod plan;
 mod tiles;
 
+use mpi::collective::SystemOperation;
 use rustfft::num_complex::Complex64;
 
 use super::{EPS, THRESHOLD};
@@ -15,6 +17,7 @@ use crate::error::Result;
 use crate::kernel::{Check, Facts, Family, Kernel, Lap, Metric, Reading, Spec, Variant, facts, param};
 use crate::linalg::max_or_nan;
 use crate::memory::{Array, Pages, as_reals_mut};
+use crate::mpi_raw::all_reduce_in_place;
 use crate::rng::Rng;
 use crate::setup::Setup;
 use crate::team::Team;
@@ -49,13 +52,14 @@ impl Part {
         bcnrand::fill(reals, first);
     }
 
-    /// Computes coefficient `k` directly from the DFT's definition. Collective.
-    fn coefficient(&self, log_n: u32, k: usize) -> [f64; 2] {
+    /// How far coefficient `k`, which is `found` on one rank and 0 on the others, is from the DFT's definition. Collective.
+    fn distance(&self, log_n: u32, k: usize, found: Complex64) -> f64 {
         let roots = Roots::new(log_n);
         let first = self.data.len() * self.team.index();
         let terms = self.data.iter().enumerate().map(|(j, x)| x * roots.power((first + j).wrapping_mul(k)));
-        let sum: Complex64 = terms.sum();
-        [self.team.sum(sum.re), self.team.sum(sum.im)]
+        let mut off = [terms.sum::<Complex64>() - found];
+        all_reduce_in_place(self.team.comm(), as_reals_mut(&mut off), SystemOperation::sum());
+        off[0].norm()
     }
 }
 
@@ -127,7 +131,6 @@ impl Kernel for Fft {
         let k = Rng::new(self.seed).below(n as u64) as usize;
         let local = part.plan.local_len();
         let mine = if k / local == part.team.index() { part.data[k % local] } else { Complex64::default() };
-        let found = Complex64::new(part.team.sum(mine.re), part.team.sum(mine.im));
         // The inverse is the conjugate of the transform of the conjugate, over n.
         for value in &mut *part.data {
             *value = value.conj();
@@ -140,8 +143,7 @@ impl Kernel for Fft {
         self.max_error = part.team.max(error);
         let ln_n = (n as f64).ln();
         let residual = self.max_error / ln_n / EPS;
-        let [re, im] = part.coefficient(self.log_n, k);
-        let off = (found - Complex64::new(re, im)).norm();
+        let off = part.distance(self.log_n, k, mine);
         // The sum of n terms below 1 in size carries a rounding error of about sqrt(n) eps; 1000 times that is still far
         // below any other coefficient's distance.
         if off > 1000.0 * (n as f64).sqrt() * EPS * ln_n {

@@ -4,30 +4,16 @@
 //! columns of the n1 x n2 matrix are transformed over j1, multiplied by w^(j2 k1), then rows over j2. Between ranks the
 //! matrix is transposed by three MPI_Alltoall. On one rank those vanish, and two passes over memory remain, from one array
 //! into the other and back.
-//! The short transforms are rustfft's; factors w^e come from two tables of about sqrt(n) entries, never n.
-
-use std::sync::Arc;
+//! Factors w^e come from two tables of about sqrt(n) entries, never n.
 
 use rustfft::num_complex::Complex64;
-use rustfft::{Fft, FftDirection};
 
-use super::tiles::{Shape, gather, scatter};
-#[cfg(target_arch = "x86_64")]
-use crate::cpu::detected;
-use crate::cpu::fft;
-use crate::memory::{Array, as_reals, as_reals_mut};
+use super::columns::{Columns, Factors, WIDTH};
+use super::tiles::{Shape, copy, transpose};
+use crate::memory::{Array, as_reals, as_reals_mut, stream_end};
 use crate::mpi_raw::all_to_all;
 use crate::team::Team;
 use crate::watchdog::timed_out;
-
-/// Columns gathered at a time: two cache lines per row, which keeps the buffer in L2.
-const WIDTH: usize = 8;
-
-/// Padding between buffered columns. A power-of-two pitch would map them all to the same cache sets.
-const PAD: usize = 8;
-
-/// Length of the inner twiddle table: w^(j2 k1) = outer[k1 / INNER] * inner[k1 % INNER].
-const INNER: usize = 32;
 
 /// Sizes, tables and buffers of a transform.
 pub(super) struct Plan {
@@ -35,11 +21,10 @@ pub(super) struct Plan {
     n2: usize,
     ranks: usize,
     rank: usize,
-    columns: Arc<dyn Fft<f64>>,
-    rows: Arc<dyn Fft<f64>>,
+    first: Columns,
+    second: Columns,
     roots: Roots,
-    buffer: Vec<Complex64>,
-    scratch: Vec<Complex64>,
+    factors: Factors,
     /// Seconds of each step of the last transform: sort, send, columns, send, rows, send, sort.
     pub(super) steps: [f64; 7],
 }
@@ -49,18 +34,16 @@ impl Plan {
     pub(super) fn new(log_n: u32, ranks: usize, rank: usize) -> Self {
         let n1 = 1usize << (log_n / 2);
         let n2 = 1usize << (log_n - log_n / 2);
-        let (columns, rows) = (fft(n1, FftDirection::Forward), fft(n2, FftDirection::Forward));
-        let scratch = columns.get_inplace_scratch_len().max(rows.get_inplace_scratch_len());
+        let (m1, m2) = (n1 / ranks, n2 / ranks);
         Self {
             n1,
             n2,
             ranks,
             rank,
-            columns,
-            rows,
+            first: Columns::new(n1, |j1| j1 * m2),
+            second: Columns::new(n2, |j2| j2 / m2 * m1 * m2 + j2 % m2 * WIDTH.min(m1)),
             roots: Roots::new(log_n),
-            buffer: vec![Complex64::default(); WIDTH * (n2 + PAD)],
-            scratch: vec![Complex64::default(); scratch],
+            factors: Factors::new(n1),
             steps: [0.0; 7],
         }
     }
@@ -111,39 +94,35 @@ impl Plan {
         self.steps[6] = lap();
     }
 
-    /// Columns of the n1 x m2 matrix: transform over j1, then the factors w^(j2 k1). Column 0 is j2 = `first`.
+    /// Transforms the columns of the n1 x m2 matrix over j1, and multiplies by w^(j2 k1). Column 0 is j2 = `first`. `to` gets strips of
+    /// [`WIDTH`] values of k1, each as [j2][k1], so that the next step reads one stretch of memory from each rank.
     fn transform_columns(&mut self, from: &[Complex64], to: &mut [Complex64], first: usize) {
-        let m2 = self.n2 / self.ranks;
-        let pitch = self.n1 + PAD;
-        let mut twiddles = Twiddles::new(self.n1);
-        for left in (0..m2).step_by(WIDTH).take_while(|_| !timed_out()) {
-            let shape = Shape { rows: self.n1, width: WIDTH.min(m2 - left), stride: m2 };
-            gather(&from[left..], shape, &mut self.buffer, pitch);
-            for column in 0..shape.width {
-                let values = &mut self.buffer[column * pitch..][..self.n1];
-                self.columns.process_with_scratch(values, &mut self.scratch);
-                twiddles.multiply(values, &self.roots, first + left + column);
+        let (m1, m2) = (self.n1 / self.ranks, self.n2 / self.ranks);
+        let (strip, width) = (WIDTH.min(m1), WIDTH.min(m2));
+        for left in (0..m2).step_by(width).take_while(|_| !timed_out()) {
+            self.factors.set(|column, k1| self.roots.power((first + left + column) * k1));
+            let result = self.first.transform(&from[left..], width, Some(&self.factors));
+            for (rows, to) in result.chunks_exact(strip * WIDTH).zip(to.chunks_exact_mut(strip * m2)) {
+                transpose(
+                    rows,
+                    WIDTH,
+                    &mut to[left * strip..],
+                    Shape { rows: width, width: strip, stride: strip },
+                );
             }
-            scatter(&self.buffer, pitch, &mut to[left..], shape);
         }
+        stream_end();
     }
 
-    /// Rows over j2: `from` holds for each rank s its columns of our rows, [s][k1][j2]; `to` gets [k2][k1].
+    /// Transforms over j2: `from` holds the strips of each rank, and `to` gets [k2][k1].
     fn transform_rows(&mut self, from: &[Complex64], to: &mut [Complex64]) {
         let (m1, m2) = (self.n1 / self.ranks, self.n2 / self.ranks);
-        let pitch = self.n2 + PAD;
-        for top in (0..m1).step_by(WIDTH).take_while(|_| !timed_out()) {
-            let height = WIDTH.min(m1 - top);
-            for row in 0..height {
-                let values = &mut self.buffer[row * pitch..][..self.n2];
-                for (s, segment) in values.chunks_exact_mut(m2).enumerate() {
-                    segment.copy_from_slice(&from[(s * m1 + top + row) * m2..][..m2]);
-                }
-                self.rows.process_with_scratch(values, &mut self.scratch);
-            }
-            let shape = Shape { rows: self.n2, width: height, stride: m1 };
-            scatter(&self.buffer, pitch, &mut to[top..], shape);
+        let width = WIDTH.min(m1);
+        for left in (0..m1).step_by(width).take_while(|_| !timed_out()) {
+            let result = self.second.transform(&from[left * m2..], width, None);
+            copy(result, WIDTH, &mut to[left..], Shape { rows: self.n2, width, stride: m1 });
         }
+        stream_end();
     }
 }
 
@@ -172,57 +151,5 @@ impl Roots {
     pub(super) fn power(&self, e: usize) -> Complex64 {
         let e = e & self.mask;
         self.coarse[e >> self.shift] * self.fine[e & ((1 << self.shift) - 1)]
-    }
-}
-
-/// The twiddle factors of one column.
-struct Twiddles {
-    outer: Vec<Complex64>,
-    inner: [Complex64; INNER],
-}
-
-impl Twiddles {
-    fn new(n1: usize) -> Self {
-        Self { outer: vec![Complex64::default(); n1.div_ceil(INNER)], inner: [Complex64::default(); INNER] }
-    }
-
-    /// values[k1] *= w^(j2 k1).
-    fn multiply(&mut self, values: &mut [Complex64], roots: &Roots, j2: usize) {
-        for (at, factor) in self.outer.iter_mut().enumerate() {
-            *factor = roots.power(j2 * at * INNER);
-        }
-        for (at, factor) in self.inner.iter_mut().enumerate() {
-            *factor = roots.power(j2 * at);
-        }
-        #[cfg(target_arch = "x86_64")]
-        if detected!("avx512f", "avx512dq", "avx2", "fma", "f16c") {
-            // SAFETY: the CPU has the features.
-            return unsafe { self.multiply_avx512(values) };
-        } else if detected!("avx2", "fma") {
-            // SAFETY: the CPU has both features.
-            return unsafe { self.multiply_avx2(values) };
-        }
-        self.multiply_plain(values);
-    }
-
-    #[cfg(target_arch = "x86_64")]
-    #[target_feature(enable = "avx512f,avx512dq,avx2,fma")]
-    fn multiply_avx512(&self, values: &mut [Complex64]) {
-        self.multiply_plain(values);
-    }
-
-    #[cfg(target_arch = "x86_64")]
-    #[target_feature(enable = "avx2,fma")]
-    fn multiply_avx2(&self, values: &mut [Complex64]) {
-        self.multiply_plain(values);
-    }
-
-    #[inline(always)]
-    fn multiply_plain(&self, values: &mut [Complex64]) {
-        for (block, outer) in values.chunks_mut(INNER).zip(&self.outer) {
-            for (value, inner) in block.iter_mut().zip(&self.inner) {
-                *value *= outer * inner;
-            }
-        }
     }
 }

@@ -1,16 +1,14 @@
-//! Transposing copies between a large row-major matrix and a small column buffer, in 4 x 4 tiles.
+//! Copies from a small buffer into a large row-major matrix, as they are or transposed in 4 x 4 tiles.
 //!
-//! Reads are prefetched, since rows are pages apart and defeat the hardware prefetcher. Writes are non-temporal: whole
-//! lines are written and not reused soon, and reading them first would add 50 % traffic.
+//! Writes are non-temporal: whole lines are written and not reused soon, and reading them first would add 50 % traffic. Call
+//! `stream_end` before MPI or another thread reads them.
 
+use pulp::bytemuck::{cast, cast_mut};
 use rustfft::num_complex::Complex64;
 
 #[cfg(target_arch = "x86_64")]
 use crate::cpu::detected;
-use crate::memory::{prefetch, stream_end};
-
-/// Prefetch distance in rows.
-const AHEAD: usize = 16;
+use crate::memory::{Line, stream};
 
 /// Edge of a tile: four complex numbers are a cache line.
 const TILE: usize = 4;
@@ -41,9 +39,11 @@ trait TransposeTile {
     unsafe fn tile(from: *const Complex64, from_stride: usize, to: *mut Complex64, to_stride: usize);
 }
 
-/// Copies element by element; each is one SSE2 or NEON vector.
+/// Copies element by element.
+#[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
 struct Plain;
 
+#[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
 impl TransposeTile for Plain {
     #[inline(always)]
     unsafe fn tile(from: *const Complex64, from_stride: usize, to: *mut Complex64, to_stride: usize) {
@@ -58,50 +58,34 @@ impl TransposeTile for Plain {
     }
 }
 
-/// `buffer[column * pitch + row] = matrix[row * stride + column]`.
+/// `matrix[row * stride + column] = buffer[row * pitch + column]`.
 ///
 /// # Panics
 /// A slice is too short for the shape.
-pub(super) fn gather(matrix: &[Complex64], shape: Shape, buffer: &mut [Complex64], pitch: usize) {
-    let across = Shape { rows: shape.width, width: shape.rows, stride: pitch };
-    assert!(shape.fits(matrix.len()) && across.fits(buffer.len()), "gather: slice too short");
-    if shape.whole_tiles() {
-        let (from, to) = (matrix.as_ptr(), buffer.as_mut_ptr());
-        // SAFETY: the shapes fit their slices (asserted) and consist of whole tiles.
-        return unsafe { gather_tiles(from, shape, to, pitch) };
-    }
+pub(super) fn copy(buffer: &[Complex64], pitch: usize, matrix: &mut [Complex64], shape: Shape) {
     for row in 0..shape.rows {
-        for column in 0..shape.width {
-            buffer[column * pitch + row] = matrix[row * shape.stride + column];
+        let (lines, rest) = buffer[row * pitch..][..shape.width].as_chunks::<TILE>();
+        let (places, end) = matrix[row * shape.stride..][..shape.width].as_chunks_mut::<TILE>();
+        for (place, line) in places.iter_mut().zip(lines) {
+            stream(cast_mut(place), &Line(cast(*line)));
+        }
+        if !rest.is_empty() {
+            end.copy_from_slice(rest);
         }
     }
-}
-
-/// # Safety
-/// See [`gather`]: whole tiles within both arrays.
-unsafe fn gather_tiles(matrix: *const Complex64, shape: Shape, buffer: *mut Complex64, pitch: usize) {
-    #[cfg(target_arch = "x86_64")]
-    if detected!("avx512f", "avx2", "fma", "f16c") {
-        // SAFETY: the caller's contract, and the CPU has the features.
-        return unsafe { x86::gather_avx512(matrix, shape, buffer, pitch) };
-    }
-    // SAFETY: the caller's contract.
-    unsafe { gather_with::<Plain>(matrix, shape, buffer, pitch) };
 }
 
 /// `matrix[row * stride + column] = buffer[column * pitch + row]`.
 ///
 /// # Panics
 /// A slice is too short for the shape.
-pub(super) fn scatter(buffer: &[Complex64], pitch: usize, matrix: &mut [Complex64], shape: Shape) {
+pub(super) fn transpose(buffer: &[Complex64], pitch: usize, matrix: &mut [Complex64], shape: Shape) {
     let across = Shape { rows: shape.width, width: shape.rows, stride: pitch };
-    assert!(shape.fits(matrix.len()) && across.fits(buffer.len()), "scatter: slice too short");
+    assert!(shape.fits(matrix.len()) && across.fits(buffer.len()), "transpose: slice too short");
     if shape.whole_tiles() && matrix.as_ptr().align_offset(64) == 0 {
         let (from, to) = (buffer.as_ptr(), matrix.as_mut_ptr());
         // SAFETY: the shapes fit their slices (asserted), consist of whole tiles, and each tile row starts on a cache line.
-        unsafe { scatter_tiles(from, pitch, to, shape) };
-        // Make the non-temporal stores visible to MPI and other readers.
-        return stream_end();
+        return unsafe { transpose_tiles(from, pitch, to, shape) };
     }
     for row in 0..shape.rows {
         for column in 0..shape.width {
@@ -111,12 +95,12 @@ pub(super) fn scatter(buffer: &[Complex64], pitch: usize, matrix: &mut [Complex6
 }
 
 /// # Safety
-/// See [`scatter`]: whole tiles within both arrays, the matrix on a cache line.
-unsafe fn scatter_tiles(buffer: *const Complex64, pitch: usize, matrix: *mut Complex64, shape: Shape) {
+/// See [`transpose`]: whole tiles within both arrays, the matrix on a cache line.
+unsafe fn transpose_tiles(buffer: *const Complex64, pitch: usize, matrix: *mut Complex64, shape: Shape) {
     #[cfg(target_arch = "x86_64")]
     if detected!("avx512f", "avx2", "fma", "f16c") {
         // SAFETY: the caller's contract, and the CPU has the features.
-        return unsafe { x86::scatter_avx512(buffer, pitch, matrix, shape) };
+        return unsafe { x86::transpose_avx512(buffer, pitch, matrix, shape) };
     }
     #[cfg(target_arch = "x86_64")]
     type Baseline = x86::Sse2Stream;
@@ -125,32 +109,11 @@ unsafe fn scatter_tiles(buffer: *const Complex64, pitch: usize, matrix: *mut Com
     #[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
     type Baseline = Plain;
     // SAFETY: the caller's contract.
-    unsafe { scatter_with::<Baseline>(buffer, pitch, matrix, shape) };
+    unsafe { transpose_with::<Baseline>(buffer, pitch, matrix, shape) };
 }
 
 #[inline(always)]
-unsafe fn gather_with<M: TransposeTile>(
-    matrix: *const Complex64,
-    shape: Shape,
-    buffer: *mut Complex64,
-    pitch: usize,
-) {
-    for row in (0..shape.rows).step_by(TILE) {
-        for column in (0..shape.width).step_by(TILE) {
-            for next in 0..TILE {
-                prefetch(matrix.wrapping_add((row + AHEAD + next) * shape.stride + column));
-            }
-            // SAFETY: the tile lies within both arrays.
-            unsafe {
-                let from = matrix.add(row * shape.stride + column);
-                M::tile(from, shape.stride, buffer.add(column * pitch + row), pitch);
-            }
-        }
-    }
-}
-
-#[inline(always)]
-unsafe fn scatter_with<M: TransposeTile>(
+unsafe fn transpose_with<M: TransposeTile>(
     buffer: *const Complex64,
     pitch: usize,
     matrix: *mut Complex64,
@@ -170,14 +133,13 @@ unsafe fn scatter_with<M: TransposeTile>(
 #[cfg(target_arch = "x86_64")]
 mod x86 {
     use std::arch::x86_64::{
-        _mm_loadu_pd, _mm_stream_pd, _mm512_loadu_pd, _mm512_shuffle_f64x2, _mm512_storeu_pd,
-        _mm512_stream_pd,
+        _mm_loadu_pd, _mm_stream_pd, _mm512_loadu_pd, _mm512_shuffle_f64x2, _mm512_stream_pd,
     };
 
-    use super::{Complex64, Shape, TILE, TransposeTile, gather_with, scatter_with};
+    use super::{Complex64, Shape, TILE, TransposeTile, transpose_with};
 
     pub(super) struct Sse2Stream;
-    struct Avx512<const STREAM: bool>;
+    struct Avx512Stream;
 
     impl TransposeTile for Sse2Stream {
         #[inline(always)]
@@ -194,7 +156,7 @@ mod x86 {
         }
     }
 
-    impl<const STREAM: bool> TransposeTile for Avx512<STREAM> {
+    impl TransposeTile for Avx512Stream {
         #[inline(always)]
         unsafe fn tile(from: *const Complex64, from_stride: usize, to: *mut Complex64, to_stride: usize) {
             // SAFETY: the caller's contract.
@@ -210,37 +172,21 @@ mod x86 {
                     _mm512_shuffle_f64x2::<0xdd>(b, d),
                 ];
                 for (i, column) in columns.into_iter().enumerate() {
-                    let place = to.add(i * to_stride).cast();
-                    if STREAM {
-                        _mm512_stream_pd(place, column);
-                    } else {
-                        _mm512_storeu_pd(place.cast(), column);
-                    }
+                    _mm512_stream_pd(to.add(i * to_stride).cast(), column);
                 }
             }
         }
     }
 
     #[target_feature(enable = "avx512f")]
-    pub(super) unsafe fn gather_avx512(
-        matrix: *const Complex64,
-        shape: Shape,
-        buffer: *mut Complex64,
-        pitch: usize,
-    ) {
-        // SAFETY: the caller's contract.
-        unsafe { gather_with::<Avx512<false>>(matrix, shape, buffer, pitch) }
-    }
-
-    #[target_feature(enable = "avx512f")]
-    pub(super) unsafe fn scatter_avx512(
+    pub(super) unsafe fn transpose_avx512(
         buffer: *const Complex64,
         pitch: usize,
         matrix: *mut Complex64,
         shape: Shape,
     ) {
         // SAFETY: the caller's contract.
-        unsafe { scatter_with::<Avx512<true>>(buffer, pitch, matrix, shape) }
+        unsafe { transpose_with::<Avx512Stream>(buffer, pitch, matrix, shape) }
     }
 }
 
@@ -273,29 +219,24 @@ mod aarch64 {
 mod tests {
     use rustfft::num_complex::Complex64;
 
-    use super::{Shape, gather, scatter};
+    use super::{Shape, copy, transpose};
     use crate::memory::{Array, Pages};
 
     #[test]
-    fn there_and_back_for_whole_and_broken_tiles() {
+    fn whole_and_broken_tiles_arrive_and_nothing_else_changes() {
         for (rows, width, stride, pitch) in [(8, 4, 16, 8), (64, 8, 64, 72), (5, 3, 7, 6), (1, 1, 1, 1)] {
             let shape = Shape { rows, width, stride };
-            let mut matrix: Array<Complex64> = Array::zeroed(rows * stride, Pages::Default).expect("small");
-            for (i, value) in matrix.iter_mut().enumerate() {
-                *value = Complex64::new(i as f64, -(i as f64));
-            }
-            let mut buffer = vec![Complex64::default(); width * pitch];
-            gather(&matrix, shape, &mut buffer, pitch);
-            for row in 0..rows {
-                for column in 0..width {
-                    assert_eq!(buffer[column * pitch + row], matrix[row * stride + column]);
-                }
-            }
-            let mut back: Array<Complex64> = Array::zeroed(rows * stride, Pages::Default).expect("small");
-            scatter(&buffer, pitch, &mut back, shape);
-            for row in 0..rows {
-                assert_eq!(back[row * stride..][..width], matrix[row * stride..][..width]);
-                assert!(back[row * stride + width..].iter().take(stride - width).all(|v| v.re == 0.0));
+            let buffer: Vec<_> = (1..=rows * pitch).map(|i| Complex64::new(i as f64, -(i as f64))).collect();
+            let [mut straight, mut across] =
+                [(); 2].map(|()| Array::<Complex64>::zeroed(rows * stride, Pages::Default).expect("small"));
+            copy(&buffer, pitch, &mut straight, shape);
+            transpose(&buffer, pitch, &mut across, shape);
+            for (row, column) in (0..rows * stride).map(|at| (at / stride, at % stride)) {
+                let expected = match column < width {
+                    true => [buffer[row * pitch + column], buffer[column * pitch + row]],
+                    false => [Complex64::ZERO; 2],
+                };
+                assert_eq!([straight[row * stride + column], across[row * stride + column]], expected);
             }
         }
     }

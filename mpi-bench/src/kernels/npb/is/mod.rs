@@ -55,6 +55,7 @@ pub(super) struct Is {
     pristine: Vec<u32>,
     /// Partial verifications that passed on this process, over all iterations.
     passed_tests: u64,
+    has_run: bool,
 }
 
 /// Generates the keys from index `first` on. Each is a scaled sum of four uniform numbers, so roughly Gaussian.
@@ -110,7 +111,7 @@ impl Kernel for Is {
         generate(&mut keys, own.start, sizes.log_max_key);
         let pristine = keys[..Self::CHANGED.min(keys.len())].to_vec();
         let ranking = Ranking::new(sizes, keys, setup.team)?;
-        Ok(Self { class, sizes, ranking, pristine, passed_tests: 0 })
+        Ok(Self { class, sizes, ranking, pristine, passed_tests: 0, has_run: false })
     }
 
     fn params(&self) -> Facts {
@@ -119,6 +120,9 @@ impl Kernel for Is {
 
     fn run(&mut self, team: &Team) -> Result<Lap> {
         self.ranking.keys[..self.pristine.len()].copy_from_slice(&self.pristine);
+        if !std::mem::replace(&mut self.has_run, true) {
+            self.ranking.choose_scatter(team);
+        }
         self.iterate(team, 1);
         self.passed_tests = 0;
         team.barrier();

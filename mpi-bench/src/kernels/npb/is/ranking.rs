@@ -4,7 +4,6 @@
 //! sends a rank its own keys, too, and counts the copy.)
 
 use std::ops::Range;
-use std::time::Instant;
 
 use mpi::collective::SystemOperation;
 
@@ -20,11 +19,22 @@ pub(super) const TESTS: usize = 5;
 /// Separate histograms, so that consecutive keys of the same bucket do not stall on each other.
 const TABLES: usize = 4;
 
+/// Prefetch distance in keys. Hardware prefetchers stop at the end of each base page.
+const AHEAD: usize = 1024;
+
 /// Copies the keys into `sorted` in bucket order. A key's bucket is `key >> shift`, and `sizes` has each bucket's count.
 type Scatter = fn(keys: &[u32], sizes: &[u32], shift: u32, sorted: &mut [u32]);
 
-/// Which one is faster depends on the CPU: write-combining suits Xeons, but takes twice as long on Zen 3.
-const SCATTERS: [Scatter; 2] = [scatter_direct, scatter_combining];
+/// Which one is fastest depends on the CPU, and on whose caches hold the lines that were sent. The first is the original's loop.
+const SCATTERS: [Scatter; 3] = [scatter_direct::<false>, scatter_direct::<true>, scatter_combining];
+
+/// The most buckets of any class. Tables of this length, with masked indices, need no bounds checks.
+const MAX_BUCKETS: usize = 1 << 10;
+
+#[inline(always)]
+fn bucket(key: u32, shift: u32) -> usize {
+    (key >> shift) as usize % MAX_BUCKETS
+}
 
 /// Sizes of a class.
 #[derive(Debug, Clone, Copy)]
@@ -62,19 +72,33 @@ impl Ranking {
     /// Takes this rank's part of the key sequence.
     pub(super) fn new(sizes: Sizes, keys: Array<u32>, team: &Team) -> Result<Self> {
         let own = share(sizes.keys, team.index(), team.len());
-        let mut sorted = Array::zeroed(keys.len(), Pages::Huge)?;
-        let scatter = fastest_scatter(sizes, &keys, &mut sorted);
+        let sorted = Array::zeroed(keys.len(), Pages::Huge)?;
         Ok(Self {
             sizes,
             keys,
             own,
             sorted,
-            scatter,
+            scatter: SCATTERS[0],
             received: vec![],
             kept: 0..0,
             buckets: 0..0,
             cumulative_counts: vec![],
         })
+    }
+
+    /// Times whole rankings with each [`Scatter`], twice in turns, and keeps the one with the best. Collective.
+    pub(super) fn choose_scatter(&mut self, team: &Team) {
+        let mut best = (f64::INFINITY, self.scatter);
+        for scatter in SCATTERS.repeat(2) {
+            self.scatter = scatter;
+            let begin = mpi::time();
+            self.rank(team);
+            let seconds = team.max(mpi::time() - begin);
+            if seconds < best.0 {
+                best = (seconds, scatter);
+            }
+        }
+        self.scatter = best.1;
     }
 
     fn shift(&self) -> u32 {
@@ -139,8 +163,9 @@ impl Ranking {
         self.cumulative_counts.resize(self.values().len(), 0);
         let counts = &mut self.cumulative_counts[..];
         for keys in [&self.sorted[self.kept.clone()], &self.received] {
-            for key in keys {
-                counts[(key - start) as usize] += 1;
+            for group in keys.chunks(LINE) {
+                memory::prefetch_l2(group.as_ptr().wrapping_add(AHEAD));
+                group.iter().for_each(|key| counts[(key - start) as usize] += 1);
             }
         }
         let mut sum = 0;
@@ -196,83 +221,69 @@ impl Ranking {
 
 /// Keys in each bucket.
 fn count_buckets(keys: &[u32], shift: u32, buckets: usize) -> Vec<u32> {
-    let mut tables = vec![0u32; TABLES * buckets];
-    let (first, rest) = tables.split_at_mut(buckets);
-    let (second, rest) = rest.split_at_mut(buckets);
-    let (third, fourth) = rest.split_at_mut(buckets);
-    let (groups, single) = keys.as_chunks::<TABLES>();
+    let mut tables = [[0u32; MAX_BUCKETS]; TABLES];
+    let (groups, single) = keys.as_chunks::<LINE>();
     for group in groups {
-        first[(group[0] >> shift) as usize] += 1;
-        second[(group[1] >> shift) as usize] += 1;
-        third[(group[2] >> shift) as usize] += 1;
-        fourth[(group[3] >> shift) as usize] += 1;
+        memory::prefetch_l2(group.as_ptr().wrapping_add(AHEAD));
+        for (at, key) in group.iter().enumerate() {
+            tables[at % TABLES][bucket(*key, shift)] += 1;
+        }
     }
     for key in single {
-        first[(key >> shift) as usize] += 1;
+        tables[0][bucket(*key, shift)] += 1;
     }
-    for (at, sum) in first.iter_mut().enumerate() {
-        *sum += second[at] + third[at] + fourth[at];
-    }
-    tables.truncate(buckets);
-    tables
+    (0..buckets).map(|bucket| tables.iter().map(|table| table[bucket]).sum()).collect()
 }
 
-/// Times each [`Scatter`] three times, in turns, and returns the one with the best run.
-fn fastest_scatter(class: Sizes, keys: &[u32], sorted: &mut [u32]) -> Scatter {
-    let shift = class.log_max_key - class.log_buckets;
-    let sizes = count_buckets(keys, shift, 1 << class.log_buckets);
-    let fastest = SCATTERS.repeat(3).into_iter().min_by_key(|scatter| {
-        let begin = Instant::now();
-        scatter(keys, &sizes, shift, sorted);
-        begin.elapsed()
-    });
-    fastest.unwrap_or(scatter_direct)
+/// Where each bucket starts.
+fn starts(sizes: &[u32]) -> [u32; MAX_BUCKETS] {
+    let mut end = 0;
+    std::array::from_fn(|bucket| {
+        let start = end;
+        end += sizes.get(bucket).unwrap_or(&0);
+        start
+    })
 }
 
-/// A [`Scatter`] with one ordinary store per key. It prefetches each bucket's next line, since no hardware prefetcher follows
+/// A [`Scatter`] with one ordinary store per key. It may prefetch each bucket's next line, since no hardware prefetcher follows
 /// a thousand streams.
-fn scatter_direct(keys: &[u32], sizes: &[u32], shift: u32, sorted: &mut [u32]) {
-    let mut heads: Vec<u32> =
-        sizes.iter().scan(0, |end, size| Some(std::mem::replace(end, *end + size))).collect();
+fn scatter_direct<const PREFETCH: bool>(keys: &[u32], sizes: &[u32], shift: u32, sorted: &mut [u32]) {
+    let mut heads = starts(sizes);
     for &key in keys {
-        let head = &mut heads[(key >> shift) as usize];
+        let head = &mut heads[bucket(key, shift)];
         let at = *head as usize;
         *head += 1;
         sorted[at] = key;
-        memory::prefetch_l2(sorted.as_ptr().wrapping_add(at + LINE));
+        if PREFETCH {
+            memory::prefetch_l2(sorted.as_ptr().wrapping_add(at + LINE));
+        }
     }
 }
 
 /// A [`Scatter`] with software write-combining: each bucket fills a cached line, which is then written non-temporally.
 /// That saves fetching the lines of `sorted`.
 fn scatter_combining(keys: &[u32], sizes: &[u32], shift: u32, sorted: &mut [u32]) {
-    let mut end = 0;
-    let mut starts = Vec::with_capacity(sizes.len());
-    for size in sizes {
-        starts.push(end);
-        end += *size as usize;
-    }
-    let mut heads = starts.clone();
-    let mut lines = vec![Line([0; LINE]); sizes.len()];
-    for key in keys {
-        let bucket = (key >> shift) as usize;
-        let (head, line) = (&mut heads[bucket], &mut lines[bucket]);
-        line.0[*head % LINE] = *key;
-        *head += 1;
-        if (*head).is_multiple_of(LINE) {
-            let from = *head - LINE;
-            let start = starts[bucket];
-            match sorted[from..*head].first_chunk_mut() {
+    let starts = starts(sizes);
+    let mut heads = starts;
+    let mut lines = vec![Line([0; LINE]); MAX_BUCKETS];
+    for &key in keys {
+        let bucket = bucket(key, shift);
+        let (at, line) = (heads[bucket] as usize, &mut lines[bucket]);
+        line.0[at % LINE] = key;
+        heads[bucket] += 1;
+        if at % LINE == LINE - 1 {
+            let (from, start) = (at + 1 - LINE, starts[bucket] as usize);
+            match sorted[from..=at].first_chunk_mut() {
                 Some(to) if from >= start => memory::stream(to, line),
                 // The line's beginning belongs to the bucket before.
-                _ => sorted[start..*head].copy_from_slice(&line.0[start - from..]),
+                _ => sorted[start..=at].copy_from_slice(&line.0[start - from..]),
             }
         }
     }
     memory::stream_end();
-    for ((head, line), start) in heads.iter().zip(&lines).zip(starts) {
-        let from = (head - head % LINE).max(start);
-        sorted[from..*head].copy_from_slice(&line.0[from % LINE..][..head - from]);
+    for ((head, line), start) in heads.iter().map(|head| *head as usize).zip(&lines).zip(starts) {
+        let from = (head - head % LINE).max(start as usize);
+        sorted[from..head].copy_from_slice(&line.0[from % LINE..][..head - from]);
     }
 }
 

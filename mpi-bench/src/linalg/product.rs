@@ -36,6 +36,11 @@ impl std::fmt::Debug for Product {
     }
 }
 
+/// The block length along k with which a panel of B fills half of L1.
+fn max_depth(tile: &Tile, caches: Caches) -> usize {
+    (caches.l1 / 2 / 8 / tile.cols).clamp(64, 512) / 8 * 8
+}
+
 /// Lengths of the packing buffers for A and B, for an m x k by k x n product.
 fn buffer_lens(
     tile: &Tile,
@@ -64,8 +69,15 @@ impl Product {
         Self::with(tile, Caches::detect(), most)
     }
 
+    /// The total length of the buffers that [`Self::new`] allocates.
+    pub(crate) fn words(most: (usize, usize, usize)) -> usize {
+        let (tile, caches) = (candidates()[0], Caches::detect());
+        let (a, b) = buffer_lens(tile, max_depth(tile, caches), caches, most);
+        a + b
+    }
+
     fn with(tile: &'static Tile, caches: Caches, most: (usize, usize, usize)) -> Result<Self> {
-        let depth = (caches.l1 / 2 / 8 / tile.cols).clamp(64, 512) / 8 * 8;
+        let depth = max_depth(tile, caches);
         let (a, b) = buffer_lens(tile, depth, caches, most);
         Ok(Self { tile, depth, a: Array::scratch(a, Pages::Huge)?, b: Array::scratch(b, Pages::Huge)? })
     }

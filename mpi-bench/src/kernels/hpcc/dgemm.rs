@@ -56,11 +56,13 @@ impl Kernel for Dgemm {
         if n == 0 {
             return Err(setup.invalid("n", n, "must be at least 1"));
         }
-        setup.require_memory("n", n, (n as u64).saturating_mul(n as u64).saturating_mul(24))?;
+        let bytes = (n as u64).saturating_mul(n as u64).saturating_mul(24);
+        setup.require_memory("n", n, bytes)?;
         let matrix = || Array::zeroed(n * n, Pages::Huge);
         let crew = setup.crew()?;
-        let product = |_| Product::new((n, n.div_ceil(crew.threads()), n));
-        let products = (0..crew.threads()).map(product).collect::<Result<_>>()?;
+        let shape = (n, n.div_ceil(crew.threads()), n);
+        setup.require_memory("n", n, bytes + 8 * (crew.threads() * Product::words(shape)) as u64)?;
+        let products = (0..crew.threads()).map(|_| Product::new(shape)).collect::<Result<_>>()?;
         // The original seeds with time(), so any 32-bit value will do.
         Ok(Self { n, seed: setup.seed as u32, a: matrix()?, b: matrix()?, c: matrix()?, crew, products })
     }

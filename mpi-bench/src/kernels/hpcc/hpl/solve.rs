@@ -31,7 +31,7 @@ pub(super) struct Buffers {
 
 /// Total length of the buffers for a local matrix of this size, with `p` process rows.
 pub(super) fn buffer_words(nb: usize, (height, width): (usize, usize), p: usize, threads: usize) -> usize {
-    2 * panel::words(nb, height) + update::words(nb, width, p, threads)
+    2 * panel::words(nb, height) + update::words(nb, (height, width), p, threads)
 }
 
 impl Buffers {

@@ -31,9 +31,14 @@ pub(super) struct Workspace {
     block: Buffer<f64>,
 }
 
-/// Total length of [`Rows`] and the workspaces, for `width` columns, block size `nb` and `p` process rows.
-pub(super) fn words(nb: usize, width: usize, p: usize, threads: usize) -> usize {
-    p.min(2) * nb * width + threads * block_words(nb, width, threads)
+/// Total length of [`Rows`] and the workspaces, for a local matrix of this size, block size `nb` and `p` process rows.
+pub(super) fn words(nb: usize, (height, width): (usize, usize), p: usize, threads: usize) -> usize {
+    let product = Product::words(largest_product(nb, (height, width), threads));
+    p.min(2) * nb * width + threads * (block_words(nb, width, threads) + product)
+}
+
+fn largest_product(nb: usize, (height, width): (usize, usize), threads: usize) -> (usize, usize, usize) {
+    (height, piece_width(width, threads).max(nb), nb)
 }
 
 fn block_words(nb: usize, width: usize, threads: usize) -> usize {
@@ -58,7 +63,7 @@ impl Workspace {
     pub(super) fn new(matrix: &Matrix, threads: usize) -> Result<Self> {
         let (nb, width) = (matrix.rows.nb, matrix.width());
         Ok(Self {
-            product: Product::new((matrix.height(), piece_width(width, threads).max(nb), nb))?,
+            product: Product::new(largest_product(nb, (matrix.height(), width), threads))?,
             block: Buffer::new(block_words(nb, width, threads))?,
         })
     }

@@ -64,6 +64,8 @@ pub enum Pages {
     Default,
     /// Transparent huge pages, if the kernel has them.
     Huge,
+    /// Never huge pages.
+    Base,
 }
 
 /// A fixed-size array from `mmap`.
@@ -140,9 +142,10 @@ impl<T: Plain> Array<T> {
         let offset = map.align_offset(HUGE_PAGE);
         // SAFETY: offset < HUGE_PAGE and the mapping is 2 * HUGE_PAGE longer than needed.
         let start = unsafe { map.cast::<u8>().add(offset) };
-        if pages == Pages::Huge {
+        if pages != Pages::Default {
+            let advice = if pages == Pages::Huge { libc::MADV_HUGEPAGE } else { libc::MADV_NOHUGEPAGE };
             // SAFETY: the range lies in our mapping; advice only, its failure (no THP) changes nothing but speed.
-            unsafe { libc::madvise(start.cast(), bytes.next_multiple_of(HUGE_PAGE), libc::MADV_HUGEPAGE) };
+            unsafe { libc::madvise(start.cast(), bytes.next_multiple_of(HUGE_PAGE), advice) };
         }
         let start = NonNull::new(start.cast::<T>()).ok_or_else(too_large)?;
         let whole = bytes.next_multiple_of(if pages == Pages::Huge { HUGE_PAGE } else { page_size() });

@@ -148,6 +148,12 @@ fn place(mount: &str, is_v2: bool, path: &str) -> Option<(PathBuf, PathBuf)> {
     Some((top.into(), top.join(below.unwrap_or(Path::new("")))))
 }
 
+/// Bytes of this process that are on transparent huge pages; 0 if the kernel does not say.
+pub(crate) fn huge_page_bytes() -> u64 {
+    let text = fs::read_to_string("/proc/self/smaps_rollup").unwrap_or_default();
+    number(&text, "AnonHugePages:").unwrap_or(0) << 10
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,8 +1,9 @@
-//! Noise, CPU and network kernels, which show effects of virtualisation and placement that the classic benchmarks
+//! Noise, CPU, memory and network kernels, which show effects of virtualisation and placement that the classic benchmarks
 //! average out.
 
 mod cpu;
 mod detour;
+mod memory_latency;
 mod net_matrix;
 mod per_rank;
 mod quantum;
@@ -16,6 +17,7 @@ pub fn entries() -> Vec<Entry> {
         entry::<quantum::FixedQuantum>(),
         entry::<detour::Detour>(),
         entry::<cpu::Cpu>(),
+        entry::<memory_latency::MemoryLatency>(),
         entry::<net_matrix::NetMatrix>(),
     ]
 }

@@ -9,6 +9,7 @@ mod makeup;
 mod tests;
 
 pub use draw::charts;
+pub use judge::links_are_clear;
 
 use crate::document::Document;
 use crate::verdict::{Finding, Verdict};

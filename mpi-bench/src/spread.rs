@@ -37,8 +37,8 @@ pub struct NodeValue {
     pub node: String,
     /// The mean of its ranks.
     pub value: f64,
-    /// The worst of its ranks' best laps. A passing disturbance does not change it, but a single slow core does.
-    pub slowest_rank_best_lap: f64,
+    /// The value of its worst rank, which shows a single slow core. Files of earlier versions lack it.
+    pub slowest_rank_value: Option<f64>,
 }
 
 /// Ranks that are closer together than this share have no slowest one worth naming.

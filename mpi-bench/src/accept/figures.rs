@@ -1,4 +1,7 @@
-//! The figures that decide, and where a result file has them. Each is a best lap, since disturbances only slow down.
+//! The figures that decide, and where a result file has them.
+//!
+//! A node counts with the mean of its laps: where the speed wanders, as in a guest, the best lap is luck. A link has a fixed limit and
+//! can only be disturbed, so its best lap counts.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +13,7 @@ use crate::result::{Facts, Row};
 pub(super) struct Kind {
     pub(super) what: &'static str,
     kernel: &'static str,
-    metric: &'static str,
+    pub(super) metric: &'static str,
     pub(super) is_link: bool,
     /// Lower is better.
     pub(super) is_time: bool,
@@ -50,8 +53,10 @@ impl Kind {
             (&first.unit, first.params.clone(), links)
         } else {
             let spread = run.spreads.iter().find(|it| it.name == self.kernel && it.metric == self.metric)?;
-            let nodes =
-                spread.nodes.iter().map(|node| (vec![node.node.as_str()], node.slowest_rank_best_lap));
+            let nodes = spread
+                .nodes
+                .iter()
+                .filter_map(|node| Some((vec![node.node.as_str()], node.slowest_rank_value?)));
             (&spread.unit, spread.params.clone(), nodes.collect())
         };
         params.retain(|key, _| {
@@ -63,8 +68,13 @@ impl Kind {
     fn link<'a>(&self, row: &'a Row) -> Option<(Vec<&'a str>, f64)> {
         let host = |key: &str| row.params.get(key)?.as_str();
         let (from, to) = (host("from_host")?, host("to_host")?);
-        let best = row.samples.iter().copied().reduce(if self.is_time { f64::min } else { f64::max })?;
+        let best = row.samples.iter().copied().reduce(self.better())?;
         (from != to).then(|| (vec![from.min(to), from.max(to)], best))
+    }
+
+    /// Picks the better of two values.
+    pub(super) fn better(&self) -> fn(f64, f64) -> f64 {
+        if self.is_time { f64::min } else { f64::max }
     }
 
     /// The median, or the better of the two in the middle. `values` is not empty.

@@ -4,11 +4,43 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use trimtab_stats::text::short;
 
-use super::figures::Figure;
+use super::figures::{Figure, KINDS, Kind};
+use crate::kernel::Reading;
 use crate::verdict::Finding;
 
 /// A latency may be this many times its reference: a further switch on the way is no fault.
 const LATENCY_FACTOR: f64 = 2.0;
+
+/// A link that is bad in the best of so many laps is not just disturbed.
+const LINK_LAPS: usize = 15;
+
+fn is_bad(kind: &Kind, tolerance: f64, (value, reference): (f64, f64)) -> bool {
+    match kind.is_time {
+        true => value > LATENCY_FACTOR * reference,
+        false => value < (1.0 - tolerance) * reference,
+    }
+}
+
+/// Whether no link stands out in its best lap, or there have been laps enough to believe it.
+#[must_use]
+pub fn links_are_clear(laps: &[Vec<Reading>], tolerance: f64) -> bool {
+    let is_clear = |kind: &Kind| {
+        let links = laps
+            .first()
+            .into_iter()
+            .flatten()
+            .enumerate()
+            .filter(|(_, reading)| reading.metric == kind.metric);
+        let best = |(at, _): (usize, _)| {
+            laps.iter().filter_map(|lap| lap.get(at)).map(|it: &Reading| it.value).reduce(kind.better())
+        };
+        let values: Vec<f64> = links.filter_map(best).collect();
+        let reference = (!values.is_empty()).then(|| kind.typical(values.iter().copied()));
+        reference
+            .is_none_or(|reference| !values.iter().any(|value| is_bad(kind, tolerance, (*value, reference))))
+    };
+    laps.len() >= LINK_LAPS || KINDS.iter().filter(|kind| kind.is_link).all(is_clear)
+}
 
 pub(super) fn against_peers(figure: &Figure<'_>, tolerance: f64) -> Vec<Finding> {
     let reference = figure.reference();
@@ -37,10 +69,7 @@ fn outliers<'a>(
     reference: impl Fn(&[&'a str]) -> f64,
 ) -> Vec<Finding> {
     let Figure { kind, unit, .. } = figure;
-    let is_bad = |(value, reference): &(f64, f64)| match kind.is_time {
-        true => *value > LATENCY_FACTOR * reference,
-        false => *value < (1.0 - tolerance) * reference,
-    };
+    let is_bad = |values: &(f64, f64)| is_bad(kind, tolerance, *values);
     let finding = |ends: &[&str], (value, reference): (f64, f64), more: &str| {
         let side = if kind.is_time { "above" } else { "below" };
         let percent = 100.0 * (value / reference - 1.0).abs();

@@ -21,7 +21,11 @@ fn cluster(nodes: usize, node: impl Fn(usize) -> f64, link: impl Fn(usize, usize
         slowest_rank: 0,
         slowest_node: String::new(),
         nodes: (0..nodes)
-            .map(|n| NodeValue { node: format!("n{n}"), value: 0.0, slowest_rank_best_lap: 50.0 * speed(n) })
+            .map(|n| NodeValue {
+                node: format!("n{n}"),
+                value: 0.0,
+                slowest_rank_value: Some(50.0 * speed(n)),
+            })
             .collect(),
     };
     let mut results = Vec::new();
@@ -141,4 +145,13 @@ fn the_charts_of_many_nodes_stay_small_and_show_the_slow_one() {
     assert!(
         drawn[0].contains(">n1234<") && drawn[0].contains("stands out") && !drawn[1].contains("stands out")
     );
+}
+
+#[test]
+fn a_link_that_stands_out_gets_more_laps_until_it_recovers_or_is_believed() {
+    let lap =
+        |last: f64| [30.0, 31.0, last].map(|us| crate::kernel::Reading::new("pair_latency", us)).to_vec();
+    let is_clear = |laps: &[Vec<_>]| super::links_are_clear(laps, 0.08);
+    assert!(!is_clear(&vec![lap(70.0); 14]) && is_clear(&vec![lap(70.0); 15]));
+    assert!(is_clear(&[lap(70.0), lap(33.0), lap(90.0)]));
 }

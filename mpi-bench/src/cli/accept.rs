@@ -7,15 +7,15 @@ use clap::Args;
 use super::args::parse_percent;
 use crate::accept;
 use crate::document::Document;
-use crate::driver::Star;
+use crate::driver::{Star, UntilClear};
 use crate::error::{Error, Result};
 use crate::setup::{ParamMap, Size};
 
 pub(super) const KERNELS: [&str; 3] = ["dgemm", "stream", "net-matrix"];
 /// Fixed, so that a stored run stays comparable when memory is added or lost.
 pub(super) const SIZE: Size = Size::Bytes(256 << 20);
-/// The best lap counts.
 pub(super) const LAPS: u32 = 5;
+const MAX_LAPS: usize = 40;
 
 #[derive(Debug, Clone, Default, PartialEq, Args)]
 pub(super) struct AcceptOptions {
@@ -33,6 +33,15 @@ pub(super) struct AcceptOptions {
 impl AcceptOptions {
     pub(super) fn tolerance(&self) -> f64 {
         self.tolerance.unwrap_or(accept::TOLERANCE)
+    }
+
+    pub(super) fn until_clear(&self) -> UntilClear {
+        UntilClear {
+            metrics: &["gflops", "triad"],
+            links_are_clear: accept::links_are_clear,
+            tolerance: self.tolerance(),
+            max_laps: MAX_LAPS,
+        }
     }
 
     pub(super) fn star(&self) -> Star {

@@ -64,7 +64,7 @@ pub(super) fn run(selection: &Selection, options: &RunOptions) -> Result<Exit> {
     if let Some(newest) = options.instructions {
         cpu::limit(newest);
     }
-    with_mpi(options.timeout.0, |world| run_on(world, selection, options))
+    with_mpi(selection.timeout(options.timeout), |world| run_on(world, selection, options))
 }
 
 /// Starts the watchdog and MPI, then runs `body` on all ranks. Rank 0 prints its error before any rank exits, since
@@ -143,6 +143,7 @@ pub(super) fn run_on(world: &Team, selection: &Selection, options: &RunOptions) 
     world.agree(check_paths(world, options, selection.hpcc_output()))?;
     let accept = selection.accept.as_ref();
     let stored = world.on_root(|| accept.map_or(Ok(None), AcceptOptions::stored))?;
+    let timeout = selection.timeout(options.timeout);
     warn_of_shared_cpus(world);
     let Chosen { items, hpl, .. } = choose(selection, options, world)?;
     let auto_bytes = setup::auto_bytes(driver::free_bytes_per_rank(world)?);
@@ -160,9 +161,10 @@ pub(super) fn run_on(world: &Team, selection: &Selection, options: &RunOptions) 
             variants: options.variant.clone().or_else(|| accept.map(|_| vec![Variant::Star, Variant::Mpi])),
             star: accept.map_or(Star::All, AcceptOptions::star),
             repeat: options.repeat_rule(accept.map_or(1, |_| accept::LAPS)),
+            until_clear: accept.filter(|_| options.repeat.is_none()).map(AcceptOptions::until_clear),
             warmup: options.warmup,
             seed: options.seed,
-            timeout: options.timeout.0,
+            timeout,
             scratch_dir: options.dir.clone(),
             auto_bytes,
         },
@@ -174,7 +176,7 @@ pub(super) fn run_on(world: &Team, selection: &Selection, options: &RunOptions) 
         },
         |words| say::warn(&words),
     )?;
-    watchdog::phase("the report", options.timeout.0);
+    watchdog::phase("the report", timeout);
     let mut rejected = false;
     if world.is_root() {
         rejected = !report.conclude(&finished, accept.map(AcceptOptions::tolerance), stored.as_ref());

@@ -2,9 +2,10 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use super::accept::{self, AcceptOptions};
-use super::args::Suite;
+use super::args::{Suite, Timeout};
 use crate::driver::Item;
 use crate::entry::Entry;
 use crate::error::{Error, Result};
@@ -16,6 +17,7 @@ use crate::team::Team;
 
 /// HPCC's default input file.
 const HPCC_INPUT: &str = "hpccinf.txt";
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// How much a run prints. Verification failures are always printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -142,6 +144,13 @@ impl Selection {
         self.screen
     }
 
+    /// The time limit of a phase. An HPL that fills the memory of a cluster takes hours, so by default there is none for it.
+    pub(super) fn timeout(&self, given: Option<Timeout>) -> Option<Duration> {
+        let has_hpl = self.entries.iter().any(|entry| entry.spec.name == "hpl");
+        let may_take_hours = has_hpl && self.default_size != Size::Quick;
+        given.map_or((!may_take_hours).then_some(DEFAULT_TIMEOUT), |given| given.0)
+    }
+
     /// Where suite hpcc appends its report.
     pub(super) fn hpcc_output(&self) -> Option<&Path> {
         self.hpcc.as_ref().map(|files| files.output.as_path())
@@ -237,4 +246,20 @@ fn from_input(entry: Entry, input: &HpccInput, params: &ParamMap) -> Vec<Item> {
         item.params.extend(params.clone());
     }
     items
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_hpl_is_limited_only_on_request() {
+        let suite =
+            |suite| of(suite, None, PathBuf::new(), (false, false), AcceptOptions::default()).unwrap();
+        assert_eq!(suite(Suite::Hpcc).timeout(None), None);
+        assert_eq!(by_name(&["hpl".to_owned()]).unwrap().timeout(None), None);
+        assert_eq!([Suite::Quick, Suite::Npb].map(|it| suite(it).timeout(None)), [Some(DEFAULT_TIMEOUT); 2]);
+        let minute = Some(Duration::from_secs(60));
+        assert_eq!(suite(Suite::Hpcc).timeout(Some(Timeout(minute))), minute);
+    }
 }

@@ -64,20 +64,20 @@ impl Run<'_> {
         let mut active = self.set_up(team)?;
         for _ in 0..self.options.warmup {
             self.phase("a warm-up lap");
-            self.timed(&mut active)?;
+            self.timed(&mut active, 0)?;
         }
         let mut laps: Vec<Vec<Reading>> = Vec::new();
         let mut checks: Vec<Check> = Vec::new();
         let mut tally = Tally::default();
         loop {
             self.phase("a lap");
-            let readings = self.timed(&mut active)?;
+            let readings = self.timed(&mut active, laps.len())?;
             self.phase("a verification");
             let check = self.verify(&mut active)?;
             let (lap, check) = self.collect(readings, check, &mut tally);
             laps.push(lap);
             checks.push(check);
-            if self.enough(&laps, &checks) {
+            if self.enough(&laps, &checks, &tally) {
                 break;
             }
         }
@@ -118,13 +118,14 @@ impl Run<'_> {
         }
     }
 
-    /// Runs one lap. Ranks that do not take part sleep meanwhile.
-    fn timed(&self, active: &mut Option<Active<'_>>) -> Result<Vec<Reading>> {
+    /// Runs one lap. Ranks that do not take part sleep meanwhile. Each lap starts its turns with another node, since the first
+    /// ones run while a shared host still recovers from the verification.
+    fn timed(&self, active: &mut Option<Active<'_>>, lap_number: usize) -> Result<Vec<Reading>> {
         self.world.idle_barrier();
         let in_turns = self.variant == Variant::Star && self.options.star == Star::InTurns;
         let mut lap = Ok(None);
         for turn in 0..if in_turns { self.nodes.count } else { 1 } {
-            if !in_turns || turn == self.nodes.index {
+            if !in_turns || (turn + lap_number) % self.nodes.count == self.nodes.index {
                 lap = active.as_mut().map(|a| a.job.run(a.team)).transpose();
             }
             if self.some_are_idle() {
@@ -174,9 +175,17 @@ impl Run<'_> {
     }
 
     /// Whether to stop, because a lap failed or the repeat rule is satisfied. Rank 0 decides.
-    fn enough(&self, laps: &[Vec<Reading>], checks: &[Check]) -> bool {
+    fn enough(&self, laps: &[Vec<Reading>], checks: &[Check], tally: &Tally) -> bool {
         let failed = checks.iter().any(|c| !c.passed);
-        let enough = failed || self.options.repeat.satisfied(laps);
+        let is_clear = self.options.until_clear.is_none_or(|rule| {
+            let readings = laps.first().into_iter().flatten().enumerate();
+            let mut deciding =
+                readings.filter(|(_, reading)| rule.metrics.contains(&reading.metric.as_str()));
+            let nodes_are_clear =
+                deciding.all(|(at, _)| tally.is_clear(at, rule.tolerance, &self.nodes.of_rank));
+            laps.len() >= rule.max_laps || (nodes_are_clear && (rule.links_are_clear)(laps, rule.tolerance))
+        });
+        let enough = failed || (self.options.repeat.satisfied(laps) && is_clear);
         self.world.broadcast_bytes(vec![u8::from(enough)]) == [1]
     }
 

@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 pub use laps::corruption_wanted;
-pub use repeat::Repeat;
+pub use repeat::{Repeat, UntilClear};
 
 use crate::counters::{Counters, OfKernel};
 use crate::entry::Entry;
@@ -48,6 +48,8 @@ pub struct Options {
     pub star: Star,
     /// How many laps to run.
     pub repeat: Repeat,
+    /// When to run more.
+    pub until_clear: Option<UntilClear>,
     /// Number of warm-up laps.
     pub warmup: u32,
     /// Random seed.
@@ -69,6 +71,7 @@ impl Options {
             variants: None,
             star: Star::All,
             repeat: Repeat::Times(1),
+            until_clear: None,
             warmup: 0,
             seed: 1,
             timeout: None,

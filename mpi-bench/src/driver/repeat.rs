@@ -18,6 +18,19 @@ pub enum Repeat {
     },
 }
 
+/// Laps beyond those of [`Repeat`], while the scatter leaves open whether some node or link is slow.
+#[derive(Debug, Clone, Copy)]
+pub struct UntilClear {
+    /// The metrics of the Star variant that decide, all of them rates.
+    pub metrics: &'static [&'static str],
+    /// Gets the laps so far and the tolerance.
+    pub links_are_clear: fn(&[Vec<Reading>], f64) -> bool,
+    /// How far a node may be below the median.
+    pub tolerance: f64,
+    /// Maximum number of laps.
+    pub max_laps: usize,
+}
+
 /// Minimum for [`Repeat::Until`], since two laps can agree by chance.
 const MIN_LAPS: usize = 3;
 

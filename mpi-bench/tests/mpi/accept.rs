@@ -65,8 +65,8 @@ fn equal_nodes_pass_until_one_loses_memory_or_the_stored_run_was_faster() {
     let mut stored = read(&at("good.json"));
     let node = &stored["meta"]["nodes"][1];
     assert!(node["name"] == "n1" && node["cpu_features"].is_array() && node["cpus"].is_u64(), "{node}");
-    assert_eq!(stored["results"][0]["samples"].as_array().map(Vec::len), Some(5));
-    stored["spreads"][0]["nodes"][0]["slowest_rank_best_lap"] = json!(1e6);
+    assert!(stored["results"][0]["samples"].as_array().is_some_and(|laps| laps.len() >= 5));
+    stored["spreads"][0]["nodes"][0]["slowest_rank_value"] = json!(1e6);
     fs::write(at("good.json"), stored.to_string()).expect("written");
     fs::write(at("meminfo"), "MemTotal: 900000 kB\nMemAvailable: 800000 kB\n").expect("written");
     let small = "if [ $node = 1 ]; then mount --bind meminfo /proc/meminfo; fi";

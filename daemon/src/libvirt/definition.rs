@@ -1,5 +1,6 @@
 //! Extracts from a domain's XML the settings that only a restart can change.
 
+use super::vectors;
 use crate::absent::sysfs_number;
 use roxmltree::Node;
 use std::collections::BTreeSet;
@@ -29,7 +30,50 @@ pub(super) fn parse(domain: Node<'_, '_>) -> Definition {
         has_several_cells: child(domain, "cpu")
             .and_then(|cpu| child(cpu, "numa"))
             .is_some_and(|numa| numa.children().filter(|node| node.has_tag_name("cell")).count() > 1),
+        hidden_vectors: vectors::hidden(domain),
+        lacks_huge_pages: lacks_huge_pages(domain, Path::new("/sys")),
+        has_thread_quota: ["", "emulator_", "iothread_"].map(|kind| has_quota(domain, kind)),
+        emulated_disks: all("disk").filter_map(|disk| emulated_disk(disk, all("controller"))).collect(),
+        emulated_cards: all("interface").filter(is_emulated_card).map(|_| 1).sum(),
     }
+}
+
+/// qemu asks for transparent huge pages, and gets them unless they are off for its kind of memory (Linux: admin-guide/mm/transhuge).
+fn lacks_huge_pages(domain: Node<'_, '_>, sys_root: &Path) -> bool {
+    let backing = |name| child(child(domain, "memoryBacking")?, name);
+    let is_shmem = backing("source").is_some_and(|source| source.attribute("type") == Some("memfd"));
+    let file = if is_shmem { "shmem_enabled" } else { "enabled" };
+    let setting = std::fs::read_to_string(sys_root.join("kernel/mm/transparent_hugepage").join(file))
+        .unwrap_or_default();
+    backing("hugepages").is_none() && (setting.contains("[never]") || setting.contains("[deny]"))
+}
+
+/// Whether threads of this kind get less than a CPU. libvirt's default period is the kernel's, 100 ms.
+fn has_quota(domain: Node<'_, '_>, kind: &str) -> bool {
+    let value =
+        |name: &str| number(child(child(domain, "cputune")?, &format!("{kind}{name}"))).filter(|us| *us > 0);
+    value("quota").is_some_and(|quota| quota < value("period").unwrap_or(100_000))
+}
+
+/// The name of a disk, other than a CD, that is not on a virtio controller.
+fn emulated_disk<'a, 'b: 'a>(
+    disk: Node<'_, '_>,
+    mut controllers: impl Iterator<Item = Node<'a, 'b>>,
+) -> Option<String> {
+    let target = child(disk, "target").filter(|_| matches!(disk.attribute("device"), None | Some("disk")))?;
+    let index = child(disk, "address").and_then(|address| address.attribute("controller"));
+    let is_own =
+        |node: &Node<'_, '_>| node.attribute("type") == Some("scsi") && node.attribute("index") == index;
+    let is_emulated = match target.attribute("bus")? {
+        "scsi" => controllers.find(is_own).is_some_and(|controller| !is_virtio(&controller)),
+        bus => matches!(bus, "ide" | "sata" | "usb"),
+    };
+    target.attribute("dev").filter(|_| is_emulated).map(str::to_owned)
+}
+
+fn is_emulated_card(interface: &Node<'_, '_>) -> bool {
+    let model = child(*interface, "model").and_then(|model| model.attribute("type"));
+    !has_dma_access(interface) && model.is_some_and(|model| !model.starts_with("virtio"))
 }
 
 /// The NUMA nodes of the PCI devices that are passed through.
@@ -98,8 +142,8 @@ fn kib(memory: Node<'_, '_>) -> Option<u64> {
     memory.text()?.trim().parse().ok().filter(|_| is_kib)
 }
 
-fn is_virtio(balloon: &Node<'_, '_>) -> bool {
-    balloon.attribute("model").is_some_and(|model| model.starts_with("virtio"))
+fn is_virtio(device: &Node<'_, '_>) -> bool {
+    device.attribute("model").is_some_and(|model| model.starts_with("virtio"))
 }
 
 fn balloon(node: Node<'_, '_>) -> Balloon {
@@ -163,6 +207,9 @@ mod tests {
             io_threads: 1,
             disks: vec![disk("vda", "raw", Some(1)), disk("vdb", "qcow2", None)],
             sockets: Some(4),
+            // These depend on the host.
+            hidden_vectors: found.hidden_vectors,
+            lacks_huge_pages: found.lacks_huge_pages,
             ..Definition::default()
         };
         assert_eq!(found, expected);
@@ -205,6 +252,42 @@ mod tests {
             let xml = format!("<domain><devices>{device}</devices></domain>");
             let found = card_nodes(roxmltree::Document::parse(&xml).unwrap().root_element(), sys.path());
             assert_eq!(Vec::from_iter(found), nodes, "{device}");
+        }
+    }
+
+    #[test]
+    fn emulated_devices_and_quotas_are_found() {
+        let found = read(
+            "<domain><cputune><period>10000</period><quota>20000</quota><emulator_quota>5000</emulator_quota>
+            <iothread_quota>-1</iothread_quota></cputune><devices>
+            <disk device='disk'><target dev='sda' bus='sata'/></disk><disk device='cdrom'><target dev='sdb' bus='sata'/></disk>
+            <disk device='disk'><target dev='sdc' bus='scsi'/><address type='drive' controller='0'/></disk>
+            <disk device='disk'><target dev='sdd' bus='scsi'/><address type='drive' controller='1'/></disk>
+            <controller type='sata' index='0'/><controller type='scsi' index='0' model='virtio-scsi'/>
+            <controller type='scsi' index='1' model='lsilogic'/>
+            <interface type='network'><model type='e1000e'/></interface><interface type='network'><model type='virtio'/></interface>
+            </devices></domain>",
+        );
+        assert_eq!(found.emulated_disks, ["sda", "sdd"]);
+        assert_eq!((found.emulated_cards, found.has_thread_quota), (1, [false, true, false]));
+    }
+
+    #[test]
+    fn huge_pages_depend_on_the_kind_of_memory() {
+        let sys = tempfile::tempdir().unwrap();
+        let dir = sys.path().join("kernel/mm/transparent_hugepage");
+        std::fs::create_dir_all(&dir).unwrap();
+        std::fs::write(dir.join("enabled"), "always [madvise] never\n").unwrap();
+        std::fs::write(dir.join("shmem_enabled"), "always within_size advise [never] deny force\n").unwrap();
+        for (backing, lacks) in
+            [("", false), ("<source type='memfd'/>", true), ("<hugepages/><source type='memfd'/>", false)]
+        {
+            let xml = format!("<domain><memoryBacking>{backing}</memoryBacking></domain>");
+            assert_eq!(
+                lacks_huge_pages(roxmltree::Document::parse(&xml).unwrap().root_element(), sys.path()),
+                lacks,
+                "{backing}"
+            );
         }
     }
 

@@ -25,6 +25,7 @@ mod pids;
 mod proxies;
 mod relocate;
 mod stats;
+mod vectors;
 
 pub use client::LibvirtDbus;
 pub use config::LibvirtConfig;

@@ -2,10 +2,10 @@
 
 use crate::topology::CpuSet;
 use crate::tuner::family::placement::seats;
-use crate::tuner::family::priority;
 use crate::tuner::family::vcpus::{could_use_more_vcpus, idle_cpus};
+use crate::tuner::family::{gang, priority};
 use crate::tuner::host::{Guest, Host};
-use crate::tuner::sample::Definition;
+use crate::tuner::sample::{Definition, Vectors};
 
 /// One piece of advice.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,6 +27,8 @@ pub fn of(host: &Host, guest: &Guest) -> Vec<Advice> {
     [balloon(definition), io_threads(definition), vcpus, shares(host, guest)]
         .into_iter()
         .chain(layout)
+        .chain([emulation(definition), vectors(definition), huge_pages(definition), quota(guest, definition)])
+        .chain([emulated_disks(definition), emulated_cards(definition)])
         .flatten()
         .collect()
 }
@@ -151,6 +153,94 @@ fn shares(host: &Host, guest: &Guest) -> Option<Advice> {
     Some(Advice { reason, xml: format!("<cputune>\n  <shares>{right}</shares>\n</cputune>") })
 }
 
+fn emulation(definition: &Definition) -> Option<Advice> {
+    (!definition.is_kvm).then(|| Advice {
+        reason: "qemu emulates its CPUs, which is many times slower than KVM.".to_owned(),
+        xml: "<domain type='kvm'>  <!-- needs /dev/kvm, and a guest of the host's architecture -->"
+            .to_owned(),
+    })
+}
+
+fn vectors(definition: &Definition) -> Option<Advice> {
+    let (hidden, flag) = match definition.hidden_vectors? {
+        Vectors::Avx2 => ("AVX2", "avx2"),
+        Vectors::Avx512 => ("AVX-512", "avx512f"),
+    };
+    let reason = format!(
+        "Its CPU model hides the host's {hidden}, so that numerical code runs slower. With the host's model it can move only to hosts \
+         whose CPUs are at least as new."
+    );
+    let xml = if definition.has_named_cpu {
+        "<cpu mode='host-model'>  <!-- without <model>, <vendor> and <feature>; keep the rest -->".to_owned()
+    } else {
+        format!(
+            "<feature policy='optional' name='{flag}'/>  <!-- in <cpu mode=...>, for the one that disables it -->"
+        )
+    };
+    Some(Advice { reason, xml })
+}
+
+fn huge_pages(definition: &Definition) -> Option<Advice> {
+    definition.lacks_huge_pages.then(|| Advice {
+        reason: "The host gives its memory no huge pages, which makes each miss of the TLB dearer. Best turn them on in the host's \
+                 /sys/kernel/mm/transparent_hugepage: `madvise` in enabled, and for shared memory `advise` in shmem_enabled. Or reserve \
+                 some (vm.nr_hugepages), without which it would then not start; those cannot be lent to others."
+            .to_owned(),
+        xml: "<hugepages/>  <!-- only for reserved ones: add it to <memoryBacking>, and keep the rest -->".to_owned(),
+    })
+}
+
+/// Only the admin's quotas count, not one that Trimtab has set.
+fn quota(guest: &Guest, definition: &Definition) -> Option<Advice> {
+    let could_use = i64::from(guest.known_vcpus()) * gang::PERIOD_US;
+    let is_global = guest.knobs.is_limited_to(gang::QUOTA, could_use - 1);
+    let elements = ["quota", "emulator_quota", "iothread_quota"].into_iter().zip(definition.has_thread_quota);
+    let limited = elements.chain([("global_quota", is_global)]).filter(|(_, is_set)| *is_set);
+    let lines: Vec<String> =
+        limited.map(|(name, _)| format!("<{name}>-1</{name}>  <!-- in <cputune> -->")).collect();
+    (!lines.is_empty()).then(|| Advice {
+        reason: "A quota stops it whenever it has used its part, even while CPUs are idle. Lift it unless that is intended.".to_owned(),
+        xml: lines.join("\n"),
+    })
+}
+
+fn emulated_disks(definition: &Definition) -> Option<Advice> {
+    let is_free = |name: &String| definition.disks.iter().all(|disk| disk.target != *name);
+    let letters = || 'a'..='z';
+    let longer = letters().flat_map(|first| letters().map(move |second| format!("vd{first}{second}")));
+    let free = letters().map(|letter| format!("vd{letter}")).chain(longer).filter(is_free);
+    let line = |(old, new)| {
+        format!(
+            "<target dev='{new}' bus='virtio'/>  <!-- disk {old}; remove its <address>, <wwn>, <vendor> and <product> -->"
+        )
+    };
+    let mut lines: Vec<String> = definition.emulated_disks.iter().zip(free).map(line).collect();
+    // With <boot dev='hd'/> libvirt boots the first disk by name, which would then be another.
+    if !lines.is_empty() && lines.len() + definition.disks.len() > 1 {
+        lines.push(
+            "<boot order='1'/>  <!-- in the disk that it boots from; remove each <boot> from <os> -->"
+                .to_owned(),
+        );
+    }
+    let reason = format!(
+        "qemu emulates the controller of {}, so that each request leaves the guest several times. First make sure that the guest has \
+         the virtio driver when it boots, and does not find its disks by names such as /dev/sda.",
+        definition.emulated_disks.join(", ")
+    );
+    (!lines.is_empty()).then(|| Advice { reason, xml: lines.join("\n") })
+}
+
+fn emulated_cards(definition: &Definition) -> Option<Advice> {
+    (definition.emulated_cards > 0).then(|| Advice {
+        reason: format!(
+            "qemu emulates {} of its network cards, which costs CPU time for each packet. The guest needs the virtio driver, and may \
+             give the card another name.",
+            definition.emulated_cards
+        ),
+        xml: "<model type='virtio'/>  <!-- in <interface> -->".to_owned(),
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -164,11 +254,15 @@ mod tests {
         VirtioDisk { target: target.to_owned(), driver: "name='qemu' type='raw'".to_owned(), io_thread }
     }
 
+    fn on_kvm(definition: Definition) -> Arc<Definition> {
+        Arc::new(Definition { is_kvm: true, ..definition })
+    }
+
     /// A guest with 2 vCPUs that run so much, on a host whose second CPU is idle.
     fn advice(definition: Definition, run: f64) -> Vec<Advice> {
         let mut host = Host { busy: [(0, 1.0), (1, 0.0)].into(), ..Host::default() };
         host.topology = Arc::new(crate::topology::Topology::flat(8));
-        let mut guest = Guest { vcpus: Some(2), definition: Some(Arc::new(definition)), ..Guest::default() };
+        let mut guest = Guest { vcpus: Some(2), definition: Some(on_kvm(definition)), ..Guest::default() };
         let role = |n| RoleLoad { role: ThreadRole::Vcpu(n), run, wait: 0.0 };
         guest.finding.features = Features { roles: vec![role(0), role(1)], ..Features::default() };
         of(&host, &guest)
@@ -190,6 +284,31 @@ mod tests {
     }
 
     #[test]
+    fn what_virtualisation_costs_for_nothing_has_a_cure() {
+        let good =
+            || Definition { balloon: Some(GOOD), disks: vec![disk("vda", Some(1))], ..Definition::default() };
+        for (definition, beginning) in [
+            (
+                Definition { hidden_vectors: Some(Vectors::Avx2), has_named_cpu: true, ..good() },
+                "<cpu mode='host-model'>",
+            ),
+            (Definition { lacks_huge_pages: true, ..good() }, "<hugepages/>"),
+            (Definition { has_thread_quota: [false, true, false], ..good() }, "<emulator_quota>-1<"),
+            (
+                Definition { emulated_disks: vec!["sda".to_owned()], ..good() },
+                "<target dev='vdb' bus='virtio'/>",
+            ),
+            (Definition { emulated_cards: 1, ..good() }, "<model type='virtio'/>"),
+        ] {
+            let [one] = &advice(definition, 0.0)[..] else { panic!("{beginning}") };
+            assert!(one.xml.starts_with(beginning), "{}", one.xml);
+        }
+        let beside_virtio = emulated_disks(&Definition { emulated_disks: vec!["sda".to_owned()], ..good() });
+        assert!(beside_virtio.is_some_and(|it| it.xml.contains("\n<boot order='1'/>")));
+        assert!(emulation(&good()).is_some_and(|it| it.xml.starts_with("<domain type='kvm'>")));
+    }
+
+    #[test]
     fn each_disk_gets_a_thread_of_its_own() {
         let disks = vec![disk("vda", None), disk("vdb", Some(1)), disk("vdc", None)];
         let definition = Definition { balloon: Some(GOOD), disks, io_threads: 1, ..Definition::default() };
@@ -208,7 +327,7 @@ mod tests {
             topology.cpus.iter_mut().for_each(|it| it.node = it.cpu / 4);
             topology.nodes[0].mem_total_kib = Some(1 << 20);
             let host = Host { topology: Arc::new(topology), ..Host::default() };
-            let (definition, memory) = (Some(Arc::new(definition.clone())), [(0, 0.6), (1, 0.4)].into());
+            let (definition, memory) = (Some(on_kvm(definition.clone())), [(0, 0.6), (1, 0.4)].into());
             let all = of(&host, &Guest { vcpus: Some(4), definition, memory, ..Guest::default() });
             all.into_iter().map(|it| it.xml).collect::<Vec<_>>()
         };
@@ -255,7 +374,7 @@ mod tests {
         let host = Host { topology: Arc::new(topology), busy: [(7, 0.0)].into(), ..Host::default() };
         let plain =
             Definition { vcpus: Some(2), sockets: Some(2), balloon: Some(GOOD), ..Definition::default() };
-        let (definition, memory) = (Some(Arc::new(plain)), [(1, 1.0)].into());
+        let (definition, memory) = (Some(on_kvm(plain)), [(1, 1.0)].into());
         let mut guest = Guest { vcpus: Some(2), definition, memory, ..Guest::default() };
         let role = |n| RoleLoad { role: ThreadRole::Vcpu(n), run: 1.0, wait: 0.0 };
         guest.finding.features.roles = vec![role(0), role(1)];

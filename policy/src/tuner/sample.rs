@@ -291,6 +291,26 @@ pub struct Definition {
     pub is_laid_out: bool,
     /// Whether the guest sees more than one NUMA node.
     pub has_several_cells: bool,
+    /// The oldest vector instructions that the host has and its CPU model hides.
+    pub hidden_vectors: Option<Vectors>,
+    /// Whether the host gives its memory no huge pages, neither reserved nor transparent ones.
+    pub lacks_huge_pages: bool,
+    /// Whether a quota keeps its vCPUs, qemu's own threads and its IOThreads, in this order, from using a whole CPU.
+    pub has_thread_quota: [bool; 3],
+    /// The names of the disks whose controller qemu emulates, such as `sda`.
+    pub emulated_disks: Vec<String>,
+    /// The number of network cards that qemu emulates.
+    pub emulated_cards: u32,
+}
+
+/// A generation of vector instructions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Vectors {
+    /// 256 bits.
+    Avx2,
+    /// 512 bits.
+    Avx512,
 }
 
 /// What a guest's memory balloon can do.

@@ -97,6 +97,13 @@ pub(crate) enum Command {
         #[command(flatten)]
         format: OutputFormat,
     },
+    /// Say what guests deliver of their hosts, where the rest is lost, and what would cure it; after `study overhead`
+    Overhead {
+        /// Number of the batch [default: the latest]
+        batch: Option<i64>,
+        #[command(flatten)]
+        format: OutputFormat,
+    },
     /// Write a batch as one HTML page that works offline
     ///
     /// With --json or --csv it also prints what has to be kept in mind of the batch; for its figures see `show` and `compare`.
@@ -139,6 +146,20 @@ pub(crate) enum Study {
     Hpcc,
     /// Guests with 768, 512 and 256 CPU shares
     Weights,
+    /// What guests deliver of their host, where the rest is lost, and what would cure it
+    Overhead,
+    /// iozone in guests with 768, 512 and 256 CPU shares
+    Iozone,
+    /// The NAS Parallel Benchmarks on a host and in guests
+    Npb,
+    /// OSU's latency, bandwidth and allreduce on a host, in a guest and between guests
+    Osu,
+    /// An emulated disk against virtio, and the cache modes
+    Disks,
+    /// An emulated network card against virtio
+    Cards,
+    /// What a guest gets done while it moves to another host
+    Move,
 }
 
 /// Output format; a table for people by default.

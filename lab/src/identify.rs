@@ -21,6 +21,8 @@ pub(crate) struct Identified {
     pub(crate) node: String,
     pub(crate) guest: String,
     pub(crate) finding: Finding,
+    /// The bytes that each disk read and wrote, by its number.
+    pub(crate) disk_bytes: BTreeMap<usize, f64>,
 }
 
 /// Judges all guests whose host was profiled. `cpus` says how many a node has.
@@ -47,9 +49,18 @@ pub(crate) fn identify(
         let config = IdentifyConfig::default();
         // The statistics do not include affinity, so pinning is never named as the bottleneck.
         let finding = Finding::of(features(&counters), GuestRole::Unknown, cpus(&node), |_| 0.0, &config);
-        Identified { node, guest, finding }
+        Identified { node, guest, finding, disk_bytes: disk_bytes(&counters) }
     };
     Ok(guests.into_iter().map(judge).collect())
+}
+
+fn disk_bytes(counters: &BTreeMap<String, Counter>) -> BTreeMap<usize, f64> {
+    let moved = |disk: usize| -> Option<f64> {
+        let of =
+            |way| counters.get(&format!("block.{disk}.{way}.bytes")).map(|(first, last)| last.1 - first.1);
+        Some(of("rd")? + of("wr")?)
+    };
+    (0..counters.len()).filter_map(|disk| Some((disk, moved(disk)?))).collect()
 }
 
 /// Rates of the counters as the policy wants them.

@@ -16,6 +16,7 @@ mod json;
 mod knobs;
 mod measure;
 mod output;
+mod overhead;
 mod pictures;
 mod plan;
 mod random;

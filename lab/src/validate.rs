@@ -54,9 +54,10 @@ pub(crate) fn read(path: &Path) -> Result<Experiment, Vec<FileError>> {
 
 /// Like [`read`], from a string; `path` is for messages.
 pub(crate) fn parse(path: &Path, text: String, origin: Origin) -> Result<Experiment, Vec<FileError>> {
-    let file: File = toml_file::parse(path, &text).map_err(|error| vec![error])?;
+    let mut file: File = toml_file::parse(path, &text).map_err(|error| vec![error])?;
     let mut problems = Problems { path, places: Places::of(&text), list: IndexSet::new() };
     let nodes = nodes(&file, &mut problems);
+    overhead(&mut file, &nodes, &mut problems);
     let (tables, refused) = tables::tables(&file);
     refused.into_iter().for_each(|why| problems.add(&[], why));
     // Further checks would only repeat these errors.
@@ -140,6 +141,38 @@ fn node(from: &file::Node, name: &names::Name) -> Node {
     };
     let domain = from.domain.as_ref().map_or_else(|| name.text.clone(), |domain| name.fill(domain));
     Node { name: name.text.clone(), command, address, host: from.on.as_ref().map(|on| name.fill(on)), domain }
+}
+
+/// Checks `[overhead]`, and makes its arms: one for each guest and each of their hosts, with that node's name. The profilers
+/// of guests run on all those hosts, unless the file says otherwise.
+fn overhead(file: &mut File, nodes: &[Node], problems: &mut Problems<'_>) {
+    let Some(areas) = &file.overhead else { return };
+    if areas.is_empty() || areas.values().any(|names| names.0.is_empty()) {
+        problems.add(&["overhead"], "needs measures, such as `compute = \"NAME\"`");
+    }
+    for name in areas.values().flat_map(|names| &names.0) {
+        if file.measure.get(name).is_none_or(|measure| measure.better == file::Better::Neither) {
+            problems.add(&["overhead"], format!("there is no measure {name} that says what is `better`"));
+        }
+    }
+    if !file.arms.is_empty() || file.tune.is_some() {
+        problems
+            .add(&["overhead"], "makes an arm of each node, so the file can have neither [arms] nor [tune]");
+    }
+    let hosts: IndexSet<&String> = nodes.iter().filter_map(|node| node.host.as_ref()).collect();
+    if hosts.is_empty() {
+        problems.add(&["overhead"], "needs a guest: a node with `on`");
+    }
+    let compared = nodes.iter().filter(|node| node.host.is_some() || hosts.contains(&node.name));
+    file.arms = compared.map(|node| (node.name.clone(), file::Arm::default())).collect();
+    for (_, profile) in
+        file.profile.iter_mut().filter(|(name, _)| matches!(name.as_str(), "domstats" | "trimtabd"))
+    {
+        profile.on.get_or_insert_with(|| Patterns(hosts.iter().copied().cloned().collect()));
+    }
+    for run in &mut file.run {
+        run.on.get_or_insert_with(|| Patterns(vec!["{{ arm }}".to_owned()]));
+    }
 }
 
 fn factors(experiment: &Experiment, problems: &mut Problems<'_>) {

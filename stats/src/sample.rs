@@ -50,6 +50,14 @@ pub struct Ratio {
     pub ci95: Option<[f64; 2]>,
 }
 
+impl Ratio {
+    /// The denominator over the numerator.
+    #[must_use]
+    pub fn inverse(self) -> Self {
+        Self { value: 1.0 / self.value, ci95: self.ci95.map(|[low, high]| [1.0 / high, 1.0 / low]) }
+    }
+}
+
 /// Ratio of the means; `None` unless both means are above 0.
 #[must_use]
 pub fn ratio(numerator: &Summary, denominator: &Summary) -> Option<Ratio> {

@@ -6,7 +6,7 @@ use crate::failure::Failure;
 use crate::remote::{Stop, quoted};
 use crate::spec::{Experiment, Node};
 use crate::store::{self, Broken};
-use crate::{knobs, plan};
+use crate::{knobs, overhead, plan};
 use indexmap::{IndexMap, IndexSet};
 use std::path::Path;
 use std::time::Duration;
@@ -22,6 +22,10 @@ const FACTS: &str = r#"echo "kernel=$(uname -sr)"; echo "machine=$(uname -m)"; e
 echo "cpu=$(sed -n 's/^model name[^:]*: //p' /proc/cpuinfo | head -n 1)"
 echo "memory_kib=$(sed -n 's/^MemTotal: *\([0-9]*\).*/\1/p' /proc/meminfo)"
 grep -q '^flags.* hypervisor' /proc/cpuinfo && echo "virtual=yes" || echo "virtual=no"
+echo "flags=$(sed -n -E 's/^(flags|Features)[^:]*: //p' /proc/cpuinfo | head -n 1)"
+echo "sockets=$(sort -u /sys/devices/system/cpu/cpu*/topology/physical_package_id 2>/dev/null | wc -l)"
+echo "numa_nodes=$(ls /sys/devices/system/node 2>/dev/null | grep -c '^node[0-9]')"
+echo "thp=$(sed 's/.*\[\(.*\)\].*/\1/' /sys/kernel/mm/transparent_hugepage/enabled 2>/dev/null)"
 for tool in TOOLS; do command -v "$tool" >/dev/null || echo "missing=$tool"; done"#;
 
 /// Facts that a node reported about itself.
@@ -31,8 +35,14 @@ pub(crate) type Facts = IndexMap<String, String>;
 pub(super) fn prepare(runner: &mut Runner<'_>) -> Result<(), BatchError> {
     let nodes = runner.nodes_of(NO_ARM);
     fail_if_any(&reach(runner, &nodes, Duration::ZERO)?)?;
-    let facts = facts(runner)?;
+    let mut facts = facts(runner)?;
     fail_if_any(&missing(&facts))?;
+    if runner.experiment.file.overhead.is_some() {
+        // None of trimtabd's knobs may be taken for the admin's.
+        let pause = runner.hosts().iter().map(|host| (host.name.clone(), knobs::pause_daemon())).collect();
+        runner.on_hosts(pause, None)?;
+        fail_if_any(&add_facts_from_hosts(runner, &mut facts)?)?;
+    }
     let (batch, nodes) = (runner.batch, runner.experiment.nodes.clone());
     runner.writer.run(move |store| {
         let mut insert = store.prepare_cached("INSERT OR REPLACE INTO node VALUES (?1, ?2, ?3, ?4, ?5)")?;
@@ -45,6 +55,33 @@ pub(super) fn prepare(runner: &mut Runner<'_>) -> Result<(), BatchError> {
     });
     profilers(runner.experiment).into_iter().for_each(|job| runner.processes.profile_when_up(job));
     Ok(())
+}
+
+/// Asks the hosts about their guests. Returns a line for each guest that its host does not show.
+fn add_facts_from_hosts(
+    runner: &mut Runner<'_>,
+    facts: &mut IndexMap<String, Facts>,
+) -> Result<Vec<String>, BatchError> {
+    let mut unknown = Vec::new();
+    for guest in &runner.experiment.nodes {
+        let Some(host) = guest.host.clone().filter(|host| facts.contains_key(host)) else { continue };
+        let job = Job {
+            node: host.clone(),
+            role: Role::Facts,
+            run: None,
+            tool: None,
+            command: overhead::script(guest),
+        };
+        let told = ask(runner, vec![job])?.swap_remove(&host).unwrap_or_default();
+        if !told.contains_key("type") {
+            unknown.push(format!(
+                "virsh on {host} shows no guest {}: check its `domain`, and that virsh reaches qemu:///system as this user",
+                guest.domain
+            ));
+        }
+        facts.entry(guest.name.clone()).or_default().extend(told);
+    }
+    Ok(unknown)
 }
 
 /// A job for each profiler on each of its nodes.
@@ -95,7 +132,11 @@ pub(super) fn reach(
 pub(super) fn problems(runner: &mut Runner<'_>) -> Result<Vec<String>, BatchError> {
     let nodes = runner.nodes_of(NO_ARM);
     let mut problems = reach(runner, &nodes, Duration::ZERO)?;
-    problems.extend(missing(&facts(runner)?));
+    let mut facts = facts(runner)?;
+    problems.extend(missing(&facts));
+    if runner.experiment.file.overhead.is_some() {
+        problems.extend(add_facts_from_hosts(runner, &mut facts)?);
+    }
     Ok(problems)
 }
 
@@ -119,6 +160,11 @@ pub(super) fn facts(runner: &mut Runner<'_>) -> Result<IndexMap<String, Facts>, 
     };
     let is_up = |node: &&Node| runner.processes.remotes.is_up(&node.name);
     let jobs: Vec<Job> = runner.experiment.nodes.iter().filter(is_up).map(job).collect();
+    ask(runner, jobs)
+}
+
+/// Runs jobs that print facts, at most one on a node.
+fn ask(runner: &mut Runner<'_>, jobs: Vec<Job>) -> Result<IndexMap<String, Facts>, BatchError> {
     let processes = runner.processes.run_all(jobs, Duration::from_secs(30))?;
     runner.writer.flush().map_err(|_| BatchError::Stop(Stop::StoreBroken))?;
     let mut facts = IndexMap::new();
@@ -172,7 +218,7 @@ fn tools(experiment: &Experiment) -> IndexMap<String, IndexSet<String>> {
     let guests = experiment.nodes.iter().filter_map(|node| node.host.as_deref());
     for host in guests.collect::<IndexSet<_>>() {
         for arm in experiment.file.arms.values() {
-            if arm.nodes.is_some() || !arm.knobs.is_empty() {
+            if arm.nodes.is_some() || !arm.knobs.is_empty() || experiment.file.overhead.is_some() {
                 need(host, "virsh");
             }
             if arm.trimtabd.is_some() {

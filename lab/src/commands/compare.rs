@@ -106,7 +106,9 @@ pub(super) fn summary(path: &Path, batch: i64) -> Result<(), Failure> {
     let experiment = samples::batch(&store, Some(batch))?.experiment()?;
     let samples = samples::samples(&store, batch, &experiment)?;
     let format = OutputFormat { json: false, csv: false };
-    if plan::arms(&experiment).len() > 1 {
+    if experiment.file.overhead.is_some() {
+        super::overhead::overhead(path, Some(batch), format)?;
+    } else if plan::arms(&experiment).len() > 1 {
         compare(path, Some(batch), None, None, format)?;
     } else {
         let Table { head, rows } = figures(&experiment, &samples);

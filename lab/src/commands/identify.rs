@@ -19,7 +19,7 @@ pub(super) fn identify(path: &Path, batch: Option<i64>, format: OutputFormat) ->
         let (run, arm, params): (i64, String, String) = (row.get(0)?, row.get(1)?, row.get(2)?);
         let (factors, window) = (samples::shown(&samples::params(&params)), (row.get(3)?, row.get(4)?));
         let cpus = |node: &str| cpus(&store, batch.id, node).unwrap_or(1);
-        for identify::Identified { node, guest, finding } in
+        for identify::Identified { node, guest, finding, .. } in
             identify::identify(&store, (batch.id, run), window, cpus)?
         {
             let bottleneck = finding.bottleneck.to_string();

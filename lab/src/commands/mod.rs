@@ -6,6 +6,7 @@ mod export;
 mod figures;
 mod identify;
 mod list;
+mod overhead;
 mod plot;
 mod query;
 mod report;
@@ -33,6 +34,7 @@ pub(crate) fn run(cli: &Cli) -> Result<(), Failure> {
         Command::Show { batch, format, .. } => list::batch(path, *batch, *format),
         Command::Query { sql, format } => query::query(path, sql.as_deref(), *format),
         Command::Identify { batch, format } => identify::identify(path, *batch, *format),
+        Command::Overhead { batch, format } => overhead::overhead(path, *batch, *format),
         Command::Report { batch, output, format } => report::report(path, *batch, output, *format),
         Command::Export { batch, output } => export::export(path, *batch, output),
         Command::Restore { batch } => restore(path, *batch),

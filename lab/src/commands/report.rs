@@ -10,13 +10,12 @@ use crate::samples::{self, Batch};
 use crate::spec::Experiment;
 use crate::spec::file::Better;
 use crate::store::BatchState;
-use crate::{measure, output, plan, store};
+use crate::{measure, output, overhead, plan, store};
 use rusqlite::Connection;
 use std::path::Path;
 use std::time::Duration;
 use trimtab_stats::chart::{Chart, Plot};
 use trimtab_stats::page::{Block, Page, Table};
-use trimtab_stats::sample::Ratio;
 
 pub(super) fn report(
     path: &Path,
@@ -29,7 +28,9 @@ pub(super) fn report(
     let experiment = batch.experiment()?;
     let samples = samples::samples(&store, batch.id, &experiment)?;
     let mut blocks = vec![Block::Text(experiment.file.description.clone().unwrap_or_default())];
-    if plan::arms(&experiment).len() > 1 {
+    if experiment.file.overhead.is_some() {
+        blocks.extend(super::overhead::blocks(&overhead::of(&store, batch.id, &experiment, &samples)?));
+    } else if plan::arms(&experiment).len() > 1 {
         let rows =
             samples::comparisons(&store, batch.id, &experiment, &samples, plan::baseline(&experiment))?;
         blocks.extend(comparison(&experiment, &rows));
@@ -38,7 +39,9 @@ pub(super) fn report(
     blocks.push(Block::Heading("Figures".to_owned()));
     blocks.push(Block::Table(figures(&experiment, &samples)));
     let drawn = PlotData { store: &store, batch: batch.id, experiment: &experiment, samples };
-    for plot in drawn.default_plots() {
+    // Without plots of its own, a study of overhead would only draw its figures a second time.
+    let is_drawn = experiment.file.overhead.is_some() && experiment.file.plot.is_empty();
+    for plot in drawn.default_plots().into_iter().filter(|_| !is_drawn) {
         blocks.extend(drawn.charts(&plot, None)?.into_iter().map(Block::Chart));
     }
     let mut remarks = remarks(&store, &batch, &experiment)?;
@@ -73,11 +76,9 @@ fn comparison(experiment: &Experiment, rows: &[Comparison]) -> Vec<Block> {
     };
     let gain = |row: &Comparison| {
         let ratio = row.ratio?;
-        let turned =
-            Ratio { value: 1.0 / ratio.value, ci95: ratio.ci95.map(|[low, high]| [1.0 / high, 1.0 / low]) };
         match measures.get(&row.measure)?.better {
             Better::Higher => Some((name(row), ratio)),
-            Better::Lower => Some((name(row), turned)),
+            Better::Lower => Some((name(row), ratio.inverse())),
             Better::Neither => None,
         }
     };

@@ -16,6 +16,13 @@ pub(super) fn study(path: &Path, study: Study) -> Result<(), Failure> {
         Study::Pinning => ("pinning", include_str!("../../examples/pinning.toml")),
         Study::Hpcc => ("hpcc", include_str!("../../examples/hpcc.toml")),
         Study::Weights => ("weights", include_str!("../../examples/weights.toml")),
+        Study::Overhead => ("overhead", include_str!("../../examples/overhead.toml")),
+        Study::Iozone => ("iozone", include_str!("../../examples/iozone.toml")),
+        Study::Npb => ("npb", include_str!("../../examples/npb.toml")),
+        Study::Osu => ("osu", include_str!("../../examples/osu.toml")),
+        Study::Disks => ("disks", include_str!("../../examples/disks.toml")),
+        Study::Cards => ("cards", include_str!("../../examples/cards.toml")),
+        Study::Move => ("move", include_str!("../../examples/move.toml")),
     };
     let file = PathBuf::from(format!("{name}.toml"));
     match std::fs::File::create_new(&file)
@@ -42,7 +49,9 @@ pub(super) fn study(path: &Path, study: Study) -> Result<(), Failure> {
     let format = OutputFormat { json: false, csv: false };
     let pictures =
         PlotArgs { batch, x: None, y: Vec::new(), line: None, run: None, output: PathBuf::from("."), format };
-    plot::plot(path, &pictures)?;
+    if !experiment.file.plot.is_empty() || experiment.file.overhead.is_none() {
+        plot::plot(path, &pictures)?;
+    }
     report::report(path, batch, &PathBuf::from(format!("{name}.html")), OutputFormat::default())?;
     complete
 }

@@ -34,6 +34,21 @@ pub(crate) struct File {
     #[serde(default)]
     pub(crate) plot: Vec<Plot>,
     pub(crate) tune: Option<Tune>,
+    /// The measures in which each guest is compared with its host, by area.
+    pub(crate) overhead: Option<IndexMap<Area, Patterns>>,
+}
+
+/// What a measure tests, which decides what can explain a loss in it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Deserialize, serde::Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Area {
+    Compute,
+    MemoryBandwidth,
+    MemoryLatency,
+    Messages,
+    Disk,
+    /// Its measures are percentages of lost time.
+    Noise,
 }
 
 /// How to reach a node, and what it runs on.

@@ -3,6 +3,7 @@
 mod faults;
 mod mine;
 mod nodes;
+mod overhead;
 mod partial;
 mod power;
 mod rig;

@@ -1,0 +1,242 @@
+//! `overhead`: what guests deliver of their hosts, where the rest is lost, and what would cure it; as text, as data and for the page.
+
+use crate::cli::OutputFormat;
+use crate::compare::{MIN_PAIRS, Verdict};
+use crate::failure::Failure;
+use crate::output::{cells, say};
+use crate::overhead::{self, Cause, Overhead, Part};
+use crate::{output, samples, store};
+use serde_json::{Value, json};
+use std::path::Path;
+use trimtab_stats::chart::{Axis, Bar, Chart, Group, Plot};
+use trimtab_stats::page::{Block, Table};
+use trimtab_stats::sample::median;
+use trimtab_stats::text::short;
+
+const NO_CAUSE: &str = "no cause is known";
+const HASTY: &str =
+    "The runs took only seconds, in which caches and chance decide: raise the sizes under [factors].";
+const METHOD: &str = "A guest's percentage is the geometric mean of the areas below, each counted as at most 100 %; your job weighs them differently. A cause is something \
+                      that was recorded and is known to cost speed in that area. How much of the loss it explains is not measured: cure it, \
+                      and run the study again.";
+
+pub(super) fn overhead(path: &Path, batch: Option<i64>, format: OutputFormat) -> Result<(), Failure> {
+    let store = store::open(path)?;
+    let batch = samples::batch(&store, batch)?;
+    let experiment = batch.experiment()?;
+    let guests =
+        overhead::of(&store, batch.id, &experiment, &samples::samples(&store, batch.id, &experiment)?)?;
+    if guests.is_empty() {
+        return Err(Failure::usage(format!(
+            "batch {} has no [overhead]: `trimtab-lab study overhead` makes one",
+            batch.id
+        )));
+    }
+    if format.json {
+        return output::document(
+            &json!({"delivers": typical(&guests), "guests": guests.iter().map(object).collect::<Vec<_>>()}),
+        );
+    }
+    if format.csv {
+        let head =
+            ["guest", "host", "area", "measure", "delivers", "from", "to", "verdict", "causes", "cures"]
+                .map(str::to_owned);
+        let rows =
+            guests.iter().flat_map(|guest| guest.parts.iter().map(move |part| Ok(csv_row(guest, part))));
+        return output::table(format, &head, rows);
+    }
+    say!("{}", headline(&guests));
+    if guests.iter().any(Overhead::is_hasty) {
+        say!("{HASTY}");
+    }
+    for guest in &guests {
+        let Table { head, rows } = losses(guest);
+        say!("\n{}", title(guest));
+        output::table(
+            format,
+            &head,
+            rows.into_iter().map(|row| Ok(row.into_iter().map(Value::from).collect())),
+        )?;
+        for (number, cause) in (1..).zip(causes(guest)) {
+            say!("({number}) {}: {}", cause.cause, cause.cure);
+            cause.advice.iter().flat_map(|advice| advice.xml.lines()).for_each(|line| say!("      {line}"));
+        }
+    }
+    Ok(())
+}
+
+/// The top of the page.
+pub(super) fn blocks(guests: &[Overhead<'_>]) -> Vec<Block> {
+    let mut blocks = vec![Block::Heading(headline(guests)), Block::Text(METHOD.to_owned())];
+    blocks.extend(guests.iter().any(Overhead::is_hasty).then(|| Block::Text(HASTY.to_owned())));
+    let overall = guests
+        .iter()
+        .map(|guest| (guest.guest.name.clone(), guest.delivers().map(|value| Bar { value, ci95: None })));
+    blocks.extend(
+        (guests.len() > 1)
+            .then(|| chart("guests".to_owned(), "What each guest delivers".to_owned(), overall)),
+    );
+    for (number, guest) in guests.iter().enumerate() {
+        let bar =
+            |part: &Part| (part.name.clone(), part.delivers.map(|it| Bar { value: it.value, ci95: it.ci95 }));
+        blocks.push(Block::Heading(title(guest)));
+        blocks.push(chart(
+            format!("guest-{number}"),
+            format!("What {} delivers, by measure", guest.guest.name),
+            guest.parts.iter().map(bar),
+        ));
+        blocks.push(Block::Table(losses(guest)));
+        for (number, cause) in (1..).zip(causes(guest)) {
+            let said = cause.advice.as_ref().map(|advice| format!(" trimtabctl advice: {}", advice.reason));
+            blocks.push(Block::Text(format!(
+                "({number}) {}. Cure: {}.{}",
+                cause.cause,
+                cause.cure,
+                said.unwrap_or_default()
+            )));
+            blocks.extend(cause.advice.as_ref().map(|advice| Block::Code(advice.xml.clone())));
+        }
+        if guest.recorded.advice().is_none() {
+            blocks.push(Block::Text(format!(
+                "trimtabd on {} gave no advice, so the cures have no XML.",
+                guest.host
+            )));
+        }
+        let rows =
+            guest.recorded.table().into_iter().map(|(name, value)| vec![name.to_owned(), value]).collect();
+        let table = Table { head: vec!["fact".to_owned(), "value".to_owned()], rows };
+        blocks.push(Block::Details(
+            format!("All that was recorded of {}", guest.guest.name),
+            vec![Block::Table(table)],
+        ));
+    }
+    blocks
+}
+
+fn chart(name: String, title: String, bars: impl Iterator<Item = (String, Option<Bar>)>) -> Block {
+    let in_percent =
+        |bar: Bar| Bar { value: 100.0 * bar.value, ci95: bar.ci95.map(|ends| ends.map(|end| 100.0 * end)) };
+    let groups = bars.map(|(name, bar)| Group { name, bars: vec![bar.map(in_percent)] }).collect();
+    Block::Chart(Chart {
+        name,
+        title,
+        plot: Plot::Bars { value: Axis::linear("% of its host"), series: vec![String::new()], groups },
+    })
+}
+
+fn percent(part: f64) -> String {
+    format!("{} %", short(100.0 * part))
+}
+
+/// The median of the guests that have a figure.
+fn typical(guests: &[Overhead<'_>]) -> Option<f64> {
+    median(&guests.iter().filter_map(Overhead::delivers).collect::<Vec<_>>())
+}
+
+fn headline(guests: &[Overhead<'_>]) -> String {
+    let Some(typical) = typical(guests) else {
+        return "What your guests deliver is not known: figures are missing".to_owned();
+    };
+    let known: Vec<f64> = guests.iter().filter_map(Overhead::delivers).collect();
+    if guests.len() == 1 {
+        return format!("Your guest delivers {} of its host", percent(typical));
+    }
+    let [least, most] = [f64::min, f64::max].map(|pick| percent(known.iter().copied().fold(typical, pick)));
+    format!(
+        "Your guests deliver {} of their hosts (the median of {}, from {least} to {most})",
+        percent(typical),
+        known.len()
+    )
+}
+
+fn title(guest: &Overhead<'_>) -> String {
+    let (name, host) = (&guest.guest.name, guest.host);
+    guest.delivers().map_or_else(
+        || format!("{name} on {host}: figures are missing"),
+        |part| format!("{name} delivers {} of {host}", percent(part)),
+    )
+}
+
+/// The causes of all its losses, each once.
+fn causes<'a>(guest: &'a Overhead<'_>) -> Vec<&'a Cause> {
+    let mut all = Vec::new();
+    for cause in guest.parts.iter().flat_map(|part| &part.causes) {
+        if !all.contains(&cause) {
+            all.push(cause);
+        }
+    }
+    all
+}
+
+fn verdict(part: &Part) -> String {
+    match part.verdict {
+        _ if part.is_loss() => "loss".to_owned(),
+        Verdict::Worse => "small loss".to_owned(),
+        Verdict::NoDifference => "no loss shown".to_owned(),
+        Verdict::TooFewPairs => format!("fewer than {MIN_PAIRS} pairs of runs"),
+        other => other.text().to_owned(),
+    }
+}
+
+/// A row for each measure. Causes are given by their numbers in [`causes`].
+fn losses(guest: &Overhead<'_>) -> Table {
+    let all = causes(guest);
+    let row = |part: &Part| {
+        let numbers = (1..)
+            .zip(&all)
+            .filter(|(_, cause)| part.causes.contains(cause))
+            .map(|(number, _)| format!("({number})"));
+        let why = if part.is_loss() && part.causes.is_empty() {
+            NO_CAUSE.to_owned()
+        } else {
+            numbers.collect::<Vec<_>>().join(" ")
+        };
+        let interval = part
+            .delivers
+            .and_then(|it| it.ci95)
+            .map(|[low, high]| format!("{} to {}", short(100.0 * low), percent(high)));
+        let [delivers, interval] = [part.delivers.map(|it| percent(it.value)), interval]
+            .map(|text| text.unwrap_or_else(|| "-".to_owned()));
+        vec![part.name.clone(), delivers, interval, verdict(part), why]
+    };
+    Table {
+        head: ["measure", "delivers", "95 % interval", "verdict", "causes"].map(str::to_owned).to_vec(),
+        rows: guest.parts.iter().map(row).collect(),
+    }
+}
+
+fn csv_row(guest: &Overhead<'_>, part: &Part) -> Vec<Value> {
+    let end = |at: usize| Some(part.delivers?.ci95?[at]);
+    let joined = |text: fn(&Cause) -> &str| part.causes.iter().map(text).collect::<Vec<_>>().join("; ");
+    let (causes, cures, delivers) =
+        (joined(|it| &it.cause), joined(|it| it.cure), part.delivers.map(|it| it.value));
+    cells![
+        guest.guest.name,
+        guest.host,
+        part.area,
+        part.name,
+        delivers,
+        end(0),
+        end(1),
+        verdict(part),
+        causes,
+        cures
+    ]
+}
+
+fn object(guest: &Overhead<'_>) -> Value {
+    let part = |part: &Part| {
+        json!({
+            "area": part.area,
+            "measure": part.name,
+            "delivers": part.delivers.map(|it| it.value),
+            "ci95": part.delivers.and_then(|it| it.ci95),
+            "verdict": verdict(part),
+            "causes": part.causes,
+        })
+    };
+    let recorded: serde_json::Map<String, Value> =
+        guest.recorded.table().into_iter().map(|(name, value)| (name.to_owned(), value.into())).collect();
+    let measures: Vec<Value> = guest.parts.iter().map(part).collect();
+    json!({"guest": guest.guest.name, "host": guest.host, "delivers": guest.delivers(), "measures": measures, "recorded": recorded})
+}

@@ -1,0 +1,112 @@
+//! `[overhead]` from the file to the page. Host and guests are this machine, and virsh and trimtabctl print what a host would.
+
+use crate::rig::Rig;
+use serde_json::{Value, json};
+use std::os::unix::fs::PermissionsExt;
+
+const FILE: &str = r#"
+[nodes]
+host = { command = "sh enter host" }
+good = { command = "sh enter good", on = "host" }
+slow = { command = "sh enter slow", on = "host", domain = "slow one" }
+[[run]]
+command = "case {{ node }} in host) echo 100 2 1;; good) echo 50 1 1;; slow) echo 100 8 10.9;; esac"
+record = "^([0-9]+) ([0-9]+) ([0-9.]+)$"
+columns = ["rate", "seconds", "lost"]
+[measure]
+rate = { metric = "output.rate", better = "higher" }
+seconds = { metric = "output.seconds", better = "lower" }
+lost = { metric = "output.lost", better = "lower" }
+[overhead]
+compute = "rate"
+disk = "seconds"
+noise = "lost"
+"#;
+
+/// Shortened from what libvirt 11.3 prints.
+const VIRSH: &str = r#"#!/bin/sh
+case "$2 $4" in
+    "dumpxml good") bus=virtio ;;
+    "dumpxml slow one") bus=sata ;;
+    schedinfo*) printf 'vcpu_period    : 100000\nvcpu_quota     : 17592186044415\nglobal_quota   : -1\n'; exit ;;
+    *) exit 1 ;;
+esac
+cat <<END
+<domain type='kvm' id='1'>
+  <devices>
+    <disk type='file' device='cdrom'>
+      <target dev='sdb' bus='sata'/>
+    </disk>
+    <disk type='file' device='disk'>
+      <driver name='qemu' type='qcow2' discard='unmap'/>
+      <target dev='sda' bus='$bus'/>
+    </disk>
+  </devices>
+</domain>
+END
+"#;
+
+const TRIMTABCTL: &str = r#"#!/bin/sh
+[ "$2" = advice ] || exit 1
+printf '[\n  {"reason": "It is emulated.",\n   "xml": "%s"}\n]\n' "<target dev='vda' bus='virtio'/>"
+"#;
+
+fn rig(file: &str) -> Rig {
+    let rig = Rig::new(file);
+    // Each node needs a lock of its own.
+    let enter = "mkdir -p \"$1\" && TMPDIR=$PWD/$1 PATH=$PWD:$PATH exec sh";
+    for (name, text) in [("enter", enter), ("virsh", VIRSH), ("trimtabctl", TRIMTABCTL)] {
+        std::fs::write(rig.path(name), text).expect("written");
+        std::fs::set_permissions(rig.path(name), std::fs::Permissions::from_mode(0o755)).expect("executable");
+    }
+    rig
+}
+
+#[test]
+fn each_loss_has_its_cause_and_advice_or_says_that_none_is_known() {
+    let rig = rig(FILE);
+    rig.run(0);
+    let document: Value = serde_json::from_str(&rig.lab(&["overhead", "--json"]).1).expect("JSON");
+    let percent = |value: &Value| (100.0 * value["delivers"].as_f64().expect("a figure")).round();
+    let [good, slow] = [0, 1].map(|at| &document["guests"][at]);
+    assert_eq!([0, 1, 2].map(|at| percent(&good["measures"][at])), [50.0, 200.0, 100.0]);
+    assert_eq!([0, 1, 2].map(|at| percent(&slow["measures"][at])), [100.0, 25.0, 90.0]);
+    assert_eq!([good, slow].map(percent), [79.0, 61.0], "what is faster counts as 100 %");
+    let cause = &slow["measures"][1]["causes"][0];
+    assert_eq!(cause["cause"], "its disk sda is emulated (sata)");
+    assert_eq!(cause["advice"]["xml"], "<target dev='vda' bus='virtio'/>");
+    assert_eq!(
+        (&good["measures"][0]["verdict"], &good["measures"][0]["causes"]),
+        (&json!("loss"), &json!([]))
+    );
+    assert_eq!(rig.lab(&["report"]).0, 0);
+    let page = std::fs::read_to_string(rig.path("report.html")).expect("a page");
+    for text in [rig.lab(&["overhead"]).1, page] {
+        for said in
+            ["Your guests deliver 70", "no cause is known", "attach the disk as virtio", "raise the sizes"]
+        {
+            assert!(text.contains(said), "{said}: {text}");
+        }
+    }
+}
+
+#[test]
+fn a_guest_that_its_host_does_not_show_stops_the_study_before_it_measures() {
+    let rig = rig(&FILE.replace("slow one", "other"));
+    assert!(rig.lab(&["check", "x.toml"]).1.contains("virsh on host shows no guest other"));
+    assert!(rig.run(3).contains("virsh on host shows no guest other"));
+    assert_eq!(rig.number("SELECT count(*) FROM run"), 0);
+}
+
+#[test]
+fn mistakes_in_the_section_are_named() {
+    for (good, bad, said) in [
+        ("disk = \"seconds\"", "disk = \"second\"", "overhead: there is no measure second"),
+        ("disk =", "disks =", "x.toml:16:1: overhead.disks: unknown variant"),
+        (", on = \"host\"", "", "overhead: needs a guest"),
+        ("[measure]", "[arms.a]\n[measure]", "overhead: makes an arm of each node"),
+    ] {
+        let errors = Rig::new(&FILE.replace(good, bad)).run(2);
+        assert!(errors.contains(said), "{errors}");
+    }
+}

@@ -17,6 +17,9 @@ pub(crate) struct Args {
     /// Start the hosts without guests, ready for `trimtab-vc`
     #[arg(long)]
     clusters: bool,
+    /// Start guests that can run trimtab-bench: a1, a2, a3, and with a flaw each quota, old-cpu and old-devices
+    #[arg(long, conflicts_with = "clusters")]
+    mpi: bool,
     /// The command to run. It can call `trimtab-lab`, and `node NAME` for a shell on hosta, hostb or a guest (a1, a2,
     /// a3, b1)
     #[arg(last = true, required = true, value_name = "COMMAND")]
@@ -25,11 +28,19 @@ pub(crate) struct Args {
 
 /// Starts the hosts and runs the command. Returns only on error.
 pub(crate) fn run(args: &Args) -> Result<ExitCode> {
-    setup::ensure(&[Purpose::Host], Consent { no_install: args.no_install, ..Consent::default() })?;
+    let consent = Consent { no_install: args.no_install, ..Consent::default() };
+    setup::ensure(&[Purpose::Host], consent)?;
+    if args.mpi {
+        setup::ensure(&[Purpose::Mpi], consent)?;
+        let mut build = workspace::cargo();
+        cmd::shown_ok(
+            build
+                .args(["build", "--release", "--locked", "-p", "trimtab-bench"])
+                .env("MPICC", "mpicc.openmpi"),
+        )?;
+    }
     cmd::shown_ok(workspace::cargo().args(["build", "--release", "--locked", "-p", "trimtab-lab"]))?;
     let mut scenario = demo::scenario("hosts")?;
-    if args.clusters {
-        scenario.arg("--clusters");
-    }
+    scenario.args(args.clusters.then_some("--clusters")).args(args.mpi.then_some("--mpi"));
     Err(cmd::become_program(scenario.arg("--").args(&args.command)))
 }

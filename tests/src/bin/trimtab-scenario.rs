@@ -127,6 +127,9 @@ enum Command {
         /// Start trimtab-vcd on the hosts instead of guests
         #[arg(long)]
         clusters: bool,
+        /// Start guests that can run trimtab-bench, some with a flaw
+        #[arg(long, conflicts_with = "clusters")]
+        mpi: bool,
         /// Command to run
         #[arg(last = true, required = true, value_name = "COMMAND")]
         command: Vec<String>,
@@ -188,7 +191,14 @@ fn main() -> ExitCode {
             };
             run(json.as_deref(), report.as_deref().unwrap_or(&default))
         }
-        Command::Hosts { command, clusters } => hosts::run(command, *clusters).map(|status| status.success()),
+        Command::Hosts { command, clusters, mpi } => {
+            let load = match (clusters, mpi) {
+                (true, _) => hosts::Load::Clusters,
+                (_, true) => hosts::Load::Mpi,
+                _ => hosts::Load::Guests,
+            };
+            hosts::run(command, load).map(|status| status.success())
+        }
         Command::Cluster { json } => cluster::run(json.as_deref()),
         Command::Vcluster { json, part } => vcluster::run(json.as_deref(), part),
         Command::Balance { json } => balance::bench(json.as_deref()),

@@ -37,6 +37,10 @@ pub struct GuestSpec {
     pub max_vcpus: u32,
     /// Under KVM it has its host's CPU, and not libvirt's default model.
     pub host_cpu: bool,
+    /// A `<cpu>` element in the place of the usual one.
+    pub cpu: Option<String>,
+    /// What each vCPU may run in 100 ms.
+    pub vcpu_quota_us: Option<u32>,
     /// Memory at start.
     pub mem_mib: u64,
     /// Maximum memory, with the balloon deflated.
@@ -63,6 +67,8 @@ pub struct GuestSpec {
     pub shares: Option<u64>,
     /// Whether it has a network card on the testbed's network.
     pub net: bool,
+    /// The model of that card.
+    pub card: &'static str,
     /// Its IP address, such as `10.77.0.101/24`.
     pub ip: Option<String>,
     /// Whether the domain is persistent rather than transient.
@@ -77,6 +83,8 @@ impl GuestSpec {
             vcpus: 2,
             max_vcpus: 2,
             host_cpu: true,
+            cpu: None,
+            vcpu_quota_us: None,
             mem_mib: 96,
             max_mem_mib: 96,
             lends: false,
@@ -90,6 +98,7 @@ impl GuestSpec {
             devices: String::new(),
             shares: None,
             net: true,
+            card: "virtio",
             ip: None,
             persistent: true,
         }
@@ -196,24 +205,26 @@ impl GuestSpec {
         let net = if self.net {
             format!(
                 "<interface type='bridge'><mac address='52:54:00:{:02x}:{:02x}:{:02x}'/><source bridge='br0'/>\
-                 <model type='virtio'/></interface>",
-                mac[0], mac[1], mac[2]
+                 <model type='{}'/></interface>",
+                mac[0], mac[1], mac[2], self.card
             )
         } else {
             String::new()
         };
-        let cpu = match accel {
+        let cpu = self.cpu.as_deref().unwrap_or(match accel {
             Accel::Kvm if self.host_cpu => "<cpu mode='host-passthrough'/>",
             Accel::Kvm => "",
             Accel::Tcg => "<cpu mode='custom' match='exact'><model fallback='forbid'>qemu64</model></cpu>",
-        };
+        });
         let iothreads = if self.iothreads > 0 {
             format!("<iothreads>{}</iothreads>", self.iothreads)
         } else {
             String::new()
         };
-        let tune =
-            self.shares.map_or_else(String::new, |s| format!("<cputune><shares>{s}</shares></cputune>"));
+        let shares = self.shares.map(|shares| format!("<shares>{shares}</shares>"));
+        let quota = self.vcpu_quota_us.map(|us| format!("<period>100000</period><quota>{us}</quota>"));
+        let tune: String = shares.into_iter().chain(quota).collect();
+        let tune = if tune.is_empty() { tune } else { format!("<cputune>{tune}</cputune>") };
         let metadata = if self.metadata.is_empty() {
             String::new()
         } else {

@@ -32,6 +32,8 @@ pub struct HostSpec {
     pub libvirt_dbus_threads: u32,
     /// Whether polkitd can be started by the bus.
     pub polkit: bool,
+    /// Whether libvirt is told that the hosts share the work directory, which it understands from 10.7 on.
+    pub knows_shared: bool,
     /// Restricts the host to these CPUs of the machine.
     pub cpus: Option<CpuSet>,
     /// Bus policy files: name (`org.trimtab1.conf`) and text.
@@ -52,6 +54,7 @@ impl HostSpec {
             init,
             libvirt_dbus_threads: 16,
             polkit: true,
+            knows_shared: false,
             cpus: None,
             bus_policies: Vec::new(),
             units: Vec::new(),
@@ -420,8 +423,13 @@ fn files(dir: &Path, tag: &str, spec: &HostSpec, work: &Path) -> Result<()> {
         &format!(
             "user = \"root\"\ngroup = \"root\"\nsecurity_driver = \"none\"\nnamespaces = []\nremember_owner = 0\n\
              dynamic_ownership = 0\nstdio_handler = \"file\"\nmigration_host = \"{}\"\n\
-             migrate_tls_x509_cert_dir = \"/etc/libvirt/pki\"\n",
-            spec.name
+             migrate_tls_x509_cert_dir = \"/etc/libvirt/pki\"\n{}",
+            spec.name,
+            if spec.knows_shared {
+                format!("shared_filesystems = [\"{}\"]\n", work.display())
+            } else {
+                String::new()
+            }
         ),
     )?;
     write(

@@ -61,7 +61,7 @@ pub fn image() -> Result<Image> {
     mkdir(&cache)?;
     let lock = File::create(cache.join("lock")).map_err(Error::io(format!("lock {}", cache.display())))?;
     lock.lock().map_err(Error::io(format!("lock {}", cache.display())))?;
-    let tree = kernel_tree(&cache)?;
+    let tree = kernel_tree()?;
     let modules = ["lib/modules", "usr/lib/modules"].map(|dir| tree.join(dir));
     let modules = modules.iter().find(|dir| dir.is_dir()).unwrap_or(&modules[0]);
     let version = only_entry(modules)?;
@@ -102,7 +102,8 @@ fn only_entry(dir: &Path) -> Result<String> {
 }
 
 /// An unpacked kernel package: boot/vmlinuz-VERSION and [usr/]lib/modules/VERSION.
-fn kernel_tree(cache: &Path) -> Result<PathBuf> {
+pub(crate) fn kernel_tree() -> Result<PathBuf> {
+    let cache = cache_dir();
     let fetched = std::env::var_os("TRIMTAB_GUEST_KERNEL")
         .map_or_else(|| target_dir().join("guest-kernel"), PathBuf::from);
     if fetched.join("boot").is_dir() {

@@ -11,7 +11,7 @@ use std::thread::sleep;
 use std::time::Duration;
 use trimtab_tests::outcome::can_run;
 use trimtab_tests::scenario::Result;
-use trimtab_tests::scenario::hosts::Hosts;
+use trimtab_tests::scenario::hosts::{Hosts, Load};
 use trimtab_tests::testbed::{run, wait_for};
 use trimtab_tests::{Error, Host};
 
@@ -72,7 +72,7 @@ fn long_no_run_is_lost_or_repeated_and_no_knob_left_after_a_fault() {
     if !can_run() {
         return;
     }
-    let hosts = Hosts::start(false).unwrap();
+    let hosts = Hosts::start(Load::Guests).unwrap();
     for ((name, fault), ms) in FAULTS.into_iter().flat_map(|fault| MOMENTS_MS.map(|ms| (fault, ms))) {
         println!("{name}, after {ms} ms");
         let dir = hosts.site.work().join(format!("lab/{name} {ms}"));

@@ -3,6 +3,8 @@
 //! The command has `node` on its path: `node hosta` opens a shell on that host, and `node a1` in that guest. The experiments in
 //! lab/examples/ use it in place of ssh.
 
+mod mpi;
+
 use super::{Result, ScenarioError};
 use crate::trimtab::{Start, Trimtab};
 use crate::{Disk, Error, GuestSpec, Host, Nodes, Place, Site};
@@ -15,6 +17,17 @@ const PORT: u16 = 7;
 /// Each host's guests, with the last octet of their addresses.
 const GUESTS: [&[(&str, u32)]; 2] = [&[("a1", 101), ("a2", 102), ("a3", 103)], &[("b1", 111)]];
 
+/// What the hosts run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Load {
+    /// Small guests with only a shell.
+    Guests,
+    /// Guests with trimtab-bench and Open MPI.
+    Mpi,
+    /// trimtab-vcd, and no guests.
+    Clusters,
+}
+
 /// A site whose hosts and guests a command reaches with `node`.
 pub struct Hosts {
     _daemons: Vec<Trimtab>,
@@ -25,18 +38,27 @@ pub struct Hosts {
 }
 
 impl Hosts {
-    /// Starts the hosts; with `clusters`, they run trimtab-vcd instead of guests.
-    pub fn start(clusters: bool) -> Result<Self> {
-        let (builder, config) =
-            (Site::of(GUESTS.len()), "[quota]\nurgent_nodes = 8\n[park]\ndir = '$WORK/parked'");
+    /// Starts the hosts.
+    pub fn start(load: Load) -> Result<Self> {
+        let clusters = load == Load::Clusters;
+        let (builder, config) = (
+            Site::of(GUESTS.len()).each(|host| host.knows_shared = true),
+            "[quota]\nurgent_nodes = 8\n[park]\ndir = '$WORK/parked'",
+        );
         let site = if clusters { builder.vcd(Nodes::Guests, config) } else { builder }.start()?;
         let programs = site.work().join("bin");
         std::fs::create_dir_all(&programs).map_err(Error::io("make a directory"))?;
         let (mut cases, mut daemons) = (String::new(), Vec::new());
         for (host, guests) in site.hosts().iter().zip(GUESTS) {
-            let guests = if clusters { &[] } else { guests };
+            let guests = match load {
+                Load::Guests => {
+                    host.guests(&guests.iter().map(spec).collect::<Vec<_>>())?;
+                    guests
+                }
+                Load::Mpi if host.name() == site.host(0).name() => mpi::start(host).map(|()| &mpi::GUESTS)?,
+                Load::Mpi | Load::Clusters => &[],
+            };
             if !clusters {
-                host.guests(&guests.iter().map(spec).collect::<Vec<_>>())?;
                 daemons.push(Trimtab::start(host, &Start::mode("observe"))?);
             }
             cases += &format!("{}) {} ;;\n", host.name(), shell(host, "sh"));
@@ -65,11 +87,11 @@ impl Hosts {
 }
 
 /// Starts the hosts as `Hosts::start` does, runs the command and shuts them down.
-pub fn run(command: &[String], clusters: bool) -> Result<ExitStatus> {
+pub fn run(command: &[String], load: Load) -> Result<ExitStatus> {
     let [program, arguments @ ..] = command else {
         return Err(ScenarioError::Failed("no command was given".to_owned()));
     };
-    let status = Hosts::start(clusters)?.command(program).args(arguments).status();
+    let status = Hosts::start(load)?.command(program).args(arguments).status();
     Ok(status.map_err(Error::io(format!("run {program}")))?)
 }
 

@@ -139,13 +139,19 @@ pub(super) fn build(library: &mpi::Library) -> Result<PathBuf> {
     Ok(library.target_dir().join("release/trimtab-bench"))
 }
 
-fn fresh(dir: &Path, n: u32) -> Result<PathBuf> {
+/// Makes a directory, or empties it.
+pub(super) fn empty(dir: &Path) -> Result<()> {
     if dir.exists() {
         fs::remove_dir_all(dir).with_context(|| format!("cannot clear {}", dir.display()))?;
     }
-    fs::create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))?;
+    fs::create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))
+}
+
+fn fresh(dir: &Path, n: u32) -> Result<PathBuf> {
+    empty(dir)?;
     let file = dir.join("hpccinf.txt");
-    fs::write(&file, input(n)).with_context(|| format!("cannot write {}", file.display()))?;
+    fs::write(&file, input(n, &NBS, (1, RANKS)))
+        .with_context(|| format!("cannot write {}", file.display()))?;
     Ok(dir.to_path_buf())
 }
 
@@ -232,7 +238,7 @@ pub(super) fn run_timed(name: &str, command: &mut Command) -> Result<String> {
 }
 
 /// `Key=value` lines of the summary section.
-fn summary(file: &Path) -> Result<BTreeMap<String, f64>> {
+pub(super) fn summary(file: &Path) -> Result<BTreeMap<String, f64>> {
     let text = fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
     let figures = parse_summary(&text);
     if figures.get("Success") != Some(&1.0) {
@@ -278,19 +284,19 @@ fn parse_tuned(document: &Value) -> BTreeMap<String, f64> {
 }
 
 /// The content of hpccinf.txt, whose lines are identified by position.
-fn input(n: u32) -> String {
-    let nbs = NBS.map(|nb| nb.to_string()).join(" ");
+pub(super) fn input(n: u32, block_sizes: &[u32], (p, q): (u32, u32)) -> String {
+    let nbs = block_sizes.iter().map(u32::to_string).collect::<Vec<_>>().join(" ");
     format!(
         "HPLinpack benchmark input file\nwritten by cargo xtask bench hpcc\nHPL.out output file name (if any)\n\
          8 device out\n1 # of problems sizes (N)\n{n} Ns\n{} # of NBs\n{nbs} NBs\n0 PMAP process mapping (row-major)\n\
-         1 # of process grids (P x Q)\n1 Ps\n{RANKS} Qs\n16.0 threshold\n1 # of panel fact\n2 PFACTs (right)\n\
+         1 # of process grids (P x Q)\n{p} Ps\n{q} Qs\n16.0 threshold\n1 # of panel fact\n2 PFACTs (right)\n\
          1 # of recursive stopping criterium\n4 NBMINs\n1 # of panels in recursion\n2 NDIVs\n\
          1 # of recursive panel fact.\n1 RFACTs (Crout)\n1 # of broadcast\n1 BCASTs (1rM)\n1 # of lookahead depth\n\
          1 DEPTHs\n2 SWAP (mix)\n64 swapping threshold\n0 L1 in transposed form\n0 U in transposed form\n\
          1 Equilibration\n8 memory alignment in double\n##### separator #####\n\
          0 Number of additional problem sizes for PTRANS\n1200 values of N\n\
          0 number of additional blocking sizes for PTRANS\n40 values of NB\n",
-        NBS.len()
+        block_sizes.len()
     )
 }
 
@@ -334,7 +340,7 @@ mod tests {
 
     #[test]
     fn the_input_has_its_values_in_their_places() {
-        let text = input(8000);
+        let text = input(8000, &NBS, (1, RANKS));
         let lines: Vec<&str> = text.lines().collect();
         assert_eq!(lines.len(), 36);
         assert!(

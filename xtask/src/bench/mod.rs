@@ -5,9 +5,11 @@ mod hosts;
 mod hpcc;
 mod io;
 mod lab;
+mod libraries;
 mod node;
 mod npb;
 mod openblas;
+mod ranks;
 mod rows;
 
 use crate::setup::{self, Consent, Purpose};
@@ -39,10 +41,11 @@ pub(crate) struct Args {
     /// or health-cost; lab: small, agents, lines, store, verdicts, equal, tune, agent or first;
     /// node: gang, disk, memory, not-full, lending, cpu-limit, beside, interval, named, job, rules, busy-neighbour,
     /// busy-gang, busy-disk or simulated; vcluster: spread, guests, crowd, thousand, slurm or survive;
+    /// ranks: counts, growth, accept or threads;
     /// hpcc: avx512, avx2 or baseline, the newest instructions that both programs may use
     #[arg(long, value_name = "NAME")]
     part: Option<String>,
-    /// Pairs of runs in groups hpcc, npb and io
+    /// Pairs of runs in groups hpcc, ranks, libraries, npb and io
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     pairs: u32,
     /// Order of HPL's matrix in group hpcc, from which its other sizes follow; the bounds are for 8000
@@ -51,6 +54,9 @@ pub(crate) struct Args {
     /// For group npb: where your NPB programs of class A are (cg.A.x, or cg.A.1 and cg.A.2)
     #[arg(long, value_name = "DIR")]
     npb: Option<PathBuf>,
+    /// For group libraries: where your libmkl_rt.so, libfftw3.so.3, libopenblas.so.0 and libblis.so.4 are
+    #[arg(long, value_name = "DIR")]
+    libraries: Option<PathBuf>,
     /// For group io: your IOR, built with the distribution's Open MPI
     #[arg(long, value_name = "PROGRAM")]
     ior: Option<PathBuf>,
@@ -85,6 +91,10 @@ enum Group {
     Vcluster,
     /// trimtab-bench against the distribution's HPC Challenge
     Hpcc,
+    /// trimtab-bench on many ranks: messages, growth, the slow node, threads
+    Ranks,
+    /// trimtab-bench's FFT and DGEMM against your MKL, FFTW, OpenBLAS and BLIS (--libraries)
+    Libraries,
     /// trimtab-bench against your NPB (--npb)
     Npb,
     /// trimtab-bench against your IOR and iozone (--ior, --iozone)
@@ -149,6 +159,17 @@ impl Args {
                 setup::ensure(&[Purpose::Mpi, Purpose::Hpcc], consent)?;
                 hpcc::run(hpcc::Scale { pairs: self.pairs, n: self.order }, self.part.as_deref())
             }
+            Group::Ranks => {
+                setup::ensure(&[Purpose::Mpi, Purpose::Hpcc], consent)?;
+                ranks::run(self.part.as_deref(), self.pairs)
+            }
+            Group::Libraries => {
+                setup::ensure(&[Purpose::Mpi], consent)?;
+                libraries::run(
+                    self.libraries.as_deref().context("--libraries DIR was not given")?,
+                    self.pairs,
+                )
+            }
             Group::Npb => {
                 setup::ensure(&[Purpose::Mpi], consent)?;
                 npb::run(self.npb.as_deref().context("--npb DIR was not given")?, self.pairs)
@@ -169,6 +190,7 @@ impl Args {
     fn missing_option(&self, group: Group) -> Option<&'static str> {
         match group {
             Group::Npb if self.npb.is_none() => Some("--npb DIR"),
+            Group::Libraries if self.libraries.is_none() => Some("--libraries DIR"),
             Group::Io if self.ior.is_none() && self.iozone.is_none() => {
                 Some("--ior PROGRAM or --iozone PROGRAM")
             }
@@ -269,6 +291,7 @@ mod tests {
             order: 8000,
             hosts: 1000,
             npb,
+            libraries: none.clone(),
             ior: none.clone(),
             iozone: none.clone(),
             dir: none.clone(),
@@ -289,6 +312,7 @@ mod tests {
                 Group::Cluster,
                 Group::Vcluster,
                 Group::Hpcc,
+                Group::Ranks,
                 Group::Npb,
                 Group::Lab
             ]

@@ -37,6 +37,15 @@ pub(super) fn figure(of: &Figures, name: &str) -> Figure {
     }
 }
 
+/// The highest verified sample of a metric in trimtab-bench's JSON.
+pub(super) fn best_lap(json: &str, metric: &str) -> anyhow::Result<f64> {
+    let document: Value = serde_json::from_str(json)?;
+    let rows = document["results"].as_array().into_iter().flatten();
+    let rows = rows.filter(|row| row["metric"] == metric && row["verified"] == true);
+    let samples = rows.flat_map(|row| row["samples"].as_array()).flatten().filter_map(Value::as_f64);
+    samples.reduce(f64::max).ok_or_else(|| anyhow::anyhow!("not verified"))
+}
+
 /// Makes a failure non-fatal: prints the whole error and keeps its first line.
 pub(super) fn outcome<T>(ran: anyhow::Result<T>) -> Result<T, String> {
     ran.map_err(|error| {

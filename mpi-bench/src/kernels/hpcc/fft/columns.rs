@@ -127,10 +127,10 @@ impl WithSimd for Transform<'_> {
                     None => rows[at].0[..self.width].copy_from_slice(&from[..self.width]),
                 }
             }
-            match &mut rows[first..end] {
-                [a, b] => innermost(simd, [a, b], dft2),
-                [a, b, c, d] => innermost(simd, [a, b, c, d], dft4),
-                [a, b, c, d, e, f, g, h] => innermost(simd, [a, b, c, d, e, f, g, h], dft8),
+            match *leaf {
+                2 => innermost(simd, &mut rows[first..][..2], dft2),
+                4 => innermost(simd, &mut rows[first..][..4], dft4),
+                8 => innermost(simd, &mut rows[first..][..8], dft8),
                 _ => {}
             }
             for factors in &*passes {
@@ -170,7 +170,7 @@ impl Row {
 #[inline(always)]
 fn innermost<S: Simd, const N: usize>(
     simd: S,
-    rows: [&mut Row; N],
+    rows: &mut [Row],
     dft: impl Fn(S, [S::c64s; N]) -> [S::c64s; N],
 ) {
     for v in 0..WIDTH / S::C64_LANES {

@@ -1,6 +1,7 @@
 //! Extracts from a domain's XML the settings that only a restart can change.
 
-use super::vectors;
+mod vectors;
+
 use crate::absent::sysfs_number;
 use roxmltree::Node;
 use std::collections::BTreeSet;

@@ -25,7 +25,6 @@ mod pids;
 mod proxies;
 mod relocate;
 mod stats;
-mod vectors;
 
 pub use client::LibvirtDbus;
 pub use config::LibvirtConfig;

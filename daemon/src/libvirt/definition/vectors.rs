@@ -1,6 +1,6 @@
 //! Which of the host's vector instructions a guest's CPU model hides.
 
-use super::definition::child;
+use super::child;
 use roxmltree::Node;
 use trimtab_policy::sample::Vectors;
 

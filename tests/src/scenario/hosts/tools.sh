@@ -39,6 +39,7 @@ cat > "$tree/install" <<'END'
 for dir in usr lib lib64 etc; do ln -s /tools/$dir /$dir; done
 ln -s /usr/bin/* /bin/
 ln -s sh /bin/ssh
+hostname guest
 mkdir -p /dev/shm /var/tmp && mount -t tmpfs shm /dev/shm
 [ $# = 0 ] && exit
 for module in $(cat /tools/modules/order); do insmod /tools/modules/$module.ko; done

@@ -21,7 +21,8 @@ pub const TOLERANCE: f64 = 0.08;
 /// Whether a run has what [`judge()`] compares with.
 #[must_use]
 pub fn is_reference(stored: &Document) -> bool {
-    stored.acceptance.is_some()
+    let mut nodes = stored.spreads.iter().flat_map(|spread| &spread.nodes);
+    stored.acceptance.is_some() && nodes.all(|node| node.slowest_rank_value.is_some())
 }
 
 /// Judges a run. `failures` are the messages of kernels that did not run or did not verify.

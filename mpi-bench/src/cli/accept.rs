@@ -14,7 +14,9 @@ use crate::setup::{ParamMap, Size};
 pub(super) const KERNELS: [&str; 3] = ["dgemm", "stream", "net-matrix"];
 /// Fixed, so that a stored run stays comparable when memory is added or lost.
 pub(super) const SIZE: Size = Size::Bytes(256 << 20);
-pub(super) const LAPS: u32 = 5;
+const LAPS: u32 = 5;
+/// Further laps are taken only to tell a node from its peers, so a comparison with a stored run starts with more.
+const LAPS_AGAINST: u32 = 15;
 const MAX_LAPS: usize = 40;
 
 #[derive(Debug, Clone, Default, PartialEq, Args)]
@@ -33,6 +35,10 @@ pub(super) struct AcceptOptions {
 impl AcceptOptions {
     pub(super) fn tolerance(&self) -> f64 {
         self.tolerance.unwrap_or(accept::TOLERANCE)
+    }
+
+    pub(super) fn laps(&self) -> u32 {
+        if self.against.is_some() { LAPS_AGAINST } else { LAPS }
     }
 
     pub(super) fn until_clear(&self) -> UntilClear {
@@ -67,9 +73,10 @@ impl AcceptOptions {
         let stored = Document::read(path)?;
         match accept::is_reference(&stored) {
             true => Ok(Some(stored)),
-            false => {
-                Err(Error::Usage(format!("--against {}: not a finished run of suite accept", path.display())))
-            }
+            false => Err(Error::Usage(format!(
+                "--against {}: not a finished run of suite accept in this version",
+                path.display()
+            ))),
         }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use mpi::Threading;
 
-use super::accept::{self, AcceptOptions};
+use super::accept::AcceptOptions;
 use super::args::RunOptions;
 use super::report::Report;
 use super::suites::{Chosen, Screen, Selection};
@@ -160,7 +160,7 @@ pub(super) fn run_on(world: &Team, selection: &Selection, options: &RunOptions) 
         &Options {
             variants: options.variant.clone().or_else(|| accept.map(|_| vec![Variant::Star, Variant::Mpi])),
             star: accept.map_or(Star::All, AcceptOptions::star),
-            repeat: options.repeat_rule(accept.map_or(1, |_| accept::LAPS)),
+            repeat: options.repeat_rule(accept.map_or(1, AcceptOptions::laps)),
             until_clear: accept.filter(|_| options.repeat.is_none()).map(AcceptOptions::until_clear),
             warmup: options.warmup,
             seed: options.seed,

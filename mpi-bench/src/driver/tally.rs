@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use trimtab_stats::sample::{self, Summary};
+use trimtab_stats::sample::Summary;
 
 use crate::kernel::{Reading, Spec};
 use crate::nodes::Nodes;
@@ -52,8 +52,10 @@ impl Tally {
             let known = slowest.entry(*node).or_insert(rank);
             *known = if rank.mean < known.mean { rank } else { *known };
         }
-        let means: Vec<f64> = slowest.values().map(|rank| rank.mean).collect();
-        let limit = (1.0 - tolerance) * sample::median(&means).unwrap_or(0.0);
+        let mut means: Vec<f64> = slowest.values().map(|rank| rank.mean).collect();
+        means.sort_by(f64::total_cmp);
+        // Of two in the middle the better counts, as in the verdict.
+        let limit = (1.0 - tolerance) * means.get(means.len() / 2).unwrap_or(&0.0);
         slowest
             .values()
             .all(|rank| rank.half_width().is_some_and(|half| (rank.mean - limit).abs() >= CAUTION * half))

@@ -32,7 +32,7 @@ fn a_slow_node_fails_the_cluster_and_is_named_and_drawn() {
         "--in-turns",
         "--tolerance=60%",
         "--param=dgemm.n=600",
-        "--repeat=2",
+        "--repeat=4",
         "--json=a.json",
         "--html=a.html",
     ];

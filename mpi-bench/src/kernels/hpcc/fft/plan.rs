@@ -41,7 +41,7 @@ impl Plan {
             ranks,
             rank,
             first: Columns::new(n1, |j1| j1 * m2),
-            second: Columns::new(n2, |j2| j2 / m2 * m1 * m2 + j2 % m2 * WIDTH.min(m1)),
+            second: Columns::new(n2, |j2| row_in_strip(j2, m1, m2)),
             roots: Roots::new(log_n),
             factors: Factors::new(n1),
             steps: [0.0; 7],
@@ -126,6 +126,11 @@ impl Plan {
     }
 }
 
+/// Where row `j2` of the first strip starts, among the blocks of m1 x m2 that have come from the ranks.
+fn row_in_strip(j2: usize, m1: usize, m2: usize) -> usize {
+    j2 / m2 * m1 * m2 + j2 % m2 * WIDTH.min(m1)
+}
+
 /// w^e, w = exp(-2 pi i / n), from a coarse and a fine table.
 pub(super) struct Roots {
     mask: usize,
@@ -151,5 +156,25 @@ impl Roots {
     pub(super) fn power(&self, e: usize) -> Complex64 {
         let e = e & self.mask;
         self.coarse[e >> self.shift] * self.fine[e & ((1 << self.shift) - 1)]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{WIDTH, row_in_strip};
+
+    #[test]
+    fn the_strips_cover_a_ranks_block_once_on_any_number_of_ranks() {
+        for (ranks, m1, m2) in [(1, 16, 32), (4, 2, 4), (512, 16, 16), (65_536, 1, 2), (131_072, 4, 4)] {
+            let (width, mut seen) = (WIDTH.min(m1), vec![0u8; ranks * m1 * m2]);
+            for (left, j2) in
+                (0..m1).step_by(width).flat_map(|left| (0..ranks * m2).map(move |j2| (left, j2)))
+            {
+                seen[left * m2 + row_in_strip(j2, m1, m2)..][..width]
+                    .iter_mut()
+                    .for_each(|count| *count += 1);
+            }
+            assert!(seen.iter().all(|count| *count == 1), "{ranks} ranks");
+        }
     }
 }

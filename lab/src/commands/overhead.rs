@@ -14,7 +14,7 @@ use trimtab_stats::sample::median;
 use trimtab_stats::text::short;
 
 const NO_CAUSE: &str = "no cause is known";
-const HASTY: &str =
+const SHORT_RUNS: &str =
     "The runs took only seconds, in which caches and chance decide: raise the sizes under [factors].";
 const METHOD: &str = "A guest's percentage is the geometric mean of the areas below, each counted as at most 100 %; your job weighs them differently. A cause is something \
                       that was recorded and is known to cost speed in that area. How much of the loss it explains is not measured: cure it, \
@@ -46,8 +46,8 @@ pub(super) fn overhead(path: &Path, batch: Option<i64>, format: OutputFormat) ->
         return output::table(format, &head, rows);
     }
     say!("{}", headline(&guests));
-    if guests.iter().any(Overhead::is_hasty) {
-        say!("{HASTY}");
+    if guests.iter().any(Overhead::has_short_runs) {
+        say!("{SHORT_RUNS}");
     }
     for guest in &guests {
         let Table { head, rows } = losses(guest);
@@ -68,7 +68,7 @@ pub(super) fn overhead(path: &Path, batch: Option<i64>, format: OutputFormat) ->
 /// The top of the page.
 pub(super) fn blocks(guests: &[Overhead<'_>]) -> Vec<Block> {
     let mut blocks = vec![Block::Heading(headline(guests)), Block::Text(METHOD.to_owned())];
-    blocks.extend(guests.iter().any(Overhead::is_hasty).then(|| Block::Text(HASTY.to_owned())));
+    blocks.extend(guests.iter().any(Overhead::has_short_runs).then(|| Block::Text(SHORT_RUNS.to_owned())));
     let overall = guests
         .iter()
         .map(|guest| (guest.guest.name.clone(), guest.delivers().map(|value| Bar { value, ci95: None })));

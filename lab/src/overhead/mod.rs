@@ -56,7 +56,7 @@ impl Overhead<'_> {
     }
 
     /// Whether its runs were too short to show what a quota or a neighbour takes. Emulated guests are slow enough at any size.
-    pub(crate) fn is_hasty(&self) -> bool {
+    pub(crate) fn has_short_runs(&self) -> bool {
         self.recorded.guest.text("type") == "kvm" && self.recorded.longest_run_s < SHORT_RUN_S
     }
 }

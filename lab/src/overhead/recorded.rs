@@ -22,7 +22,7 @@ pub(crate) fn script(guest: &Node) -> String {
     format!("domain={}\n{}", quoted(&guest.domain), include_str!("guest.sh"))
 }
 
-/// Facts about a node, by name.
+/// What `batch::nodes` has stored about a node.
 #[derive(Clone, Debug, Default, Deserialize)]
 pub(crate) struct Facts(pub(super) IndexMap<String, String>);
 

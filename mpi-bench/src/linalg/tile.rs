@@ -16,7 +16,7 @@ const LATE: usize = 20;
 /// Prefetch distance for an unpacked A, in steps.
 const AHEAD: usize = 16;
 /// A tile of so many rows reads A faster than a Xeon's own prefetcher brings it from L2.
-const FAST_ROWS: usize = 24;
+const TALL_ROWS: usize = 24;
 /// Elements of the largest tile.
 pub(super) const LARGEST: usize = 24 * 8;
 
@@ -69,7 +69,7 @@ pub(super) fn candidates() -> Vec<&'static Tile> {
 /// (third argument plus the product of the others) and a vector type `V`.
 macro_rules! tile {
     ($name:literal, $vectors:literal x $lanes:literal by $cols:literal, $pack:expr $(, $features:literal)?) => {
-        use super::{AHEAD, CHUNK, FAST_ROWS, Operands, LATE, Mat, Tile, pack};
+        use super::{AHEAD, CHUNK, TALL_ROWS, Operands, LATE, Mat, Tile, pack};
         use crate::memory::{prefetch, prefetch_l2};
 
         const ROWS: usize = $vectors * $lanes;
@@ -116,7 +116,7 @@ macro_rules! tile {
                 // SAFETY: r + 1 vectors are at most ROWS.
                 *piece = unsafe { load(a.add(r * $lanes)) };
             }
-            if !PACKED || ROWS >= FAST_ROWS {
+            if !PACKED || ROWS >= TALL_ROWS {
                 for line in (0..ROWS).step_by(8) {
                     prefetch(a.wrapping_add(AHEAD * ld + line));
                 }

@@ -2,6 +2,7 @@
 //!
 //! - `live_`: has a site of its own that is mostly idle, and runs beside others.
 //! - `loaded_`: needs real contention for CPUs, or the machine to itself, and runs alone.
+//! - `heavy_`: keeps two cores busy for minutes, and runs alone. CI runs as many of them as its time allows.
 //! - `long_`: more rounds or kinds of the same, for `cargo xtask test --long`.
 #![expect(clippy::unwrap_used, reason = "a step that fails fails the test")]
 

@@ -197,7 +197,7 @@ fn hang_some(host: &Host, trimtab: &Trimtab, all: &[i32]) {
 }
 
 #[test]
-fn loaded_two_hundred_guests() {
+fn heavy_two_hundred_guests() {
     let site = live!(Site::of(1));
     let host = site.host(0);
     let begin = Instant::now();

@@ -45,6 +45,9 @@ pub(crate) struct Args {
     /// Skip the live tests
     #[arg(long)]
     no_live: bool,
+    /// Skip the heavy live tests, each of which keeps two cores busy for minutes
+    #[arg(long)]
+    no_heavy: bool,
     /// Skip trimtab-bench and its two MPI libraries
     #[arg(long, conflicts_with = "require_live")]
     no_mpi: bool,

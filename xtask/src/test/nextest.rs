@@ -18,6 +18,8 @@ pub(super) enum Lane {
     Quiet,
     /// Live tests that need real contention, one at a time.
     Loaded,
+    /// Live tests that keep the machine busy for minutes, one at a time.
+    Heavy,
     /// Live tests that take too long for every commit.
     Long,
 }

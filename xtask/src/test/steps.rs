@@ -78,7 +78,8 @@ pub(super) fn tests(args: &Args) -> Vec<Step> {
     let lanes: &[Lane] = match args {
         Args { no_live: true, .. } => &[],
         Args { long: true, .. } => &[Lane::Long],
-        _ => &[Lane::Quiet, Lane::Loaded],
+        _ if args.no_heavy || args.is_short() => &[Lane::Quiet, Lane::Loaded],
+        _ => &[Lane::Quiet, Lane::Loaded, Lane::Heavy],
     };
     if args.all && lanes.contains(&Lane::Quiet) {
         steps.push(released_programs());

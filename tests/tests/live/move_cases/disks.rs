@@ -205,7 +205,7 @@ fn evacuates_random_pairs(evacuations: u64) {
 }
 
 #[test]
-fn live_nobody_loses_data_on_16_random_pairs_of_hosts() {
+fn heavy_nobody_loses_data_on_16_random_pairs_of_hosts() {
     evacuates_random_pairs(4);
 }
 

@@ -18,7 +18,7 @@ use trimtab_vc::record::Stage;
 type Fault = fn(&mut Site, usize) -> Result<()>;
 
 #[test]
-fn live_a_job_survives_each_fault_of_parking() {
+fn heavy_a_job_survives_each_fault_of_parking() {
     parking(1..2);
 }
 

@@ -69,7 +69,7 @@ fn long_a_job_is_right_after_30_moves_and_after_30_times_parked() {
 }
 
 #[test]
-fn live_twenty_clusters_at_once_share_no_name_or_address() {
+fn heavy_twenty_clusters_at_once_share_no_name_or_address() {
     if can_run() {
         crowd::play().unwrap();
     }

@@ -15,7 +15,7 @@ const VC: &str = "busctl --allow-interactive-authorization=no call org.trimtab1.
 const ORDER: &str = "/org/trimtab1/cluster org.trimtab1.Orders Release s x";
 
 #[test]
-fn live_users_who_do_not_trust_each_other_share_two_hosts() {
+fn heavy_users_who_do_not_trust_each_other_share_two_hosts() {
     let shared = Shared::set_up(live!(hosts()), CONFIG);
     let lock = "for file in /var/lib/trimtab-vc/images/blobs/*; do setsid -f flock $file sleep 900 >/dev/null 2>&1; done";
     shared.ok("guest", lock);

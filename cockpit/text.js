@@ -61,9 +61,10 @@ export function duration(seconds) {
  * Lists what a guest loses to each resource, the most first.
  * @param {NonNullable<Guest["Lost"]>} lost
  */
-export function losses({ cpu, quota, disk, memory, cache }) {
+export function losses({ cpu, quota, disk, memory, cache, network = 0 }) {
     /** @type {[part: number, to: string][]} */
-    const parts = [[cpu, "CPUs"], [quota, "its quota"], [disk, "disks"], [memory, "memory"], [cache, "shared cores and caches"]];
+    const parts = [[cpu, "CPUs"], [quota, "its quota"], [disk, "disks"], [memory, "memory"], [cache, "shared cores and caches"],
+        [network, "the network"]];
     const lines = parts.filter(([part]) => part >= 0.005).sort(([a], [b]) => b - a).map(([part, to]) => `${percent(part)} to ${to}`);
     return lines.length ? lines : ["nothing"];
 }
@@ -97,6 +98,7 @@ export function heldBack(guest) {
     case "vcpus": return "Its vCPUs are all busy, and the host has idle CPUs";
     case "quota": return "Its quota of CPU time";
     case "cache": return "It shares cores or caches, and gets less done (tested only in simulation)";
+    case "network": return "Its packets wait: for a full link, a limit on its card, or a CPU to carry them";
     case "unknown": return "Not known yet";
     default: return guest.Bottleneck;
     }

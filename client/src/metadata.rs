@@ -10,7 +10,8 @@
 //!   <vcpus max="8"/>               it may be given vCPUs while it runs, up to so many and to its definition's maximum
 //!   <vcpus independent="yes"/>     its vCPUs never spin while they wait for each other, so that their CPU time is work
 //!   <memory-min-mib>512</memory-min-mib>  so much memory, in MiB, is never taken from it, 1..=1000000000
-//!   <exclude>placement</exclude>   a knob family that must not be turned: placement, priority, gang, disk, memory, vcpus; may be repeated
+//!   <exclude>placement</exclude>   a knob family that must not be turned: placement, priority, gang, disk, memory, vcpus, network;
+//!                                  may be repeated
 //!   <only>node7</only>             a host of the cluster on which it may run; may be repeated
 //!   <apart>db</apart>              never on one host with another guest that says the same, 1..=128 characters
 //!   <together>web</together>       always on one host with the other guests that say the same
@@ -21,6 +22,8 @@
 //! ```
 //! Every element is optional. An invalid weight, job or `vcpus` is reported and replaced by its default. An invalid exclusion, an unknown
 //! element or malformed XML excludes the guest from tuning, because the admin may have meant to protect it.
+
+pub use trimtab_policy::job::MAX_JOB_CHARS;
 
 use std::str::FromStr;
 use trimtab_policy::family::FAMILIES;
@@ -38,8 +41,6 @@ pub const NAMED_BY_USER: &str = "named-by-user";
 pub const MAX_WEIGHT: u32 = 1_000_000;
 /// Maximum of `memory-min-mib`.
 pub const MAX_MEMORY_MIB: u64 = 1_000_000_000;
-/// Longest job name, host name or label, in characters; longer than any batch system's job id.
-pub const MAX_JOB_CHARS: usize = 128;
 /// Maximum size of the element, in bytes.
 const MAX_BYTES: usize = 64 * 1024;
 

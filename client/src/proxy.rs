@@ -216,6 +216,10 @@ pub trait Cluster {
     #[zbus(property)]
     fn admission(&self) -> zbus::Result<String>;
 
+    /// The rate that a copy may use beside the jobs of this host, in MiB/s; 0 while none needs its link.
+    #[zbus(property)]
+    fn copy_limit(&self) -> zbus::Result<u32>;
+
     /// `alone`, `ok`, or why the other hosts cannot be reached.
     #[zbus(property)]
     fn state(&self) -> zbus::Result<String>;

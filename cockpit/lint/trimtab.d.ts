@@ -37,10 +37,13 @@ interface Guest {
     CpuCores?: number;
     RunDelay?: number;
     Speed?: number;
-    Lost?: Record<"cpu" | "quota" | "disk" | "memory" | "cache", number>;
+    Lost?: Record<"cpu" | "quota" | "disk" | "memory" | "cache", number> & { network?: number };
     Gain?: Gain;
     ReadBytesPerSecond?: number;
     WriteBytesPerSecond?: number;
+    ReceivedBytesPerSecond?: number;
+    SentBytesPerSecond?: number;
+    JobState?: string;
     NotTuned?: string;
 }
 

@@ -22,5 +22,6 @@ pub mod restore;
 pub mod run;
 pub mod sensors;
 pub mod setup;
+pub mod turns;
 
 pub use trimtab_client::{bus, records, systemd};

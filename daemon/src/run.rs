@@ -16,7 +16,7 @@ use crate::journal;
 use crate::libvirt::{GuestRef, GuestStats, Hypervisor, LibvirtError, LibvirtEvent};
 use crate::machine::{Machine, MachineEvent};
 use crate::moves::{MoveEvent, Mover};
-use crate::systemd;
+use crate::{systemd, turns};
 use futures_util::FutureExt as _;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -53,6 +53,7 @@ enum Event {
     Polling(GuestId, Result<Option<u64>, LibvirtError>),
     Libvirt(LibvirtEvent),
     Turned(Turn, Turned),
+    Aligned(GuestId, Result<(), LibvirtError>),
     Timeout,
     Link(LinkEvent),
     Move(MoveEvent),
@@ -173,6 +174,7 @@ pub async fn run<H: Hypervisor>(mut control: ControlLoop, mut parts: Parts<H>) -
                 control.on_libvirt(now, event)
             }
             Event::Turned(turn, turned) => control.on_turned(now, wall, &turn, &turned),
+            Event::Aligned(id, result) => control.on_aligned(now, id, result),
             Event::Timeout => control.on_timeout(now, wall),
             Event::Link(event) => control.on_link(now, wall, event),
             Event::Move(event) => control.on_move(now, wall, event),
@@ -292,6 +294,9 @@ fn start<H: Hypervisor>(work: Work, parts: &mut Parts<H>, events: &mpsc::Unbound
                     other => journal::write(&parts.store, wall, other),
                 }
             }
+        }
+        Work::Align { guest, stat, is_off } => {
+            spawn(events, async move { Event::Aligned(guest, turns::align(&*h, guest, stat, is_off).await) });
         }
         Work::Samples(rows) => parts.store.samples(rows),
         Work::RecordMove(it) => parts.store.record_move(journal::move_row(&it)),

@@ -56,6 +56,7 @@ pub(crate) fn run(bytes: &[u8]) {
         | Message::Notices(_)
         | Message::Guests(..)
         | Message::Inspect(..)
+        | Message::Job(_)
         | Message::Inspected(_) => {}
     }
 }

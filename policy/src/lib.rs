@@ -9,6 +9,7 @@
 pub mod cluster;
 pub mod constraints;
 mod cpu_set;
+pub mod job;
 pub mod mode;
 pub mod section;
 mod serde_text;

@@ -49,6 +49,16 @@ impl UnixMs {
     }
 }
 
+/// A host's id, chosen at random when it first joins. Names and addresses may change or collide.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct HostId(pub u64);
+
+impl fmt::Display for HostId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}
+
 /// Identity of a guest: its libvirt UUID (a rename keeps it).
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct GuestId(pub [u8; 16]);

@@ -258,6 +258,8 @@ fn carry_out(site: &mut Site, life: Life, effect: Effect) {
     };
     match effect {
         Effect::Log(..) | Effect::Migrating(..) => {}
+        // The simulated hosts have no tuner, and so no jobs.
+        Effect::Heard(_) => {}
         Effect::ReadAgain(_) => tally.read_again += 1,
         Effect::Note(_, text) => disk.notes.push(text),
         Effect::RecordMove(view) => match disk.moves.iter_mut().rfind(|it| it.id == view.id) {

@@ -325,6 +325,9 @@ pub struct Allocation {
     /// While it is parked, its addresses may be lent. Older coordinators would not wait for them to come back.
     #[serde(default, skip_serializing_if = "is_default")]
     pub may_lend: bool,
+    /// Its one node runs all ranks of the job, so that trimtabd may treat it as a gang.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_gang: bool,
 }
 
 /// Leaves a margin below 30 s, the lifetime of job credentials that `slurm-conf --alone` sets (`cred_expire`).

@@ -53,6 +53,11 @@ impl Peers {
         tokio::time::timeout(RETRY_DELAY, self.trimtabd.host_state()).await.ok()?
     }
 
+    /// See [`Trimtabd::copy_limit`].
+    pub async fn copy_limit(&self) -> Option<u64> {
+        self.trimtabd.copy_limit().await
+    }
+
     /// The names of all peers, as of the last call of [`Peers::rooms`].
     pub fn names(&self) -> Vec<String> {
         locked(&self.directory).others.keys().cloned().collect()

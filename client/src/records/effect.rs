@@ -48,17 +48,19 @@ record! {
         pub memory: f64,
         /// Cores and caches that it shares with other threads.
         pub cache: f64,
+        /// Waiting in the queue of a full link, or for a limit on its card; missing from older daemons.
+        pub network: Option<f64>,
     }
 }
 
 impl From<Lost> for LostRecord {
-    fn from(Lost { cpu, quota, disk, memory, cache }: Lost) -> Self {
-        Self { cpu, quota, disk, memory, cache }
+    fn from(Lost { cpu, quota, disk, memory, cache, network }: Lost) -> Self {
+        Self { cpu, quota, disk, memory, cache, network: Some(network) }
     }
 }
 
 impl From<&LostRecord> for Lost {
-    fn from(&LostRecord { cpu, quota, disk, memory, cache }: &LostRecord) -> Self {
-        Self { cpu, quota, disk, memory, cache }
+    fn from(&LostRecord { cpu, quota, disk, memory, cache, network }: &LostRecord) -> Self {
+        Self { cpu, quota, disk, memory, cache, network: network.unwrap_or_default() }
     }
 }

@@ -129,8 +129,10 @@ record! {
         pub vcpus: Option<u32>,
         /// Weight from the domain's metadata; 1024 by default.
         pub weight: u32,
-        /// MPI job named in the domain's metadata, if any.
+        /// MPI job named by a rule or in the domain's metadata, if any.
         pub job: Option<String>,
+        /// One sentence on the hosts of that job and what is in force on them; without a job, on how to mark a guest that seems to run one.
+        pub job_state: Option<String>,
         /// CPU usage of all its threads, in CPUs, rounded to 0.01.
         pub cpu_cores: Option<f64>,
         /// Fraction of its runnable time spent waiting in a run queue, 0 to 1, rounded to 0.001. Missing while it needs less than 0.01 CPUs.
@@ -141,10 +143,16 @@ record! {
         /// Bytes written per second to all disks, rounded to 1.
         #[dbus(rename = "WriteBytesPerSecond")]
         pub write_bytes_per_s: Option<f64>,
+        /// Bytes received per second by all network cards, rounded to 1.
+        #[dbus(rename = "ReceivedBytesPerSecond")]
+        pub received_bytes_per_s: Option<f64>,
+        /// Bytes sent per second by all network cards, rounded to 1.
+        #[dbus(rename = "SentBytesPerSecond")]
+        pub sent_bytes_per_s: Option<f64>,
         /// Estimated speed relative to running alone, 0 to 1, rounded to 0.001.
         pub speed: Option<f64>,
         /// The part of its speed that it loses to each resource, 0 to 1, rounded to 0.001; missing if Speed is. Keys: cpu, quota, disk,
-        /// memory, cache (all d). Waits can overlap, so the parts need not add up.
+        /// memory, cache, network (all d). Waits can overlap, so the parts need not add up.
         pub lost: Option<LostRecord>,
         /// Its work under Trimtab relative to untouched, with failed trials and probation as cost; missing until a trial has measured
         /// it. Keys: mean (d: 0.1 is 10 % more), low and high (d: the 95 % confidence interval), all rounded to 0.001; since (x: its

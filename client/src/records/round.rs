@@ -28,6 +28,8 @@ impl GuestRecord {
             run_delay: self.run_delay.map(share),
             read_bytes_per_s: self.read_bytes_per_s.map(f64::round),
             write_bytes_per_s: self.write_bytes_per_s.map(f64::round),
+            received_bytes_per_s: self.received_bytes_per_s.map(f64::round),
+            sent_bytes_per_s: self.sent_bytes_per_s.map(f64::round),
             speed: self.speed.map(share),
             lost: self.lost.as_ref().map(LostRecord::rounded),
             gain: self.gain.as_ref().map(GainRecord::rounded),
@@ -49,7 +51,7 @@ impl LostRecord {
     pub fn rounded(&self) -> Self {
         let [cpu, quota, disk, memory, cache] =
             [self.cpu, self.quota, self.disk, self.memory, self.cache].map(share);
-        Self { cpu, quota, disk, memory, cache }
+        Self { cpu, quota, disk, memory, cache, network: self.network.map(share) }
     }
 }
 

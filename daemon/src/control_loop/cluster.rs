@@ -135,7 +135,7 @@ impl ControlLoop {
 
     /// Passes on the rates of the last interval.
     pub(super) fn report_interval(&mut self, now: MonoNs, wall: UnixMs, work: &mut Vec<Work>) {
-        let interval = facts::interval(&self.rates, self.engine.host().cpu_groups);
+        let interval = facts::interval(&self.rates, self.engine.host());
         self.tell_cluster(now, wall, Event::Measured(interval), work);
     }
 
@@ -183,6 +183,7 @@ impl ControlLoop {
             Effect::Migrating(id, is_migrating) => {
                 self.guests.entry(id).and_modify(|guest| guest.migrating = is_migrating);
             }
+            Effect::Heard(heard) => self.engine.hear(now, wall, *heard),
             Effect::ReadAgain(id) => {
                 if let Some(guest) = self.guests.get_mut(&id) {
                     self.query_queue.mark_stale(id);

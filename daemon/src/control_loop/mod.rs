@@ -10,6 +10,7 @@
 pub mod cluster;
 mod gains;
 pub mod guests;
+mod jobs;
 pub mod legacy;
 mod polling;
 mod query_queue;
@@ -67,6 +68,15 @@ pub enum Work {
     QueryGuest(GuestId, String, GuestQuery),
     /// Perform the engine's effects. The result of each knob change goes to `on_turned`; other effects are written to the journal.
     Perform(UnixMs, Vec<Effect>),
+    /// Call `turns::align`; the result goes to `on_aligned`.
+    Align {
+        /// The guest that takes turns.
+        guest: GuestId,
+        /// The file that counts the periods of its quota.
+        stat: PathBuf,
+        /// Whether the last try has failed.
+        is_off: bool,
+    },
     /// Write guest samples to the journal.
     Samples(Vec<SampleRow>),
     /// Write a move to the journal; sent when it begins and when it ends.
@@ -150,6 +160,7 @@ pub struct ControlLoop {
     /// Recent decisions, newest first. In `Arc`s because every view shares them.
     decisions: Vec<Arc<Decision>>,
     gains: Gains,
+    alignments: BTreeMap<GuestId, jobs::Alignment>,
     restore_waiters: Vec<undo::RestoreWaiter>,
     recordings: Recordings,
     view: watch::Sender<Arc<View>>,
@@ -198,6 +209,7 @@ impl ControlLoop {
             rates: Arc::default(),
             decisions: newest.into_iter().map(Arc::new).collect(),
             gains: Gains::default(),
+            alignments: BTreeMap::new(),
             restore_waiters: Vec::new(),
             recordings: Recordings::default(),
             view,
@@ -266,6 +278,7 @@ impl ControlLoop {
         }
         self.pending = Some(PendingSample { at, wall, host, threads });
         self.schedule_queries(&mut work);
+        self.align(at, &mut work);
         if self.libvirt == LibvirtState::Connected {
             if !self.stats_in_flight && (at < self.stats_due || self.writes_have_priority()) {
                 self.finish_sample(&mut work);
@@ -349,6 +362,7 @@ impl ControlLoop {
         }
         let effects = self.engine.turned(now, wall, turn, turned.saved, &turned.outcomes);
         self.perform(wall, effects, &mut work);
+        self.align(now, &mut work);
         self.send_queries(&mut work);
         self.answer_restore_waiters(now);
         work
@@ -362,6 +376,7 @@ impl ControlLoop {
             self.perform(wall, effects, &mut work);
         }
         self.answer_restore_waiters(now);
+        self.send_letters(now, wall, &mut work);
         self.tell_cluster(now, wall, Event::Timeout, &mut work);
         self.publish_cluster_changes(wall);
         work
@@ -370,7 +385,8 @@ impl ControlLoop {
     /// When `on_timeout` should be called next.
     pub fn next_timeout(&self) -> Option<MonoNs> {
         let waiters = self.restore_waiters.iter().map(undo::RestoreWaiter::deadline);
-        waiters.chain(self.engine.next_timeout()).chain(self.cluster.next_timeout()).min()
+        let letters = self.engine.has_letters().then(MonoNs::default);
+        waiters.chain(letters).chain(self.engine.next_timeout()).chain(self.cluster.next_timeout()).min()
     }
 
     /// Begins shutdown. With `keep`, as on a restart, knobs that may outlive the daemon are not restored.
@@ -379,6 +395,7 @@ impl ControlLoop {
         self.save_gains(&mut work);
         let effects = self.engine.stop(now, wall, keep);
         self.perform(wall, effects, &mut work);
+        self.send_letters(now, wall, &mut work);
         self.tell_cluster(now, wall, Event::Stop, &mut work);
         work
     }

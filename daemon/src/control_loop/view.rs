@@ -6,6 +6,7 @@ use crate::handle::View;
 use crate::records::{GuestRecord, ManagerRecord, OffRecord, OriginalRecord, SignRecord};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use trimtab_policy::advice::may_be_job;
 use trimtab_policy::cluster::health::{Severity, Sign, Standing};
 use trimtab_policy::cluster::view::HostOff;
 use trimtab_policy::decision::HeldKnob;
@@ -92,11 +93,14 @@ impl ControlLoop {
             pid: guest.next.pid,
             vcpus: guest.next.vcpus,
             weight: known.map_or(DEFAULT_WEIGHT, Guest::weight),
-            job: guest.next.meta.job.clone(),
+            job: known.and_then(Guest::job).map(str::to_owned).or_else(|| guest.next.meta.job.clone()),
+            job_state: self.engine.job_state(id).or_else(|| may_be_job(known?)),
             cpu_cores: value("cpu_cores"),
             run_delay: value("run_delay"),
             write_bytes_per_s: value("disk_written_bytes_per_s"),
             read_bytes_per_s: value("disk_read_bytes_per_s"),
+            received_bytes_per_s: value("net_received_bytes_per_s"),
+            sent_bytes_per_s: value("net_sent_bytes_per_s"),
             speed: value("speed"),
             lost: found.filter(|f| f.speed.is_some()).map(|f| f.lost.into()),
             gain: self.gains.of(id).map(Into::into),

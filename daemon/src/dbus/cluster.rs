@@ -315,6 +315,12 @@ impl Cluster {
         Ok(PlanRecord::from(&plan))
     }
 
+    /// The rate that a copy may use beside the jobs of this host, in MiB/s; 0 while none needs its link.
+    #[zbus(property(emits_changed_signal = "false"))]
+    fn copy_limit(&self) -> u32 {
+        self.view().copy_mib_per_s.map_or(0, |rate| rate.max(1).into())
+    }
+
     /// Whether this host takes guests: open, cordoned or evacuating.
     #[zbus(property)]
     fn admission(&self) -> String {

@@ -14,7 +14,7 @@
 
 use super::config::{BULK_TIMEOUT_PER_GUEST, LibvirtConfig};
 use super::held::{self, Change};
-use super::knobs::{KnobIo, Target};
+use super::knobs::{KnobIo, Target, shift_period};
 use super::limits::{Diagnosis, Subject};
 use super::link::{Link, connect_proxy, domain_proxy, guest_of};
 use super::moving::{self, Act, DomainStatus, Migration};
@@ -253,6 +253,14 @@ impl Hypervisor for LibvirtDbus {
         let (target, limit) = (self.target(step.guest), self.link.config.write_timeout);
         self.domain("set", change.step().guest, limit, move |domain| async move {
             io.write(&target(domain), step.knob, &step.to).await
+        })
+        .await
+    }
+
+    async fn shift_period(&self, id: GuestId, ms: i64) -> Result<(), LibvirtError> {
+        let (target, limit) = (self.target(id), self.link.config.write_timeout);
+        self.domain("SetSchedulerParameters", id, limit, move |domain| async move {
+            shift_period(&target(domain), ms).await
         })
         .await
     }

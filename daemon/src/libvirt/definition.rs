@@ -6,7 +6,7 @@ use crate::absent::sysfs_number;
 use roxmltree::Node;
 use std::collections::BTreeSet;
 use std::path::Path;
-use trimtab_policy::sample::{Balloon, Definition, VirtioDisk};
+use trimtab_policy::sample::{Balloon, Card, Definition, VirtioDisk};
 
 /// Parses a `<domain>` element. Invalid values count as missing.
 pub(super) fn parse(domain: Node<'_, '_>) -> Definition {
@@ -36,6 +36,7 @@ pub(super) fn parse(domain: Node<'_, '_>) -> Definition {
         has_thread_quota: ["", "emulator_", "iothread_"].map(|kind| has_quota(domain, kind)),
         emulated_disks: all("disk").filter_map(|disk| emulated_disk(disk, all("controller"))).collect(),
         emulated_cards: all("interface").filter(is_emulated_card).map(|_| 1).sum(),
+        cards: all("interface").filter_map(card).collect(),
     }
 }
 
@@ -75,6 +76,19 @@ fn emulated_disk<'a, 'b: 'a>(
 fn is_emulated_card(interface: &Node<'_, '_>) -> bool {
     let model = child(*interface, "model").and_then(|model| model.attribute("type"));
     !has_dma_access(interface) && model.is_some_and(|model| !model.starts_with("virtio"))
+}
+
+/// Parses an `<interface>` whose packets pass a tap or macvtap of the host.
+pub(super) fn card(node: Node<'_, '_>) -> Option<Card> {
+    let has_tap = matches!(node.attribute("type"), Some("bridge" | "network" | "ethernet" | "direct"));
+    let attribute = |element, name| child(node, element)?.attribute(name);
+    Some(Card {
+        mac: attribute("mac", "address").filter(|_| has_tap && node.has_tag_name("interface"))?.to_owned(),
+        tap: attribute("target", "dev")?.to_owned(),
+        is_virtio: attribute("model", "type").is_some_and(|model| model.starts_with("virtio")),
+        queues: attribute("driver", "queues").and_then(|it| it.parse().ok()).unwrap_or(1),
+        mtu: attribute("mtu", "size").and_then(|it| it.parse().ok()),
+    })
 }
 
 /// The NUMA nodes of the PCI devices that are passed through.

@@ -281,6 +281,10 @@ impl Hypervisor for FakeHypervisor {
         result
     }
 
+    async fn shift_period(&self, id: GuestId, _ms: i64) -> Result<(), LibvirtError> {
+        self.about("SetSchedulerParameters", id, |world, id| world.read(id, |_| ())).await
+    }
+
     async fn metadata(&self, id: GuestId) -> Result<Metadata, LibvirtError> {
         self.about("GetXMLDesc", id, |world, id| world.read(id, |guest| guest.metadata.clone())).await
     }

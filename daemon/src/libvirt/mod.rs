@@ -190,6 +190,8 @@ pub trait Hypervisor: lookups::Lookups {
     ) -> impl Future<Output = Result<BTreeMap<Knob, KnobValue>, LibvirtError>> + Send;
     /// Changes one knob of the running guest, never its persistent definition.
     fn set_knob(&self, change: &Change) -> impl Future<Output = Result<(), LibvirtError>> + Send;
+    /// Makes the periods of the guest's CPU quota longer by `ms`, until this is called with 0 or the quota is written.
+    fn shift_period(&self, id: GuestId, ms: i64) -> impl Future<Output = Result<(), LibvirtError>> + Send;
     /// Reads and parses the guest's live XML.
     fn metadata(&self, id: GuestId) -> impl Future<Output = Result<Metadata, LibvirtError>> + Send;
     /// Write the element `urn:trimtab:held:1` of the live metadata (see `held`).

@@ -126,6 +126,12 @@ pub(crate) trait Domain {
         parameters: HashMap<&str, Variant<'_>>,
         flags: u32,
     ) -> zbus::Result<()>;
+    fn set_interface_parameters(
+        &self,
+        device: &str,
+        parameters: HashMap<&str, Variant<'_>>,
+        flags: u32,
+    ) -> zbus::Result<()>;
     fn set_vcpus(&self, vcpus: u32, flags: u32) -> zbus::Result<()>;
     fn set_memory(&self, kib: u64, flags: u32) -> zbus::Result<()>;
     #[zbus(name = "GetXMLDesc")]

@@ -39,7 +39,8 @@ impl Names {
             // Trimtab's own words.
             (_, "recipe" | "profile") | ("Knowledge", "entries") => return text.to_owned(),
             ("Tuner", tuner) => return like_tuner(tuner, text).to_owned(),
-            ("NetSample", "name") => "net",
+            ("NetSample", "name") | (_, "tap" | "taps" | "cards" | "link" | "links") => "net",
+            ("Card", "mac") => return self.mac(text),
             (_, "name" | "guest_name") => "guest",
             (_, "apart" | "together") => "label",
             (_, "only") => "host",
@@ -51,11 +52,20 @@ impl Names {
 
     /// The replacement of a value that is stored as text: a UUID, a list of CPUs, or the name of a knob or a rule.
     fn word(&self, place: Place, text: String) -> String {
+        let card = text.strip_prefix("net-").and_then(|it| it.split_once('.')).filter(|_| place.1 != "by");
+        if let Some((mac, direction)) = card {
+            return format!("net-{}.{direction}", self.mac(mac));
+        }
         match text.parse() {
             _ if place == ("RuleSettings", "by") => self.numbered("rule", &text),
             Ok(id) if text.len() == GuestId::default().to_string().len() => self.uuid(id).to_string(),
             _ => text,
         }
+    }
+
+    /// The replacement of a MAC address, which the names of its card's knobs repeat without colons.
+    fn mac(&self, text: &str) -> String {
+        self.numbered("mac", &text.replace(':', "").to_ascii_lowercase())
     }
 
     fn numbered(&self, kind: &'static str, text: &str) -> String {

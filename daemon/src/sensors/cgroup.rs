@@ -125,6 +125,15 @@ impl GuestGroup {
         };
     }
 
+    /// The cpu.stat of the group that has the quota of the whole guest.
+    pub(super) fn quota_stat(&self) -> Option<PathBuf> {
+        let (own, _) = self.cpu.as_ref()?;
+        [own.join("libvirt"), own.clone()]
+            .into_iter()
+            .find(|dir| has_quota(dir))
+            .map(|dir| dir.join("cpu.stat"))
+    }
+
     /// Total time for which the guest was throttled; `None` without a quota.
     pub(super) fn throttled_ns(&self) -> Option<u64> {
         let of = |file: &PathBuf| {

@@ -10,6 +10,7 @@ mod files;
 mod guest;
 mod hardware;
 mod host;
+mod links;
 pub mod parse;
 pub mod perf;
 pub mod source;
@@ -30,6 +31,7 @@ use cgroup::{GuestGroup, Hierarchies};
 use files::Budget;
 use guest::GuestSensor;
 use host::HostSensor;
+use links::Links;
 use perf::PerfSensor;
 use rustix::fs::OFlags;
 use rustix::io::Errno;
@@ -47,7 +49,7 @@ use vhost::VhostFinder;
 
 /// A guest that is not sampled for this many ticks is dropped, which closes its files.
 const FORGET_TICKS: u64 = 3;
-/// Time between scans for vhost kernel threads. A new guest triggers one immediately.
+/// Time between scans for vhost kernel threads and for links. A new guest triggers one immediately.
 const VHOST_MS: u64 = 30_000;
 /// Time between reads of settings that rarely change, such as quotas and sysctls.
 const SETTINGS_MS: u64 = 30_000;
@@ -167,6 +169,7 @@ pub struct Sensors {
     perf: PerfSensor,
     vhost: VhostFinder,
     vhost_due: u64,
+    links: Links,
     /// Other tuners found at the last check.
     tuners: Vec<Tuner>,
     /// Number of NUMA nodes.
@@ -211,6 +214,7 @@ impl Sensors {
             perf: PerfSensor::probe(&config.proc_root, config.perf),
             vhost: VhostFinder::default(),
             vhost_due: 0,
+            links: Links::default(),
             tuners: Vec::new(),
             host_nodes: 0,
             guests: BTreeMap::new(),
@@ -253,6 +257,7 @@ impl Sensors {
         if tick >= self.vhost_due {
             self.vhost_due = tick + self.ticks(VHOST_MS);
             self.adopt_vhost();
+            self.links = Links::find(&self.config.sys_root, &self.config.proc_root);
         }
         if tick % self.ticks(SETTINGS_MS) == 1 {
             self.look_again();
@@ -270,6 +275,7 @@ impl Sensors {
             mem_available_kib: memory.available_kib,
             mem_huge_kib: memory.huge_kib.unwrap_or(0),
             tuners: self.tuners.clone(),
+            links: self.links.read(),
             ..HostSample::default()
         }
     }
@@ -292,6 +298,11 @@ impl Sensors {
     /// Whether the admin wants nobody to interrupt this CPU.
     pub fn is_isolated(&self, cpu: u32) -> bool {
         self.perf.isolated.contains(cpu)
+    }
+
+    /// The file that counts the periods of the quota on the whole guest, if it has one.
+    pub fn quota_stat(&self, pid: i32) -> Option<PathBuf> {
+        self.guests.get(&pid)?.group.quota_stat()
     }
 
     /// Samples the guest whose qemu has this `pid`. `None` if the process does not exist.

@@ -34,6 +34,7 @@ impl Sensors {
             report("guests", text.to_owned());
         }
         report("psi", on(self.host.has_psi(), "off: no /proc/pressure (old kernel, or booted with psi=0)"));
+        report("links", self.links.status());
         report("perf", self.perf.text());
         report(
             "priority",

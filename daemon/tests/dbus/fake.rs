@@ -291,6 +291,7 @@ fn cluster() -> ClusterView {
         reason: None,
     };
     ClusterView {
+        copy_mib_per_s: None,
         state: "ok".into(),
         address: Some(([10, 0, 0, 1], 7246).into()),
         peers: [(HostId(0xb), peer)].into(),
@@ -376,6 +377,9 @@ pub(crate) fn writer() -> GuestRecord {
         run_delay: Some(0.4201),
         write_bytes_per_s: Some(123_456_789.4),
         read_bytes_per_s: Some(0.0),
+        received_bytes_per_s: Some(150_000.0),
+        sent_bytes_per_s: Some(2_400_000.0),
+        job_state: Some("its nodes run on 2 hosts; no change is in force".to_owned()),
         speed: Some(0.55),
         lost: Some(LostRecord { cpu: 0.420_1, disk: 0.05, ..LostRecord::default() }),
         gain: Some(GainRecord {

@@ -90,6 +90,10 @@
     <property name="Admission" type="s" access="read">
       <annotation name="org.gtk.GDBus.DocString" value="Whether this host takes guests: open, cordoned or evacuating."/>
     </property>
+    <property name="CopyLimit" type="u" access="read">
+      <annotation name="org.freedesktop.DBus.Property.EmitsChangedSignal" value="false"/>
+      <annotation name="org.gtk.GDBus.DocString" value="The rate that a copy may use beside the jobs of this host, in MiB/s; 0 while none needs its link."/>
+    </property>
     <property name="Reason" type="s" access="read">
       <annotation name="org.gtk.GDBus.DocString" value="Why this host takes no guests; missing if no reason is known."/>
     </property>

@@ -22,7 +22,10 @@
       <annotation name="org.gtk.GDBus.DocString" value="Weight from the domain's metadata; 1024 by default."/>
     </property>
     <property name="Job" type="s" access="read">
-      <annotation name="org.gtk.GDBus.DocString" value="MPI job named in the domain's metadata, if any."/>
+      <annotation name="org.gtk.GDBus.DocString" value="MPI job named by a rule or in the domain's metadata, if any."/>
+    </property>
+    <property name="JobState" type="s" access="read">
+      <annotation name="org.gtk.GDBus.DocString" value="One sentence on the hosts of that job and what is in force on them; without a job, on how to mark a guest that seems to run one."/>
     </property>
     <property name="CpuCores" type="d" access="read">
       <annotation name="org.gtk.GDBus.DocString" value="CPU usage of all its threads, in CPUs, rounded to 0.01."/>
@@ -36,11 +39,17 @@
     <property name="WriteBytesPerSecond" type="d" access="read">
       <annotation name="org.gtk.GDBus.DocString" value="Bytes written per second to all disks, rounded to 1."/>
     </property>
+    <property name="ReceivedBytesPerSecond" type="d" access="read">
+      <annotation name="org.gtk.GDBus.DocString" value="Bytes received per second by all network cards, rounded to 1."/>
+    </property>
+    <property name="SentBytesPerSecond" type="d" access="read">
+      <annotation name="org.gtk.GDBus.DocString" value="Bytes sent per second by all network cards, rounded to 1."/>
+    </property>
     <property name="Speed" type="d" access="read">
       <annotation name="org.gtk.GDBus.DocString" value="Estimated speed relative to running alone, 0 to 1, rounded to 0.001."/>
     </property>
     <property name="Lost" type="a{sv}" access="read">
-      <annotation name="org.gtk.GDBus.DocString" value="The part of its speed that it loses to each resource, 0 to 1, rounded to 0.001; missing if Speed is. Keys: cpu, quota, disk, memory, cache (all d). Waits can overlap, so the parts need not add up."/>
+      <annotation name="org.gtk.GDBus.DocString" value="The part of its speed that it loses to each resource, 0 to 1, rounded to 0.001; missing if Speed is. Keys: cpu, quota, disk, memory, cache, network (all d). Waits can overlap, so the parts need not add up."/>
     </property>
     <property name="Gain" type="a{sv}" access="read">
       <annotation name="org.gtk.GDBus.DocString" value="Its work under Trimtab relative to untouched, with failed trials and probation as cost; missing until a trial has measured it. Keys: mean (d: 0.1 is 10 % more), low and high (d: the 95 % confidence interval), all rounded to 0.001; since (x: its first trial, in ms since the Unix epoch), seconds (d: the time since then in which it worked and the daemon ran)."/>

@@ -51,6 +51,8 @@ pub struct HostSnapshot {
     pub outgoing: Option<String>,
     /// See [`Summary::overcommit_percent`].
     pub overcommit_percent: u16,
+    /// See [`Summary::copy_mib_per_s`].
+    pub copy_mib_per_s: Option<u16>,
 }
 
 /// A local guest at one tick.
@@ -188,6 +190,7 @@ impl LocalHost {
             overcommit_percent: self.snapshot.overcommit_percent,
             version: Version::own(),
             inspects: true,
+            copy_mib_per_s: self.snapshot.copy_mib_per_s,
             memory_wait: self.memory_wait(),
             normal_pages_mib: self.snapshot.normal_pages_mib,
             labels: guests.iter().flat_map(|guest| guest.rules.labels()).collect(),

@@ -1,19 +1,10 @@
 //! The identity of a cluster member.
 
+pub use crate::units::HostId;
+
 use serde::{Deserialize, Serialize};
-use std::fmt;
 // Addresses only: `core` has no sockets.
 use core::net::SocketAddr;
-
-/// A host's id, chosen at random when it first joins. Names and addresses may change or collide.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct HostId(pub u64);
-
-impl fmt::Display for HostId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:016x}", self.0)
-    }
-}
 
 /// One run of a host's daemon, as a SWIM identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

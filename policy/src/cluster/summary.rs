@@ -96,6 +96,8 @@ pub struct Summary {
     pub version: Option<Version>,
     /// The host checks guests before they move (`safety`). Older daemons do not.
     pub inspects: bool,
+    /// The rate that a move may use beside the host's jobs, if they need its link.
+    pub copy_mib_per_s: Option<u16>,
     /// Share of the time that guests stall on memory. Known only for the local host.
     #[serde(skip)]
     pub memory_wait: f64,
@@ -270,6 +272,7 @@ mod tests {
             overcommit_percent: 900,
             version: Version::own(),
             inspects: true,
+            copy_mib_per_s: Some(u16::MAX),
             normal_pages_mib: None,
             memory_wait: 0.0,
             calibration: Calibration::default(),

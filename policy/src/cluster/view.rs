@@ -15,6 +15,8 @@ use std::sync::Arc;
 /// The cluster as this host sees it.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ClusterView {
+    /// The rate that a copy may use beside the jobs of this host, if they need its link.
+    pub copy_mib_per_s: Option<u16>,
     /// Whether it can reach the other hosts.
     pub state: ClusterState,
     /// This host's cluster address.

@@ -12,6 +12,7 @@ use crate::tuner::identify::cache::UsualPace;
 use crate::tuner::identify::disks::Disks;
 use crate::tuner::identify::habits::{Anomaly, CurrentHabit};
 use crate::tuner::identify::memory::MemoryUse;
+use crate::tuner::identify::network::{Link, PROGRESS_PER_S, Traffic};
 use crate::tuner::identify::{Bottleneck, Finding, GuestRole};
 use crate::tuner::knob::{FamilyName, Knob, KnobValue};
 use crate::tuner::knobs::Knobs;
@@ -75,6 +76,12 @@ pub struct Guest {
     pub original_weight: Option<u32>,
     /// Its disks and how much each is used.
     pub disks: Disks,
+    /// Its traffic on the network.
+    pub traffic: Traffic,
+    /// Whether it is one of several known nodes of a job; `engine/jobs` writes this and `takes_turns`.
+    pub is_node: bool,
+    /// Whether its quota is there so that it runs at the same time as the job's other nodes.
+    pub takes_turns: bool,
     /// Its definition, once that has been read.
     pub definition: Option<Arc<Definition>>,
     /// Whether Trimtab limits it for its neighbours' benefit.
@@ -144,9 +151,25 @@ impl Guest {
         self.vcpus.map_or(1, |vcpus| vcpus.max(1))
     }
 
+    /// The name of its MPI job, from a rule or else its metadata.
+    pub fn job(&self) -> Option<&str> {
+        self.from_rules.job.as_deref().or(self.meta.job.as_deref())
+    }
+
     /// Whether it runs ranks of an MPI job.
     pub fn is_mpi(&self) -> bool {
-        self.meta.gang || self.meta.job.is_some()
+        self.meta.gang || self.job().is_some()
+    }
+
+    /// Whether what it sends shows how fast its job advances.
+    pub fn shows_progress(&self) -> bool {
+        self.is_node && self.traffic.packets >= PROGRESS_PER_S
+    }
+
+    /// Whether none of its vCPUs ever sleeps.
+    pub fn is_always_busy(&self) -> bool {
+        let features = &self.finding.features;
+        features.all_vcpus_busy() || (self.known_vcpus() == 1 && features.busiest_vcpu() >= 0.9)
     }
 
     /// Whether several of its vCPUs are always all busy, so that they may be spinning while they wait for each other. CPU time then
@@ -175,6 +198,8 @@ impl Guest {
                 | Bottleneck::Quota
                 | Bottleneck::DiskLimit
                 | Bottleneck::Memory => false,
+                // The admin's limit is not Trimtab's to lift.
+                Bottleneck::Network => self.traffic.is_queued || self.finding.waits_for_cpus,
                 // No trial could see a gain in CPU time.
                 Bottleneck::Cache => self.finding.features.counts_instructions || self.finding.waits_for_cpus,
                 _ => true,
@@ -237,6 +262,8 @@ pub struct Host {
     pub guests: BTreeMap<GuestId, Guest>,
     /// Busy share per CPU, smoothed, where known.
     pub busy: BTreeMap<u32, f64>,
+    /// The ports by which guests reach other hosts, by name.
+    pub links: BTreeMap<String, Link>,
     /// The CPUs that are set aside for the guests' service threads; `engine/refit.rs` writes this.
     pub service_cpus: CpuSet,
     /// Live objective over the last window.

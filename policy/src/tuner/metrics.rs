@@ -90,7 +90,7 @@ macro_rules! lost {
 }
 
 /// The built-in metrics.
-pub static METRICS: [Metric; 67] = [
+pub static METRICS: [Metric; 70] = [
     metric("cpu_cores", "cores", "CPU time that the guest's threads got.", Get::Guest(|r, _| r.run)),
     metric(
         "cpu_guest_cores",
@@ -146,6 +146,7 @@ pub static METRICS: [Metric; 67] = [
     lost!(disk, "a device that others use, or to a limit on the disk"),
     lost!(memory, "reading back what a shortage of memory has displaced"),
     lost!(cache, "cores and caches that other threads share"),
+    lost!(network, "the queue of a full link, or to a limit on the network card"),
     metric(
         "disk_read_bytes_per_s",
         "bytes/s",
@@ -187,6 +188,18 @@ pub static METRICS: [Metric; 67] = [
         "bytes/s",
         "Bytes that the guest sent.",
         Get::Guest(|r, _| Some(r.net_bps?.1)),
+    ),
+    metric(
+        "net_sent_packets_per_s",
+        "1/s",
+        "Packets that the guest sent.",
+        Get::Guest(|r, _| r.cards.values().map(|card| card.packets).reduce(|a, b| a + b)),
+    ),
+    metric(
+        "host_link_bytes_per_s",
+        "bytes/s",
+        "Bytes on the busiest of the guests' links, in its busier direction.",
+        Get::Host(|h| h.links.values().flat_map(|link| link.bps).reduce(f64::max)),
     ),
     metric(
         "block_delay",

@@ -168,6 +168,8 @@ pub(crate) fn gainers(
     match recipe {
         // The model does not know what memory on another node costs.
         home_node::RECIPE => all.extend(changed),
+        // Nor does it know a job's other hosts: it takes the neighbours for the ones that gain.
+        gang::JOB_TURNS => all = changed.collect(),
         // Guests that came later are served, too.
         service_cores::RECIPE => {
             all.extend(changed.filter(|id| host.guests.get(id).is_some_and(|it| it.finding.role.does_io())));
@@ -243,7 +245,8 @@ fn overdraws(host: &Host, plan: &Plan, then: &Prediction) -> Option<String> {
 /// Says so if the plan would slow the guest that it was made for.
 fn backfires(host: &Host, plan: &Plan, then: &Prediction) -> Option<String> {
     let (now, then) = (host.score.term(plan.beneficiary)?, then.score.term(plan.beneficiary)?);
-    (!plan.undoes && then.speed < now.speed - MIN_SPEEDUP).then(|| format!("would not help {}", now.name))
+    (!plan.undoes && plan.recipe != gang::JOB_TURNS && then.speed < now.speed - MIN_SPEEDUP)
+        .then(|| format!("would not help {}", now.name))
 }
 
 /// Sorts the steps so that the host is never worse off halfway through, in either direction. Guests that give something

@@ -5,7 +5,10 @@
 //! second).
 
 mod cpu_time;
+mod network;
 mod totals;
+
+pub use network::{CardRates, LinkRates};
 
 use crate::sign_kind::Kind;
 use crate::tuner::knob::Name;
@@ -64,6 +67,9 @@ pub struct HostRates {
     /// The error counters and states of the hardware that are above 0.
     #[serde(default)]
     pub health: BTreeMap<Kind, f64>,
+    /// The ports by which guests reach other hosts.
+    #[serde(default)]
+    pub links: BTreeMap<String, LinkRates>,
 }
 
 impl HostRates {
@@ -171,6 +177,9 @@ pub struct GuestRates {
     pub disks: BTreeMap<String, DiskRates>,
     /// Bytes received and sent per second; `None` without new statistics or without an interface.
     pub net_bps: Option<(f64, f64)>,
+    /// Each network card by its device on the host; empty if `net_bps` is `None`.
+    #[serde(default)]
+    pub cards: BTreeMap<String, CardRates>,
     /// When the interval of `disk` and `net_bps` began, which may be several ticks ago.
     #[serde(default)]
     pub stats_from: Option<MonoNs>,
@@ -292,7 +301,12 @@ impl RateTracker {
                 rates.stats_from = Some(begin.at);
                 rates.disks = disk_rates(&begin.blocks, &now.blocks, dt_s);
                 rates.disk = rates.disks.values().copied().reduce(DiskRates::plus);
-                rates.net_bps = net_rates(&begin.nets, &now.nets, dt_s);
+                rates.cards = network::cards(&begin.nets, &now.nets, dt_s);
+                rates.net_bps = rates
+                    .cards
+                    .values()
+                    .map(|it| it.bps.into())
+                    .reduce(|a: (f64, f64), b| (a.0 + b.0, a.1 + b.1));
             }
         }
         self.bulk_stats.insert(id, now);
@@ -352,6 +366,7 @@ fn host_rates(begin: &Sample, end: &Sample, dt_s: f64) -> HostRates {
         cpu_watts: per_s_f(begin.host.cpu_joules, end.host.cpu_joules, dt_s),
         machine_watts: end.host.machine_watts,
         health: end.host.health.clone(),
+        links: network::links(&begin.host.links, &end.host.links, dt_s),
     }
 }
 
@@ -466,21 +481,6 @@ fn disk_rates(begin: &[BlockSample], end: &[BlockSample], dt_s: f64) -> BTreeMap
         disks.insert(e.name.clone(), rates);
     }
     disks
-}
-
-fn net_rates(begin: &[NetSample], end: &[NetSample], dt_s: f64) -> Option<(f64, f64)> {
-    let mut total: Option<(f64, f64)> = None;
-    for e in end {
-        let Some(b) = begin.iter().find(|b| b.name == e.name) else { continue };
-        if let (Some(rx), Some(tx)) =
-            (per_s(b.rx_bytes, e.rx_bytes, dt_s), per_s(b.tx_bytes, e.tx_bytes, dt_s))
-        {
-            let t = total.get_or_insert_default();
-            t.0 += rx;
-            t.1 += tx;
-        }
-    }
-    total
 }
 
 #[cfg(test)]

@@ -1,8 +1,9 @@
 //! Describes bottlenecks and plans for the admin.
 
-use crate::tuner::family::{Plan, home_node};
+use crate::tuner::family::{Plan, home_node, names, network};
 use crate::tuner::host::{Guest, Host};
 use crate::tuner::identify::Bottleneck;
+use crate::tuner::identify::network::Direction;
 
 /// The maximum number of guests listed by name.
 const MAX_NAMED: usize = 3;
@@ -57,11 +58,30 @@ pub(crate) fn cause(host: &Host, guest: &Guest, bottleneck: Bottleneck) -> Strin
             finding.lost.cache * 100.0,
             others(host, guest)
         ),
+        Bottleneck::Network => network_cause(host, guest),
         Bottleneck::Vcpus => "keeps all its vCPUs busy while the host has idle CPUs".to_owned(),
         Bottleneck::DiskLimit => "gets all that a limit on its disk allows".to_owned(),
         Bottleneck::Memory => "has too little memory".to_owned(),
         Bottleneck::Quota => "is kept from running by a limit on its CPU time".to_owned(),
         Bottleneck::None | Bottleneck::Unknown => "waits for nothing that is known".to_owned(),
+    }
+}
+
+fn network_cause(host: &Host, guest: &Guest) -> String {
+    if let Some(limit) = network::reached_limit(guest) {
+        return format!("gets all that the limit on its network card allows, {:.1} MB/s", limit / 1e6);
+    }
+    match network::filled_by(host, guest).filter(|_| guest.finding.lost.network > 0.0) {
+        Some((link, direction, large)) => {
+            let verb = if direction == Direction::Sent { "sent" } else { "received" };
+            let by =
+                if large.is_empty() { String::new() } else { format!(" by {}", names(large.into_iter())) };
+            format!("waits for the link {link}, which is full of what is {verb}{by}")
+        }
+        None => format!(
+            "has its packets carried by vhost threads that share the CPUs with {}",
+            others(host, guest)
+        ),
     }
 }
 

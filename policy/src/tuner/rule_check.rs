@@ -1,5 +1,6 @@
 //! Validates a rule. That needs the registry of families, while the families only need to know what a rule says.
 
+use crate::job::MAX_JOB_CHARS;
 use crate::section::check_range;
 use crate::tuner::family::FAMILIES;
 use crate::tuner::rules::{Condition, Pattern, Problem, Rule};
@@ -22,6 +23,11 @@ impl Rule {
                 bad(key, text);
             }
         }
+        if let Some(count) =
+            self.job.as_ref().map(|job| job.chars().count()).filter(|it| !(1..=MAX_JOB_CHARS).contains(it))
+        {
+            bad("job", format!("has {count} characters, not 1 to {MAX_JOB_CHARS}"));
+        }
         let known = || FAMILIES.iter().map(|family| family.spec().name);
         for family in self.exclude.iter().filter(|name| known().all(|known| known != **name)) {
             let known: Vec<String> = known().map(|name| name.to_string()).collect();
@@ -34,6 +40,7 @@ impl Rule {
             self.disk_iops.is_some(),
             self.memory_min_mib.is_some(),
             self.independent.is_some(),
+            self.job.is_some(),
         ];
         if self.watch.is_some() && self.when.iter().all(Condition::is_of_host) {
             let text = "watches guests, but 'when' has no condition about them";
@@ -43,7 +50,7 @@ impl Rule {
             found.push(Problem { key: None, text: "does not say which guests it is for".to_owned() });
         } else if !does.contains(&true) && self.exclude.is_empty() {
             let text = "does nothing: want weight, cpu_max, disk_mb_per_s, disk_iops, memory_min_mib, \
-                independent or exclude";
+                independent, job or exclude";
             found.push(Problem { key: None, text: text.to_owned() });
         }
         found
@@ -73,7 +80,7 @@ mod tests {
         assert_eq!(
             text(Rule { guests, ..Rule::default() }),
             ["-: does nothing: want weight, cpu_max, disk_mb_per_s, disk_iops, memory_min_mib, \
-                independent or exclude"]
+                independent, job or exclude"]
         );
         let bad = Rule { cpu_max: Some(f64::NAN), for_s: 0, exclude: vec![Name::new("dsik")], ..good };
         let found = text(bad);

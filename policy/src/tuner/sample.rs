@@ -58,6 +58,24 @@ pub struct HostSample {
     pub machine_watts: Option<f64>,
     /// The error counters and states of the hardware that are above 0.
     pub health: BTreeMap<Kind, f64>,
+    /// The ports by which guests reach other hosts, by name.
+    pub links: BTreeMap<String, LinkSample>,
+}
+
+/// Counters of one port of the host.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LinkSample {
+    /// Bytes received.
+    pub rx_bytes: Option<u64>,
+    /// Bytes sent.
+    pub tx_bytes: Option<u64>,
+    /// The speed that its driver reports.
+    pub mbit_per_s: Option<u32>,
+    /// Its MTU.
+    pub mtu: u32,
+    /// The guests' devices that reach other hosts by it, such as `vnet0`.
+    pub taps: Arc<BTreeSet<String>>,
 }
 
 /// `/proc/stat` times of one CPU since boot, in nanoseconds.
@@ -301,6 +319,24 @@ pub struct Definition {
     pub emulated_disks: Vec<String>,
     /// The number of network cards that qemu emulates.
     pub emulated_cards: u32,
+    /// The network cards whose packets pass a device of the host.
+    pub cards: Vec<Card>,
+}
+
+/// A network card of a guest.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Card {
+    /// Its MAC address.
+    pub mac: String,
+    /// Its device on the host, such as `vnet0`.
+    pub tap: String,
+    /// Whether its model is virtio.
+    pub is_virtio: bool,
+    /// The number of its queues.
+    pub queues: u32,
+    /// The MTU that the guest is told.
+    pub mtu: Option<u32>,
 }
 
 /// A generation of vector instructions.

@@ -161,6 +161,8 @@ impl Images for Process {
 
     async fn serve(&self, _: u16, _: Access) {}
 
+    fn limit(&self, _: Option<u64>) {}
+
     fn evict(&self, _: u64) -> Result<()> {
         Ok(())
     }

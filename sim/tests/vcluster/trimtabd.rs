@@ -48,6 +48,10 @@ impl Trimtabd for Process {
         Some(self.world.lock().hosts[self.host].admission)
     }
 
+    async fn copy_limit(&self) -> Option<u64> {
+        None
+    }
+
     async fn members(&self) -> Option<Members> {
         let mut state = self.step()?;
         let peers = (0..HOSTS.len()).filter(|at| *at != self.host).map(|at| peer(&mut state, at)).collect();

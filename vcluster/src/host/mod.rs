@@ -31,7 +31,7 @@ use crate::record::NodeState;
 use crate::transfer::{Access, Ticket};
 use allocations::{Allocations, Entry};
 use cores::Cores;
-use futures_util::future::{BoxFuture, join, join_all};
+use futures_util::future::{BoxFuture, join_all, join3};
 use hypervisor::Queued;
 use ipnet::Ipv4Net;
 use std::collections::BTreeMap;
@@ -315,7 +315,15 @@ impl Host {
         let is_older_peer = move |address| Box::pin(peers.clone().is_older(address)) as BoxFuture<'_, bool>;
         let access = Access { ticket: self.ticket, is_older_peer: Box::new(is_older_peer) };
         self.machine.images.serve(self.config.port, access).await;
-        join(self.watch_leases(), self.keep_clean()).await;
+        join3(self.watch_leases(), self.keep_clean(), self.yield_to_jobs()).await;
+    }
+
+    /// Keeps copies of images from filling a link that a job needs.
+    async fn yield_to_jobs(&self) {
+        loop {
+            self.machine.images.limit(self.peers.copy_limit().await);
+            tokio::time::sleep(Duration::from_secs(5)).await;
+        }
     }
 
     async fn watch_leases(self: &Arc<Self>) {

@@ -37,7 +37,9 @@ impl Host {
         let cluster = &entry.allocation.cluster;
         // Unknown until libvirt has confirmed it.
         self.change(cluster, |entry| drop(entry.rules.insert(index, String::new())))?;
-        self.libvirt.set_settings(&entry.uuids[index], &xml::settings(cluster, &rule)).await?;
+        self.libvirt
+            .set_settings(&entry.uuids[index], &xml::settings(cluster, entry.allocation.is_gang, &rule))
+            .await?;
         self.change(cluster, |entry| drop(entry.rules.insert(index, rule)))
     }
 

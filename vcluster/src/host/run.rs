@@ -262,6 +262,7 @@ impl Host {
             cluster,
             name: &nodes[index],
             is_named_by_user: entry.allocation.slurm_s.is_none(),
+            is_gang: entry.allocation.is_gang,
             uuid,
             shape: *shape,
             address: (entry.addresses[index], self.range.prefix),

@@ -31,6 +31,8 @@ pub(super) struct Node<'a> {
     pub name: &'a str,
     /// Whether a user has chosen that name, rather than Slurm's admin.
     pub is_named_by_user: bool,
+    /// Whether it is the only node of its job.
+    pub is_gang: bool,
     /// Domain UUID.
     pub uuid: &'a str,
     /// vCPUs and memory.
@@ -85,7 +87,7 @@ pub(super) fn domain(node: &Node<'_>, image: &Image, images: &dyn Images) -> Str
     // relabel it. Without `backingStore`, virt-aa-helper reads the image to look for one, which AppArmor denies.
     format!(
         "<domain type='{kind}'><name>{name}</name><uuid>{uuid}</uuid><metadata>\
-         <trimtab:guest xmlns:trimtab='urn:trimtab:guest:1'><trimtab:job>{cluster}</trimtab:job><trimtab:stay/></trimtab:guest>\
+         <trimtab:guest xmlns:trimtab='urn:trimtab:guest:1'><trimtab:job{gang}>{cluster}</trimtab:job><trimtab:stay/></trimtab:guest>\
          <vc:node xmlns:vc='{NAMESPACE}' cluster='{cluster}'{named}/></metadata>\
          <memory unit='MiB'>{memory}</memory><vcpu{cpuset}>{vcpus}</vcpu>{numa}{backing}\
          <sysinfo type='fwcfg'><entry name='opt/trimtab/name'>{name}</entry>\
@@ -101,6 +103,7 @@ pub(super) fn domain(node: &Node<'_>, image: &Image, images: &dyn Images) -> Str
          <serial type='unix'><source mode='connect' path='{dir}/{name}.console'/></serial>\
          {shared}<memballoon model='virtio'><stats period='2'/></memballoon></devices></domain>",
         named = if node.is_named_by_user { format!(" {NAMED_BY_USER}='yes'") } else { String::new() },
+        gang = gang(node.is_gang),
         memory = shape.memory_mib,
         vcpus = shape.vcpus,
         kernel = blob(&image.kernel),
@@ -131,8 +134,12 @@ pub(super) fn migration_rule(leave: &Leave, index: usize, nodes: &[String]) -> S
 }
 
 /// A node's settings for trimtabd.
-pub(super) fn settings(cluster: &str, rule: &str) -> String {
-    format!("<guest><job>{cluster}</job>{rule}</guest>")
+pub(super) fn settings(cluster: &str, is_gang: bool, rule: &str) -> String {
+    format!("<guest><job{}>{cluster}</job>{rule}</guest>", gang(is_gang))
+}
+
+fn gang(is_gang: bool) -> &'static str {
+    if is_gang { " gang='yes'" } else { "" }
 }
 
 /// The fw_cfg entries other than the node's name and address.
@@ -187,7 +194,7 @@ mod tests {
     fn trimtabd_may_move_only_the_released_node() {
         let read = |leave: &Leave, index| {
             let rule = migration_rule(leave, index, &["c-1".to_owned(), "c-2".to_owned()]);
-            let (meta, errors) = trimtab_client::metadata::parse("c-1", &settings("c", &rule));
+            let (meta, errors) = trimtab_client::metadata::parse("c-1", &settings("c", false, &rule));
             assert!(errors.is_empty() && meta.job.as_deref() == Some("c"), "{errors:?}");
             (meta.rules.stay, meta.is_move_pending, meta.stays_because.unwrap_or(meta.rules.only.concat()))
         };

@@ -32,6 +32,8 @@ pub(crate) fn allocation(
         slurm_s: cluster.request.slurm.then_some(now.unix_s),
         is_urgent: cluster.request.urgent,
         may_lend: true,
+        // Slurm may put a node of its own into a job with others.
+        is_gang: cluster.request.nodes == 1 && !cluster.request.slurm,
     })
 }
 

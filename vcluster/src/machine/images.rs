@@ -28,6 +28,8 @@ pub trait Images: Send + Sync {
     async fn download(&self, blob: Blob, sources: &[Source], progress: &(dyn Fn(u64) + Sync)) -> Result<()>;
     /// Begins to serve blobs to other hosts.
     async fn serve(&self, port: u16, access: Access);
+    /// See [`Transfers::limit`].
+    fn limit(&self, bytes_per_s: Option<u64>);
     /// See [`Store::evict`].
     fn evict(&self, limit: u64) -> Result<()>;
 }
@@ -84,6 +86,10 @@ impl Images for Cache {
             Ok(listener) => drop(tokio::spawn(self.transfers.clone().serve(listener, access))),
             Err(error) => tracing::error!("port {port}: {error}; no other host gets images from here"),
         }
+    }
+
+    fn limit(&self, bytes_per_s: Option<u64>) {
+        self.transfers.limit(bytes_per_s);
     }
 
     fn evict(&self, limit: u64) -> Result<()> {

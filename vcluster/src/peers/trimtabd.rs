@@ -54,6 +54,8 @@ pub struct Load {
 pub trait Trimtabd: Send + Sync {
     /// Whether this host takes guests; `None` if trimtabd does not say.
     async fn host_state(&self) -> Option<HostState>;
+    /// The bytes per second that copies may use, while a job on this host needs its link.
+    async fn copy_limit(&self) -> Option<u64>;
     /// `None` if trimtabd is not running.
     async fn members(&self) -> Option<Members>;
     /// Gives an order to the service on the peer with this id, and returns its answer. A failure on this host is an
@@ -135,6 +137,11 @@ fn peer(record: PeerRecord) -> Option<Peer> {
 impl Trimtabd for TrimtabdClient {
     async fn host_state(&self) -> Option<HostState> {
         Some(host_state(&self.cluster().await.ok()?.admission().await.ok()?))
+    }
+
+    async fn copy_limit(&self) -> Option<u64> {
+        let mib_per_s = self.cluster().await.ok()?.copy_limit().await.ok()?;
+        (mib_per_s > 0).then(|| u64::from(mib_per_s) << 20)
     }
 
     async fn members(&self) -> Option<Members> {

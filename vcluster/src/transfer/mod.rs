@@ -9,6 +9,7 @@
 //! Peers are not trusted: a file enters the store only if its SHA-256 matches.
 
 mod chain;
+mod pace;
 mod ticket;
 
 pub use ticket::{Access, Source, Ticket};
@@ -17,6 +18,7 @@ use crate::error::{Context as _, Error, Result};
 use crate::image::{Blob, Digest, Store};
 use crate::locked;
 use chain::{Verdict, assess_source};
+use pace::Pace;
 use sha2::{Digest as _, Sha256};
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
@@ -47,6 +49,8 @@ const PROGRESS_ONLY: u64 = u64::MAX;
 pub struct Transfers {
     store: Store,
     downloads: Mutex<BTreeMap<Digest, Download>>,
+    sending: Pace,
+    receiving: Pace,
 }
 
 /// A download in progress, which other hosts can already read from.
@@ -69,7 +73,13 @@ impl Drop for DownloadGuard<'_> {
 impl Transfers {
     /// Creates the transfer state for a store.
     pub fn new(store: Store) -> Self {
-        Self { store, downloads: Mutex::default() }
+        Self { store, downloads: Mutex::default(), sending: Pace::default(), receiving: Pace::default() }
+    }
+
+    /// Holds all uploads together to this rate, and all downloads.
+    pub fn limit(&self, bytes_per_s: Option<u64>) {
+        self.sending.set(bytes_per_s);
+        self.receiving.set(bytes_per_s);
     }
 
     /// Serves blobs to other hosts forever.
@@ -89,7 +99,7 @@ impl Transfers {
                     timeout(IDLE_TIMEOUT, own.read_request(&mut stream, &access)).await.ok()?.ok()?;
                 tokio::spawn(async move {
                     let _turn = uploads.acquire().await;
-                    Self::upload(stream, blob, at).await
+                    own.upload(stream, blob, at).await
                 });
                 Some(())
             }));
@@ -123,7 +133,7 @@ impl Transfers {
         Ok(Download { file: Arc::new(file), size, have: watch::channel(size).1 })
     }
 
-    async fn upload(mut stream: TcpStream, blob: Download, mut at: u64) -> io::Result<()> {
+    async fn upload(&self, mut stream: TcpStream, blob: Download, mut at: u64) -> io::Result<()> {
         let Download { file, size, mut have } = blob;
         let available = *have.borrow();
         stream.write_u64(available).await?;
@@ -133,7 +143,9 @@ impl Transfers {
         while at < size {
             // Fails if our own download was aborted.
             let available = *have.wait_for(|have| *have > at).await.map_err(io::Error::other)?;
-            let length = usize::try_from(available - at).unwrap_or(CHUNK_BYTES).min(CHUNK_BYTES);
+            let length =
+                usize::try_from(available - at).unwrap_or(CHUNK_BYTES).min(self.sending.piece(CHUNK_BYTES));
+            self.sending.pass(length).await;
             let file = file.clone();
             let chunk = tokio::task::spawn_blocking(move || {
                 let mut chunk = vec![0; length];
@@ -233,7 +245,9 @@ impl Transfers {
         let mut chunk = vec![0; CHUNK_BYTES];
         let (mut since, mut before) = (Instant::now(), *at);
         while *at < blob.size {
-            let length = timeout(IDLE_TIMEOUT, stream.read(&mut chunk)).await.map_err(io::Error::from)??;
+            let piece = &mut chunk[..self.receiving.piece(CHUNK_BYTES)];
+            let length = timeout(IDLE_TIMEOUT, stream.read(piece)).await.map_err(io::Error::from)??;
+            self.receiving.pass(length).await;
             if length == 0 {
                 return Err(io::Error::other("the source closed the connection").into());
             }

@@ -16,7 +16,7 @@ const READS: [[&str; 2]; 6] = [
 const READERS: [&str; 3] = ["daemon/src/run.rs", "daemon/src/control_loop.rs", "daemon/src/control_loop/"];
 
 /// Other path prefixes that may read a clock, with the reason. An unused entry is an error.
-const EXCEPTIONS: [(&str, &str); 5] = [
+const EXCEPTIONS: [(&str, &str); 6] = [
     ("daemon/src/bin/trimtabctl/", "another program: it says how long ago something was"),
     (
         "daemon/src/libvirt/",
@@ -28,6 +28,7 @@ const EXCEPTIONS: [(&str, &str); 5] = [
         "daemon/src/sensors/together/",
         "shares of a few milliseconds, which no tick of the loop is exact enough for",
     ),
+    ("daemon/src/turns.rs", "finds the millisecond of the wall clock at which a quota's period begins"),
 ];
 
 fn reads(text: &str) -> Vec<(usize, String)> {

@@ -23,6 +23,7 @@ const MAY_SEE: &[(&str, Option<&[&str]>)] = &[
     ("libvirt", Some(&["absent"])),
     ("sensors", Some(&["absent", "libvirt"])),
     ("actuators", Some(&["libvirt", "libvirt::held"])),
+    ("turns", Some(&["libvirt"])),
     ("inspection", Some(&["cluster", "libvirt", "libvirt::disks", "libvirt::lookups", "libvirt::metadata"])),
     ("moves", Some(&["handle", "inspection", "libvirt", "libvirt::lookups", "libvirt::moving"])),
     ("dbus", Some(&["handle"])),
@@ -133,7 +134,7 @@ fn a_forbidden_view_is_found() {
 /// advice.
 const FAMILIES: [&str; 2] = ["placement", "priority"];
 const NAME_FAMILIES: [&str; 6] = [
-    "policy/src/tuner/advice.rs",
+    "policy/src/tuner/advice/",
     "policy/src/tuner/family/",
     "daemon/src/libvirt/knobs/",
     "daemon/src/libvirt/fake.rs",

@@ -38,6 +38,8 @@ fn table(guests: &[GuestRecord]) -> Table {
         ("SPEED %", Right),
         ("READ MB/s", Right),
         ("WRITE MB/s", Right),
+        ("RECV MB/s", Right),
+        ("SEND MB/s", Right),
         ("BOTTLENECK", Left),
         ("NOT TUNED", Left),
     ]);
@@ -52,6 +54,8 @@ fn table(guests: &[GuestRecord]) -> Table {
             percent(g.speed).into(),
             mb_per_s(g.read_bytes_per_s).into(),
             mb_per_s(g.write_bytes_per_s).into(),
+            mb_per_s(g.received_bytes_per_s).into(),
+            mb_per_s(g.sent_bytes_per_s).into(),
             Cell::styled(
                 g.bottleneck.as_str(),
                 (g.bottleneck() != Some(Bottleneck::None)).then_some(Style::Yellow),
@@ -75,21 +79,25 @@ pub(crate) async fn show(client: &Client, output: &Output, name: &str) -> Result
     output.print(&(), |output| render(&guest, &counters, &recent, output))
 }
 
-fn render(
-    g: &GuestRecord,
-    counters: &BTreeMap<String, f64>,
-    recent: &[DecisionRecord],
-    output: &Output,
-) -> String {
-    let heading = |text: &str| output.paint(Style::Bold, text);
+/// The lines at the top of `guest`, each with its label.
+fn summary(g: &GuestRecord, counters: &BTreeMap<String, f64>) -> Vec<(&'static str, String)> {
     let gain = g.gain.as_ref().map(|it| gains::describe(it).join(&format!("\n{:14}", "")));
-    let lines = [
+    vec![
         ("UUID", g.uuid.clone()),
         ("State", g.state.clone()),
         ("Process", or_absent(g.pid)),
         ("vCPUs", or_absent(g.vcpus)),
         ("Weight", g.weight.to_string()),
-        ("Job", or_absent(g.job.as_deref())),
+        (
+            "Job",
+            or_absent(
+                [&g.job, &g.job_state]
+                    .into_iter()
+                    .flatten()
+                    .cloned()
+                    .reduce(|job, state| format!("{job}: {state}")),
+            ),
+        ),
         ("CPU", format!("{} CPUs", number(g.cpu_cores, 2))),
         ("CPU time", cpu_time(counters)),
         ("Run delay", format!("{} % of the CPU time it wanted", percent(g.run_delay))),
@@ -101,6 +109,14 @@ fn render(
                 mb_per_s(g.write_bytes_per_s)
             ),
         ),
+        (
+            "Network",
+            format!(
+                "{} MB/s received, {} MB/s sent",
+                mb_per_s(g.received_bytes_per_s),
+                mb_per_s(g.sent_bytes_per_s)
+            ),
+        ),
         ("Speed", format!("{} % of running alone (estimated)", percent(g.speed))),
         ("Loses", or_absent(g.lost.as_ref().map(losses))),
         ("Bottleneck", g.bottleneck.clone()),
@@ -108,11 +124,20 @@ fn render(
         ("Profile", g.profile.clone()),
         ("Unusual", g.anomaly.clone().unwrap_or_else(|| "nothing".to_owned())),
         ("Not tuned", g.not_tuned.clone().unwrap_or_else(|| "-".to_owned())),
-    ];
+    ]
+}
+
+fn render(
+    g: &GuestRecord,
+    counters: &BTreeMap<String, f64>,
+    recent: &[DecisionRecord],
+    output: &Output,
+) -> String {
+    let heading = |text: &str| output.paint(Style::Bold, text);
     let mut text = format!("{}\n", heading(&g.name));
     // If there is a reason why Trimtab is doing nothing for this guest, put it first, where it cannot be missed.
     text.extend(g.why_nothing.iter().map(|why| format!("{why}\n")));
-    for (name, value) in lines {
+    for (name, value) in summary(g, counters) {
         // Writing to a String cannot fail.
         let _ = writeln!(text, "{name:>12}: {value}");
     }
@@ -154,6 +179,7 @@ fn losses(lost: &LostRecord) -> String {
         (lost.disk, "disks"),
         (lost.memory, "memory"),
         (lost.cache, "shared cores and caches"),
+        (lost.network.unwrap_or_default(), "the network"),
     ];
     parts.retain(|(part, _)| *part > 0.0);
     parts.sort_by(|a, b| b.0.total_cmp(&a.0));

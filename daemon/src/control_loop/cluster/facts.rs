@@ -2,8 +2,9 @@
 
 use crate::control_loop::guests::TrackedGuest;
 use trimtab_policy::cluster::controller::{GuestFacts, GuestLoad, Interval};
+use trimtab_policy::family::network::copy_limit_bps;
+use trimtab_policy::host::Host;
 use trimtab_policy::rates::{GuestRates, Rates, RoleRates};
-use trimtab_policy::topology::CpuGroups;
 use trimtab_policy::units::GuestId;
 
 pub(super) fn guest(id: GuestId, guest: &TrackedGuest) -> GuestFacts<'_> {
@@ -25,7 +26,7 @@ pub(super) fn guest(id: GuestId, guest: &TrackedGuest) -> GuestFacts<'_> {
     }
 }
 
-pub(super) fn interval(rates: &Rates, cpu_groups: CpuGroups) -> Interval {
+pub(super) fn interval(rates: &Rates, host: &Host) -> Interval {
     let load = |(id, guest): (&GuestId, &GuestRates)| GuestLoad {
         id: *id,
         run_cores: guest.run,
@@ -39,7 +40,8 @@ pub(super) fn interval(rates: &Rates, cpu_groups: CpuGroups) -> Interval {
         memory_pressure: rates.host.pressure.memory,
         memory_kib: rates.host.memory_kib,
         has_huge_pages: rates.host.huge_kib > 0,
-        cpu_groups,
+        cpu_groups: host.cpu_groups,
+        copy_mib_per_s: copy_limit_bps(host).map(|bps| (bps / f64::from(1 << 20)) as u16),
         guests: rates.guests.iter().map(load).collect(),
     }
 }

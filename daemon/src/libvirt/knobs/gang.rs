@@ -16,6 +16,9 @@ const GLOBAL_PERIOD: &str = "global_period";
 /// Per-thread quotas. The kernel refuses a guest-wide quota that is below them.
 const THREAD_QUOTAS: [&str; 3] = ["vcpu_quota", "emulator_quota", "iothread_quota"];
 
+/// The microseconds in which a period ends while it is being shifted. By them any later daemon knows it from the admin's, and puts it back.
+const SHIFTING_US: i64 = 137;
+
 /// Reads and writes the gang family's knob.
 pub(super) struct GangIo;
 
@@ -46,13 +49,39 @@ impl KnobIo for GangIo {
             } else {
                 wanted * period(target.scheduler().await?) / PERIOD_US
             };
-            let parameters = HashMap::from([(GLOBAL_QUOTA, Variant::I64(quota))]);
+            let mut parameters = HashMap::from([(GLOBAL_QUOTA, Variant::I64(quota))]);
+            if is_shifting(target.scheduler().await?) {
+                parameters.insert(GLOBAL_PERIOD, Variant::U64(PERIOD_US.unsigned_abs()));
+            }
             target.domain.set_scheduler_parameters(parameters, AFFECT_LIVE).await
         })
     }
 }
 
+/// Makes the periods of the guest's quota longer by `ms`, or with 0 ends that. A period of the admin's choice is left alone.
+pub(in crate::libvirt) async fn shift_period(target: &Target, ms: i64) -> zbus::Result<()> {
+    let now = target.scheduler().await?;
+    let is_limited = quota(now).is_some_and(|quota| quota != NO_LIMIT) && period(now) == PERIOD_US;
+    let period = match ms {
+        0 if is_shifting(now) => PERIOD_US,
+        _ if ms != 0 && is_limited => PERIOD_US + 1_000 * ms + SHIFTING_US,
+        _ => return Ok(()),
+    };
+    let parameters = HashMap::from([(GLOBAL_PERIOD, Variant::U64(period.unsigned_abs()))]);
+    target.domain.set_scheduler_parameters(parameters, AFFECT_LIVE).await
+}
+
+fn is_shifting(parameters: &Parameters) -> bool {
+    let period = raw_period(parameters);
+    period % 1_000 == SHIFTING_US && (period - PERIOD_US).abs() < PERIOD_US / 2
+}
+
+/// The period that the quota is meant for.
 fn period(parameters: &Parameters) -> i64 {
+    if is_shifting(parameters) { PERIOD_US } else { raw_period(parameters) }
+}
+
+fn raw_period(parameters: &Parameters) -> i64 {
     let period = parameters.get(GLOBAL_PERIOD).and_then(|value| number(value));
     period.and_then(|period| i64::try_from(period).ok()).filter(|&period| period > 0).unwrap_or(PERIOD_US)
 }
@@ -89,6 +118,7 @@ mod tests {
         };
         assert_eq!(reported(150_000, 100_000, -1), Some(150_000));
         assert_eq!(reported(10_000, 20_000, -1), Some(50_000));
+        assert_eq!(reported(44_000, 125_137, -1), Some(44_000), "being shifted");
         // VIR_CGROUP_CPU_QUOTA_MAX is "max" of control groups v2, whatever the period is.
         for (none, period) in [(-1, 100_000), (17_592_186_044_415, 100_000), (17_592_186_044_415, 1_000_000)]
         {

@@ -5,10 +5,13 @@
 mod disk;
 mod gang;
 mod memory;
+mod network;
 pub mod nice;
 mod placement;
 mod priority;
 mod vcpus;
+
+pub(super) use gang::shift_period;
 
 use super::proxies::{AFFECT_LIVE, DomainProxy};
 use std::collections::HashMap;
@@ -27,6 +30,7 @@ pub const KNOB_IO: [&dyn KnobIo; FAMILIES.len()] = [
     &disk::DiskIo,
     &memory::MemoryIo,
     &vcpus::VcpusIo,
+    &network::NetworkIo,
 ];
 
 /// The guest whose knobs are read or written.

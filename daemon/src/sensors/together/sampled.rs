@@ -89,13 +89,20 @@ impl Watched {
         let passed = now.duration_since(self.at);
         let share =
             |(now, then): (&u64, &u64)| now.saturating_sub(*then) as f64 / passed.as_nanos().max(1) as f64;
-        // Treat the vCPUs as independent within one interval, so their overlap is the product of their shares.
-        let all: f64 = ran_ns.iter().zip(&self.ran_ns).map(|both| share(both).min(1.0)).product();
+        let all = overlap(ran_ns.iter().zip(&self.ran_ns).map(share));
         self.together += passed.mul_f64(all);
         self.watched += passed;
         (self.ran_ns, self.at) = (ran_ns, now);
         Some(())
     }
+}
+
+/// The part of an interval in which all threads ran, given the part in which each did. The two that ran least are taken as independent.
+/// The others are left out: a thread that runs throughout shows a little less than 1, and 32 such factors would leave a third.
+fn overlap(shares: impl Iterator<Item = f64>) -> f64 {
+    let (least, next) =
+        shares.fold((1.0, 1.0), |(least, next): (f64, f64), it| (least.min(it), next.min(least.max(it))));
+    least * next
 }
 
 /// Run time of each thread; `None` once one of them has ended.
@@ -158,5 +165,13 @@ mod tests {
         while lock(&together.0).is_some() {
             std::thread::sleep(INTERVAL);
         }
+    }
+
+    #[test]
+    fn many_vcpus_that_all_run_are_together() {
+        // Run times advance by scheduler ticks of 4 ms, and an interval is a little longer.
+        assert!(overlap([0.965; 32].into_iter()) > 0.93);
+        assert!(overlap([0.965; 31].into_iter().chain([0.0])) < 1e-9);
+        assert!((overlap([0.5, 1.9, 0.5].into_iter()) - 0.25).abs() < 1e-9);
     }
 }

@@ -112,6 +112,12 @@ impl Controller {
                 }
             }
             Event::Undelivered(number, order) => parts.orders.take_back(number, order),
+            Event::Letters(letters) => {
+                if let Some(node) = &mut parts.contact.node {
+                    letters.into_iter().for_each(|letter| node.send_letter(letter));
+                }
+                parts.drain_node(facts);
+            }
             Event::Configure(settings) => {
                 parts.options.settings = settings.cluster;
                 (parts.gate.health.settings, parts.gate.power.settings) = (settings.health, settings.power);
@@ -170,6 +176,7 @@ impl Controller {
             (peer.host, PeerView { address: peer.address, reason, summary: summary.cloned() })
         };
         ClusterView {
+            copy_mib_per_s: self.node().and_then(|node| node.summary().copy_mib_per_s),
             state: self.parts.contact.state(),
             address: self.parts.contact.member.as_ref().map(|member| member.address),
             admission: self.parts.gate.admission(&self.parts.contact),

@@ -12,6 +12,7 @@ use crate::cluster::plan::{Guest, MovePlan};
 use crate::cluster::settle::Mark;
 use crate::cluster::view::MoveView;
 use crate::cluster::wire::Message;
+use crate::job::{Heard, Letter};
 use crate::units::GuestId;
 use core::net::SocketAddr;
 
@@ -44,6 +45,8 @@ pub enum Event {
     Request(Client, Request),
     /// The client had gone when this [`Response::Order`] came.
     Undelivered(u32, Vec<u8>),
+    /// The tuner has reports of its jobs for other hosts.
+    Letters(Vec<Letter>),
     /// The configuration has been read again.
     Configure(Box<Settings>),
     /// The daemon is stopping: abort transfers, finish handovers, and begin nothing.
@@ -81,6 +84,8 @@ pub enum Effect {
     Migrating(GuestId, bool),
     /// What is being read about the guest is out of date: discard it, and read it again.
     ReadAgain(GuestId),
+    /// Give the tuner another host's report of a job.
+    Heard(Box<Heard>),
 }
 
 /// How much a line of the log matters.

@@ -112,6 +112,8 @@ pub struct Interval {
     pub has_huge_pages: bool,
     /// The cgroup version of the guests' CPU controller.
     pub cpu_groups: CpuGroups,
+    /// The rate that a move may use beside the jobs of this host, if they need its link.
+    pub copy_mib_per_s: Option<u16>,
     /// The guests that were measured.
     pub guests: Vec<GuestLoad>,
 }

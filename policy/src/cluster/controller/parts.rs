@@ -121,6 +121,7 @@ impl Parts {
                     self.contact.save_known_addresses(&mut self.out);
                     self.schedule(facts, |it, cx| it.on_plan(plan, cx));
                 }
+                node::Event::Job(heard) => self.out.push(Effect::Heard(Box::new(heard))),
                 node::Event::KeyChanged => self.contact.on_key_changed(&mut self.out),
             }
         }

@@ -128,10 +128,16 @@ impl Scheduler {
         let (settings, node) = (&cx.options.settings, cx.contact.node.as_mut()?);
         let (to, needs) = node.needs(cx.facts.now, it)?;
         let mark = Mark { id: node.next_move_id(), to, autostart: false };
+        // A move yields to the jobs on both hosts, unless it has a network of its own or the admin waits for it.
+        let yields = settings.migrate_uri.is_empty() && !cx.is_evacuating;
+        let ends = [node.summary(), node.summary_of(to)?].into_iter().filter(|_| yields);
+        let mut limits = settings.limits();
+        let beside_jobs = ends.filter_map(|it| it.copy_mib_per_s).map(|rate| u32::from(rate.max(1)));
+        limits.bandwidth_mib_per_s = beside_jobs.chain(limits.bandwidth_mib_per_s).min();
         let migration = Migration {
             uri: expand_uri(&settings.libvirt_uri, &it.to),
             migrate_uri: expand_uri(&settings.migrate_uri, &it.to),
-            limits: settings.limits(),
+            limits,
             cpu_groups: node.cpu_groups(to),
             ..Migration::default()
         };

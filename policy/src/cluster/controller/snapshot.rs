@@ -102,6 +102,7 @@ impl Totals {
             admission: gate.admission(cx.contact),
             cpu_model: cx.options.cpu_model,
             cpu_groups: interval.cpu_groups,
+            copy_mib_per_s: interval.copy_mib_per_s,
             guests,
             outgoing: moves.outgoing().map(str::to_owned),
             overcommit_percent: ((settings.memory_factor - 1.0) * 100.0).round() as u16,

@@ -8,6 +8,7 @@ use crate::cluster::plan::MovePlan;
 use crate::cluster::promise::{Answer, MoveId};
 use crate::cluster::summary::{PeerSummaries, Summary};
 use crate::cluster::wire::{Dropped, Frame, Keys, Message, Wire};
+use crate::job::{Heard, Letter, Report};
 use crate::units::MonoNs;
 use core::net::SocketAddr;
 use rand::rngs::StdRng;
@@ -37,6 +38,8 @@ pub enum Event {
     Plan(MovePlan),
     /// The next key is now in use.
     KeyChanged,
+    /// A peer has reported on a job.
+    Job(Heard),
 }
 
 /// The arguments of `Node::new`.
@@ -261,6 +264,21 @@ impl Gossip {
     pub(super) fn send_summary_to(&mut self, host: HostId, summary: &Summary) {
         let address = self.peers.find(host).map(|peer| peer.address);
         self.send_to_all(Vec::from_iter(address), Message::Summary(summary.truncated()));
+    }
+
+    pub(super) fn send_letter(&mut self, Letter { to, is_announced, report }: Letter) {
+        let at_random = if is_announced { FANOUT } else { 0 };
+        let (named, others): (Vec<&Peer>, Vec<&Peer>) =
+            self.peers.alive().partition(|peer| to.contains(&peer.host));
+        let others = others.into_iter().sample(&mut self.random, at_random);
+        let addresses = named.into_iter().chain(others).map(|peer| peer.address).collect();
+        self.send_to_all(addresses, Message::Job(report));
+    }
+
+    pub(super) fn on_report(&mut self, from: HostId, report: Report) {
+        let name = self.summaries.last(from).map_or_else(|| format!("host {from}"), |it| it.name.clone());
+        let counts_on_us = report.hosts.contains(&self.peers.own().host);
+        self.events.push_back(Event::Job(Heard { from, name, counts_on_us, report }));
     }
 
     fn send_to_all(&mut self, to: Vec<SocketAddr>, message: Message) {

@@ -21,6 +21,7 @@ use super::safety::Request;
 use super::settle::Instance;
 use super::summary::{Summary, hash};
 use super::wire::{Dropped, Keys, Message};
+use crate::job::Letter;
 use crate::topology::CpuGroups;
 use crate::units::{GuestId, MonoNs};
 use core::net::SocketAddr;
@@ -114,10 +115,16 @@ impl Node {
             Message::Peers(packet) => self.gossip.peers.on_packet(now, &packet),
             Message::Notices(postings) => self.on_notices(frame.from, postings),
             Message::Summary(summary) => self.gossip.summaries.add(now, frame.from, summary),
+            Message::Job(report) => self.gossip.on_report(frame.from, report),
             _ => return Err(Dropped::Unknown),
         }
         self.gossip.drain_membership();
         Ok(())
+    }
+
+    /// Sends the tuner's report of a job.
+    pub fn send_letter(&mut self, letter: Letter) {
+        self.gossip.send_letter(letter);
     }
 
     /// The id under which room is requested for the new guest of this name. It is the same on every call, and its boot number, 0, is no move's.

@@ -17,6 +17,7 @@ use super::promise::{Answer, Question};
 use super::safety::{Request, Response};
 use super::settle::Instance;
 use super::summary::Summary;
+use crate::job::Report;
 use crate::units::GuestId;
 use chacha20poly1305::aead::{Aead, KeyInit, Payload};
 use chacha20poly1305::{XChaCha20Poly1305, XNonce};
@@ -55,6 +56,8 @@ pub enum Message {
     Inspect(u64, Request),
     /// The response to `Inspect`.
     Inspected(Response),
+    /// Where the sender stands with a job. Older versions ignore it.
+    Job(Report),
 }
 
 /// The plain text of a frame.

@@ -33,6 +33,7 @@ config_section! {
     subsection identify: IdentifyConfig;
     subsection memory: MemoryConfig;
     subsection placement: PlacementConfig;
+    subsection network: NetworkConfig;
 }
 
 config_section! {
@@ -147,6 +148,18 @@ config_section! {
         /// I/O. This changes every vCPU of every busy guest in one decision, so `policy.arbiter.changes_per_decision`
         /// must allow that many. Off, because the gain has only been simulated (algorithms/large-hosts.md).
         service_cores: bool = false;
+    }
+}
+
+config_section! {
+    /// The links by which guests reach other hosts.
+    NetworkConfig at "policy.network" {
+        /// The most that any link of the host carries each way, in Mbit/s: a slower hop lies behind its port, or the port is
+        /// virtual. With 0 each port's own speed counts.
+        link_mbit_per_s: f64 = 0.0, range 0.0..=1e7;
+        /// Try limits by weight on the guests that fill a link while others wait for it. Off, because libvirt then removes every other
+        /// qdisc and tc filter from those guests' tap devices, which Trimtab cannot see (algorithms/network.md).
+        share: bool = false;
     }
 }
 

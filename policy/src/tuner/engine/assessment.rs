@@ -153,6 +153,7 @@ impl Assessment {
             guest.current_habit.habit.and_then(|habit| guest.uncontended_bps.get(&habit)).copied();
         features.usual_pace =
             guest.current_habit.habit.and_then(|habit| guest.usual_pace.get(&habit)).copied();
+        features.is_queued = guest.traffic.is_queued;
         Some(if guest.limited { features.throttling_as_wait() } else { features })
     }
 

@@ -38,6 +38,10 @@ impl Arm {
     pub(super) fn toss(now: MonoNs, salt: u64) -> Self {
         if chance(now, salt) < 0.5 { Self::On } else { Self::Off }
     }
+
+    fn other(self) -> Self {
+        if self == Self::On { Self::Off } else { Self::On }
+    }
 }
 
 /// A number in 0..1 that no load is correlated with: the clock's nanoseconds, mixed by splitmix64 (Steele, Lea, Flood 2014).
@@ -46,6 +50,44 @@ pub(super) fn chance(now: MonoNs, salt: u64) -> f64 {
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     ((z ^ (z >> 31)) >> 11) as f64 / (1u64 << 53) as f64
+}
+
+/// Blocks that several hosts measure together: their bounds and their order follow from the clock alone.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Clock {
+    start: MonoNs,
+    block_ms: u64,
+    /// The same on every host.
+    seed: u64,
+    /// The number of the present block.
+    block: u64,
+}
+
+impl Clock {
+    pub(super) fn new(start: MonoNs, block_ms: u64, seed: u64) -> Self {
+        Self { start, block_ms, seed, block: 0 }
+    }
+
+    fn arm(&self) -> Arm {
+        let first = Arm::toss(MonoNs(self.seed), self.block / 2);
+        if self.block.is_multiple_of(2) { first } else { first.other() }
+    }
+
+    fn end(&self) -> MonoNs {
+        self.start.after_ms((self.block + 1) * self.block_ms)
+    }
+
+    /// Ticks that end after this are measured. The time before is for the last host to switch, and for that to settle.
+    fn settled(&self) -> MonoNs {
+        self.end().before_ms(self.block_ms * 6 / 11)
+    }
+}
+
+/// The block that this host needs if the [`Clock`] sets its bounds, which its ticks miss by up to one at each end.
+pub(super) fn clock_block_ms(host: &Host) -> u32 {
+    let (config, tick_ms) = (&host.config.trial, host.tick_ms());
+    let measured_ms = (config.after_ms / FIRST_PAIRS as u64).max(MIN_TICKS * tick_ms) + tick_ms;
+    u32::try_from((measured_ms * 11 / 6).max((tick_ms + config.settle_ms) * 11 / 5)).unwrap_or(u32::MAX)
 }
 
 /// A mean over a block, and the variance of that mean if known.
@@ -127,6 +169,7 @@ pub(super) struct Blocks {
     measured: (u64, u64),
     /// The pair's other block, if this is the second.
     first: Option<Block>,
+    clock: Option<Clock>,
 }
 
 impl Blocks {
@@ -145,7 +188,28 @@ impl Blocks {
             from: host.now,
             measured: (0, 0),
             first: None,
+            clock: None,
         }
+    }
+
+    /// The same, but bounded and ordered by the `clock` if there is one.
+    pub(super) fn by(self, clock: Option<Clock>) -> Self {
+        Self { clock, ..self }
+    }
+
+    /// Whether other hosts measure in the same blocks.
+    pub(super) fn is_by_clock(&self) -> bool {
+        self.clock.is_some()
+    }
+
+    /// The arm with which the next pair begins.
+    pub(super) fn toss(&self, now: MonoNs, salt: u64) -> Arm {
+        self.clock.map_or_else(|| Arm::toss(now, salt), |clock| clock.arm())
+    }
+
+    /// The time after which ticks belong to the block.
+    fn from(&self) -> MonoNs {
+        self.clock.map_or(self.from, |clock| self.from.max(clock.settled()))
     }
 
     /// Takes the time that has just passed as the first block of a pair, going back no further than `earliest`.
@@ -191,30 +255,38 @@ impl Blocks {
 
     /// Counts a tick, unless the block is still settling.
     pub(super) fn count(&mut self, host: &Host) {
-        if self.turned.is_some() && host.sampled_at > self.from {
+        if self.turned.is_some() && host.sampled_at > self.from() {
             self.measured = (self.measured.0 + 1, self.measured.1 + host.tick_ms());
         }
     }
 
     /// Ends the block if it is long enough.
     pub(super) fn advance(&mut self, host: &Host, assessment: &Assessment) -> Progress {
+        if !self.is_complete(host, assessment) {
+            return Progress::Measuring;
+        }
+        let compared = self.cut_short(host, assessment);
+        if let Some(clock) = &mut self.clock {
+            clock.block += 1;
+        }
+        compared.map_or(Progress::Halfway(self.arm.other()), Progress::Paired)
+    }
+
+    fn is_complete(&self, host: &Host, assessment: &Assessment) -> bool {
+        if let Some(clock) = self.clock {
+            return host.sampled_at >= clock.end();
+        }
         let (ticks, ms) = self.measured;
-        if ticks < MIN_TICKS || ms + TICK_SLACK_MS < self.block_ms {
-            return Progress::Measuring;
-        }
         let waits = ms < self.block_ms + STATISTICS_MAX_MS;
-        if waits && !self.has_statistics(host, assessment, self.from, self.clean_since(host)) {
-            return Progress::Measuring;
-        }
-        match self.cut_short(host, assessment) {
-            Some(compared) => Progress::Paired(compared),
-            None => Progress::Halfway(if self.arm == Arm::On { Arm::Off } else { Arm::On }),
-        }
+        ticks >= MIN_TICKS
+            && ms + TICK_SLACK_MS >= self.block_ms
+            && (!waits || self.has_statistics(host, assessment, self.from, self.clean_since(host)))
     }
 
     /// Ends the block now, and returns the pair if it was the second.
     pub(super) fn cut_short(&mut self, host: &Host, assessment: &Assessment) -> Option<Compared> {
-        let block = self.block(host, assessment, self.from, self.clean_since(host));
+        let from = if self.is_by_clock() && self.is_turning() { host.now } else { self.from() };
+        let block = self.block(host, assessment, from, self.clean_since(host));
         let Some(first) = self.first.take() else {
             self.first = Some(block);
             return None;
@@ -228,7 +300,7 @@ impl Blocks {
         if self.arm == Arm::Off || self.measured.0 < MIN_TICKS {
             return None;
         }
-        let from = self.from.max(host.now.before_ms(MIN_TICKS * host.tick_ms() + TICK_SLACK_MS));
+        let from = self.from().max(host.now.before_ms(MIN_TICKS * host.tick_ms() + TICK_SLACK_MS));
         self.subjects.iter().find_map(|(&id, subject)| {
             let points = || assessment.history.points(id, from, host.now);
             let run = mean(points().map(|p| p.run)).filter(|run| *run < STARVING * subject.least)?;
@@ -242,7 +314,9 @@ impl Blocks {
 
     /// The earliest time at which statistics of I/O may begin.
     fn clean_since(&self, host: &Host) -> MonoNs {
-        self.turned.unwrap_or(host.now).after_ms(self.settle_ms.saturating_sub(host.tick_ms() + 500))
+        let slack_ms = host.tick_ms() + 500;
+        let own = self.turned.unwrap_or(host.now).after_ms(self.settle_ms.saturating_sub(slack_ms));
+        self.clock.map_or(own, |clock| own.max(clock.settled().before_ms(slack_ms)))
     }
 
     /// Whether the I/O of every guest that the change is for has been measured.
@@ -256,16 +330,18 @@ impl Blocks {
     }
 
     fn block(&self, host: &Host, assessment: &Assessment, from: MonoNs, since: MonoNs) -> Block {
+        // Another host may have switched since the clock's block has ended.
+        let until = self.clock.map_or(host.now, |clock| clock.end().min(host.now));
         let capacity = assessment.capacity_since(host, from) / host.capacity().max(1e-9);
         let worked = |(&id, subject): (&GuestId, &Subject)| {
             let guest = host.guests.get(&id).filter(|guest| guest.unresponsive_since.is_none())?;
-            let features = assessment.history.features(id, host.now, host.now.ms_since(from) + 1, from)?;
+            let features = assessment.history.features(id, until, until.ms_since(from) + 1, from)?;
             let is_idle = role(&features, subject.role, &host.config.identify) == GuestRole::Idle;
-            if is_idle && subject.measures[0].unit != Unit::Promptness {
+            if is_idle && !subject.is_queued && subject.measures[0].unit != Unit::Promptness {
                 return None;
             }
             let speed = |measure: &Measure| {
-                let points = assessment.history.points(id, from, host.now);
+                let points = assessment.history.points(id, from, until);
                 let ticks = points.filter_map(|p| Some(measure.unit.of(p, since)? * measure.scale));
                 block_mean(&ticks.collect::<Vec<_>>())
             };

@@ -83,6 +83,7 @@ impl Engine {
                 self.ledger.put_back(&mut self.host, step.guest, step.knob, &step.from);
             }
         }
+        self.jobs.reverted(decision.id, outcome, blame);
         decision.verdict = Verdict::Reverted;
         outcome.clone_into(&mut decision.outcome);
         self.trials.closing.push(Closing { decision, blame, worth });

@@ -132,6 +132,7 @@ impl Engine {
         self.paused = true;
         self.rules.clear();
         self.log.effects.push(Effect::Remember(self.habits.clone()));
+        self.leave_rounds("trimtabd is stopping");
         self.abort_trials("trimtabd is stopping");
         self.scatter("trimtabd exits");
         self.end_service_cores("trimtabd exits");

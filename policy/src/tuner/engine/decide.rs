@@ -4,17 +4,17 @@
 //! of the last search are kept.
 
 use super::Engine;
-use super::blocks::{Arm, Blocks};
+use super::blocks::{Arm, Blocks, Clock};
 use super::rejection::Rejection;
 use super::trials::Trial;
 use super::verdict::Aim;
 use super::work::subjects;
 use crate::mode::Mode;
-use crate::tuner::decision::{Effect, Verdict};
-use crate::tuner::family::{Family, Spec};
+use crate::tuner::decision::{DecisionId, Effect, Verdict};
+use crate::tuner::family::{Family, Spec, gang};
 use crate::tuner::host::Guest;
 use crate::tuner::identify::Bottleneck;
-use crate::tuner::propose::{MIN_SPEEDUP, Proposal, propose};
+use crate::tuner::propose::{MIN_SPEEDUP, Proposal, Rejected, propose};
 use crate::tuner::reason::cause;
 use crate::units::{GuestId, MonoNs};
 use std::collections::BTreeSet;
@@ -39,11 +39,23 @@ impl Engine {
         proposals
             .safe
             .retain(|it| !it.plan.undoes || !it.plan.steps.iter().any(|step| self.is_on_probation(step)));
+        for proposal in std::mem::take(&mut proposals.safe) {
+            match self.why_no_round(&proposal) {
+                Some(why) => proposals.rejected.push(Rejected { proposal, why }),
+                None => proposals.safe.push(proposal),
+            }
+        }
         let (taken, mut rejected) = self.chooser.pick(proposals, &self.host);
         let mut started = false;
         if let Some(proposal) = taken {
-            let advises = self.host.config.mode == Mode::Advise;
-            let answer = if advises { Err(self.advise(&proposal)) } else { self.start_trial(&proposal) };
+            let answer = match self.job_of_proposal(&proposal) {
+                _ if self.host.config.mode == Mode::Advise => Err(self.advise(&proposal)),
+                Some(job) => {
+                    self.call_round(job);
+                    Err("waits for the other hosts of its job")
+                }
+                None => self.start_trial(&proposal, None),
+            };
             started = answer.is_ok();
             rejected.extend(answer.err().map(|why| (proposal, Rejection::Waits(why))));
         }
@@ -95,16 +107,20 @@ impl Engine {
         why
     }
 
-    /// Starts a trial, or returns why it has to wait.
-    fn start_trial(&mut self, proposal: &Proposal) -> Result<(), &'static str> {
+    /// Starts a trial, or returns why it has to wait. With a `clock` it is this host's part of a job's trial.
+    pub(super) fn start_trial(
+        &mut self,
+        proposal: &Proposal,
+        clock: Option<Clock>,
+    ) -> Result<DecisionId, &'static str> {
         let host = &self.host;
         let unknown = "is not known to this version";
         let family = self.families.named(proposal.plan.family).ok_or(unknown)?.spec();
         let affects = family.tried().ok_or(unknown)?.affected_guests(host, &proposal.plan);
-        if affects.iter().any(|id| self.is_taken(*id)) {
+        if !affects.iter().all(|id| self.is_free_for(*id, clock)) {
             return Err("waits for the end of another trial");
         }
-        if host.now.ms_since(self.stable_since(&affects)) < host.config.trial.before_ms {
+        if clock.is_none() && host.now.ms_since(self.stable_since(&affects)) < host.config.trial.before_ms {
             return Err("waits until there is enough to compare with");
         }
         let aim = match (proposal.plan.undoes, self.chooser.restores_floors(proposal, host)) {
@@ -112,8 +128,7 @@ impl Engine {
             (false, true) => Aim::Floors,
             (false, false) => Aim::Gain,
         };
-        self.open(proposal, family, aim, affects);
-        Ok(())
+        Ok(self.open(proposal, family, aim, affects, clock))
     }
 
     /// The time of the latest disturbance of any of these guests.
@@ -126,14 +141,15 @@ impl Engine {
             .unwrap_or_default()
     }
 
-    /// Records the decision, and begins its trial with the change on.
+    /// Records the decision, and begins its trial: with the change on, or as the `clock` says.
     pub(super) fn open(
         &mut self,
         proposal: &Proposal,
         family: &'static Spec,
         aim: Aim,
         affects: BTreeSet<GuestId>,
-    ) {
+        clock: Option<Clock>,
+    ) -> DecisionId {
         let host = &self.host;
         let decision = self.log.decide(host, proposal);
         let judged = if family.tried().is_some() { &affects } else { &BTreeSet::new() };
@@ -143,14 +159,24 @@ impl Engine {
             &decision.recipe,
             subjects(host, family, &[&decision], judged),
             Arm::Off,
-        );
-        let earliest = self.stable_since(&affects).max(host.now.before_ms(host.config.trial.before_max_ms));
-        blocks.look_back(host, &self.assessment, earliest);
-        blocks.begin(Arm::On, host.now);
+        )
+        .by(clock);
+        let id = decision.id;
+        let arm = if clock.is_some() {
+            blocks.toss(host.now, id)
+        } else {
+            let earliest =
+                self.stable_since(&affects).max(host.now.before_ms(host.config.trial.before_max_ms));
+            blocks.look_back(host, &self.assessment, earliest);
+            Arm::On
+        };
         self.log.effects.push(Effect::Record(decision.clone()));
         self.chooser.decided(host.now);
-        self.ledger.start(&mut self.host, &decision.changes);
+        if blocks.begin(arm, host.now) {
+            self.ledger.start(&mut self.host, &decision.changes);
+        }
         self.trials.open.push(Trial::new(decision, family, aim, affects, blocks));
+        id
     }
 
     /// One sentence on why nothing is done about a guest's bottleneck; `None` if it has none or a trial for it is open.
@@ -180,6 +206,9 @@ impl Engine {
         {
             return format!("it is left alone ({first})");
         }
+        if let Some(why) = self.why_reserved(guest.id) {
+            return why;
+        }
         if blocked.len() < families.len()
             && let Some(why) = self.why_waiting().filter(|_| guest.is_held_back())
         {
@@ -195,11 +224,13 @@ impl Engine {
             return rejected.iter().map(|(name, why)| format!("{name} {why}")).collect::<Vec<_>>().join(", ");
         }
         match bottleneck {
+            Bottleneck::Cpu if guest.takes_turns => "its job takes turns with the others".to_owned(),
             Bottleneck::DiskLimit if guest.limited => "it is limited while others gain by that".to_owned(),
             Bottleneck::Cache if !guest.finding.features.counts_instructions => {
                 "without a PMU no trial could show a gain".to_owned()
             }
             Bottleneck::Quota | Bottleneck::DiskLimit => "that limit is not Trimtab's to lift".to_owned(),
+            Bottleneck::Network if !guest.is_held_back() => "that limit is not Trimtab's to lift".to_owned(),
             Bottleneck::PinnedIn => "it is its admin who has pinned it".to_owned(),
             _ if host.score.term(guest.id).is_some_and(|term| !term.is_below()) => {
                 "it gets the part that its weight stands for, and nothing that Trimtab can turn would help"
@@ -230,7 +261,11 @@ impl Engine {
             let then = prediction.score.term(guest.id).map_or(0.0, |term| term.speed);
             plan.family == spec.name
                 && !plan.undoes
-                && (plan.beneficiary == guest.id || then >= now + MIN_SPEEDUP)
+                && if plan.recipe == gang::JOB_TURNS {
+                    plan.steps.iter().any(|step| step.guest == guest.id)
+                } else {
+                    plan.beneficiary == guest.id || then >= now + MIN_SPEEDUP
+                }
         };
         let rejected = self.rejected.iter().filter(helps);
         let is_best = |why: &Rejection| matches!(why, Rejection::Waits(_));

@@ -47,7 +47,7 @@ impl Series<'_> {
     /// The part of its work that it may lose.
     fn allowance(&self, host: &Host) -> f64 {
         match self.measure.unit {
-            Unit::Together { .. } => TOLERATED,
+            Unit::Together { .. } | Unit::Progress => TOLERATED,
             _ if self.stands_in => TOLERATED / f64::from(self.guest.vcpus),
             Unit::Promptness => MORE_WAIT,
             _ if self.is_owed => TOLERATED,
@@ -61,6 +61,7 @@ impl Series<'_> {
             unit if unit.is_together() || self.stands_in => {
                 format!("{name} may be spinning, and its vCPUs run together less ({what})")
             }
+            Unit::Progress => format!("the job of {name} advances more slowly ({what})"),
             Unit::Promptness => format!("{name} waits longer for a CPU"),
             _ if self.is_owed => format!("{name} has paid enough for others, and pays again ({what})"),
             _ => format!("{name} fell to less than it is entitled to ({what})"),
@@ -90,7 +91,7 @@ pub(super) fn harm(host: &Host, compared: &[Compared], false_alarms: f64) -> Har
     }
     let confidence = |chance: f64| 1.0 - chance / all.len().max(1) as f64;
     let mut doubt = None;
-    // What each payer has left of its allowance, by whether the measure is the time together.
+    // What each payer has left of its allowance, by whether the measure is a job's.
     let mut margins: BTreeMap<bool, Vec<(f64, &Series<'_>, Evidence)>> = BTreeMap::new();
     for series in all.values() {
         let Some(e) = Evidence::of(&series.pairs, confidence(false_alarms)) else { continue };
@@ -102,7 +103,8 @@ pub(super) fn harm(host: &Host, compared: &[Compared], false_alarms: f64) -> Har
         if doubt.is_none() && likely.is_some_and(|likely| likely.high < -allowance) {
             doubt = Some(series.describe(&e));
         }
-        let is_together = series.measure.unit.is_together() || series.stands_in;
+        let unit = series.measure.unit;
+        let is_together = unit.is_together() || unit == Unit::Progress || series.stands_in;
         if series.guest.side == Side::Pays || (is_together && series.guest.side == Side::Beside) {
             margins.entry(is_together).or_default().push((e.gain + allowance, series, e));
         }

@@ -31,6 +31,6 @@ impl Engine {
         }
         let mut score = host.score.clone();
         score.terms.retain(|term| affects.contains(&term.guest));
-        self.open(&Proposal::without_gain(host, plan, score), family, Aim::Gain, affects);
+        self.open(&Proposal::without_gain(host, plan, score), family, Aim::Gain, affects, None);
     }
 }

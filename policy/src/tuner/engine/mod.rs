@@ -9,6 +9,7 @@
 //!   rules: what the admin wants        |                            |                     |
 //!   trials: a verdict?  <-- every step made?                        |                     |
 //!   probation: lift, or revert?                                     |                     |
+//!   jobs: with the other hosts?                                     |                     |
 //!   chooser: the next trial?                                        |                     |
 //!        +-----------------------------+----------------------------+---------------------+--> Vec<Effect>
 //! ```
@@ -26,6 +27,7 @@ mod gains;
 mod guests;
 mod habits;
 mod harm;
+mod jobs;
 mod ledger;
 mod lending;
 mod log;
@@ -59,9 +61,10 @@ use crate::tuner::rules::{Rules, Watch};
 use crate::tuner::sample::{Sample, Wanted};
 use crate::units::{GuestId, MonoNs, UnixMs};
 use assessment::{Assessment, mark_disturbed};
-use blocks::Blocks;
+use blocks::{Blocks, Clock};
 use chooser::Chooser;
 use guests::GuestEvent;
+use jobs::Jobs;
 use ledger::{Ledger, Refusal};
 use log::Log;
 use probation::Probation;
@@ -111,6 +114,7 @@ pub struct Engine {
     probations: Vec<Probation>,
     /// Knobs whose lift is over, and which go back in force as soon as their guests may be tuned.
     lifted: Vec<(GuestId, Knob)>,
+    jobs: Jobs,
     accounts: BTreeMap<GuestId, Account>,
     chooser: Chooser,
     /// The proposals rejected in the last search, with the reasons.
@@ -193,6 +197,7 @@ impl Engine {
         self.account(rates.dt_s.unwrap_or_default());
         self.step_trials(rates.dt_s.is_none());
         self.step_probations(rates.dt_s);
+        self.step_jobs();
         self.start_check_blocks();
         self.fit();
         self.refit_placement();
@@ -295,13 +300,19 @@ impl Engine {
         trials.chain(self.probations.iter().filter_map(Probation::checking))
     }
 
-    /// The guests that an open trial or check affects.
+    /// The guests that an open trial or check affects, here or on another host of their job.
     fn taken(&self) -> impl Iterator<Item = GuestId> {
-        self.measured().flat_map(|(_, guests)| guests).copied()
+        self.measured().flat_map(|(_, guests)| guests).copied().chain(self.jobs.reserved())
     }
 
     fn is_taken(&self, guest: GuestId) -> bool {
-        self.measured().any(|(_, guests)| guests.contains(&guest))
+        !self.is_free_for(guest, None)
+    }
+
+    /// Whether new blocks may affect the guest. Those by a `clock` are what it has been reserved for.
+    fn is_free_for(&self, guest: GuestId, clock: Option<Clock>) -> bool {
+        !self.measured().any(|(_, guests)| guests.contains(&guest))
+            && (clock.is_some() || !self.jobs.reserved().any(|id| id == guest))
     }
 
     /// Handles timeouts. Call it at the time given by `next_timeout`.
@@ -313,6 +324,11 @@ impl Engine {
     /// When `wake` is to be called next.
     pub fn next_timeout(&self) -> Option<MonoNs> {
         self.ledger.next_timeout(&self.host)
+    }
+
+    /// Whether [`Self::take_letters`] would return any.
+    pub fn has_letters(&self) -> bool {
+        self.jobs.has_letters()
     }
 
     fn set_time(&mut self, now: MonoNs, wall: UnixMs) {

@@ -215,8 +215,7 @@ impl Engine {
 
     /// Whether probation will find out if the knob of this step should go back.
     pub(super) fn is_on_probation(&self, step: &Step) -> bool {
-        let decisions = self.probations.iter().flat_map(|it| &it.decisions);
-        let mut steps = decisions.filter_map(|id| self.trials.kept.get(id)).flat_map(|it| &it.changes);
+        let mut steps = self.on_probation().flat_map(|it| &it.changes);
         self.host.config.trial.probation_pct > 0.0
             && steps.any(|it| (it.guest, it.knob) == (step.guest, step.knob))
     }
@@ -308,8 +307,10 @@ impl Engine {
             }
         }
         it.load.1 &= is_below;
-        if it.is_due(host, is_alarmed) && self.trials.closing.is_empty() && !self.ledger.is_turning(host) {
-            self.begin_check(it);
+        let is_due =
+            it.is_due(host, is_alarmed) && self.trials.closing.is_empty() && !self.ledger.is_turning(host);
+        if is_due && !it.decisions.iter().any(|id| self.jobs.ask_for_check(*id)) {
+            self.begin_check(it, None);
         }
         true
     }
@@ -327,6 +328,20 @@ impl Engine {
             if changes(&it.decisions[i - 1]).iter().all(|step| is_gone(step, &it.decisions[i..])) {
                 it.decisions.remove(i - 1);
             }
+        }
+    }
+
+    /// The decisions that are on probation.
+    pub(super) fn on_probation(&self) -> impl Iterator<Item = &Decision> {
+        self.probations.iter().flat_map(|it| &it.decisions).filter_map(|id| self.trials.kept.get(id))
+    }
+
+    /// Reverts a kept decision, with those that share its probation.
+    pub(super) fn dismiss_decision(&mut self, id: DecisionId, why: &str) {
+        if let Some(at) = self.probations.iter().position(|it| it.decisions.contains(&id)) {
+            let mut it = self.probations.remove(at);
+            self.dismiss(&mut it, why);
+            self.book(&it.tallies);
         }
     }
 

@@ -92,6 +92,8 @@ pub(super) struct GuestControl {
     pub(super) hands_off_until: MonoNs,
     pub(super) from_rules: RuleSettings,
     pub(super) is_owed: bool,
+    pub(super) is_node: bool,
+    pub(super) takes_turns: bool,
 }
 
 /// The conclusions of a guest's finding.
@@ -185,6 +187,8 @@ fn control(engine: &Engine) -> Control {
         hands_off_until: guest.hands_off_until,
         from_rules: guest.from_rules.clone(),
         is_owed: guest.is_owed,
+        is_node: guest.is_node,
+        takes_turns: guest.takes_turns,
     };
     Control {
         now: host.now,

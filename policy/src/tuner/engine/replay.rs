@@ -98,6 +98,7 @@ impl Replay {
         for (id, recorded) in control.guests {
             let Some(guest) = host.guests.get_mut(&id) else { continue };
             (guest.knobs, guest.is_owed) = (recorded.knobs, recorded.is_owed);
+            (guest.is_node, guest.takes_turns) = (recorded.is_node, recorded.takes_turns);
             (guest.stable_since, guest.hands_off_until) = (recorded.stable_since, recorded.hands_off_until);
             if !self.has_own_rules {
                 guest.from_rules = recorded.from_rules;

@@ -64,6 +64,7 @@ impl Engine {
             settings.weight = rule.weight.or(settings.weight);
             settings.memory_min_mib = rule.memory_min_mib.or(settings.memory_min_mib);
             settings.independent = rule.independent.or(settings.independent);
+            settings.job = rule.job.clone().or(settings.job.take());
             for family in families.0 {
                 let of = family.spec().name;
                 if rule.exclude.contains(&of) {

@@ -54,6 +54,7 @@ impl Engine {
             family.spec(),
             Aim::Energy,
             affects,
+            None,
         );
     }
 

@@ -79,6 +79,8 @@ pub(super) struct Trial {
     stand_ins: Vec<Step>,
     /// The summary of a change that has proved itself, and is kept once it is on again.
     proved: Option<String>,
+    /// That summary, while the other hosts of its job have yet to agree.
+    pub(super) vote: Option<String>,
     /// What it is worth, as far as measured, and the standard error of that.
     pub(super) worth: Option<(f64, f64)>,
     /// Whether it meets its family's own goal rather than raising the objective.
@@ -107,6 +109,7 @@ impl Trial {
             looks: 0,
             stand_ins: Vec::new(),
             proved: None,
+            vote: None,
             worth: None,
             accepted: false,
         }
@@ -224,7 +227,7 @@ impl Trial {
     fn judge(&mut self, host: &Host) -> Next {
         let config = &host.config.trial;
         let measured_ms = self.compared.len() as u64 * config.after_ms / FIRST_PAIRS as u64;
-        let look = look_due(measured_ms, self.looks, config);
+        let look = look_due(measured_ms, self.looks, config).filter(|_| self.vote.is_none());
         self.looks += u64::from(look.is_some());
         let case = self.case(host);
         let ruling = match look {
@@ -232,7 +235,7 @@ impl Trial {
             None => case.alarm().map_or(Ruling::Undecided, Ruling::Revert),
         };
         match ruling {
-            Ruling::Undecided => Next::Switch(Arm::toss(host.now, self.decision.id)),
+            Ruling::Undecided => Next::Switch(self.blocks.toss(host.now, self.decision.id)),
             Ruling::Revert(why) => Next::End(End::failed(format!("{why}: {}", case.summary()))),
             Ruling::Keep => {
                 let own_goal = case.family_verdict().and_then(Result::ok);
@@ -240,7 +243,12 @@ impl Trial {
                     Some(goal) => format!("{goal}; {}", case.summary()),
                     None => case.summary(),
                 };
-                (self.accepted, self.proved) = (own_goal.is_some(), Some(summary));
+                self.accepted = own_goal.is_some();
+                if self.blocks.is_by_clock() {
+                    self.vote = Some(summary);
+                    return Next::Switch(self.blocks.toss(host.now, self.decision.id));
+                }
+                self.proved = Some(summary);
                 Next::Switch(Arm::On)
             }
         }
@@ -280,6 +288,17 @@ impl Engine {
             if let Some(end) = end {
                 self.end_trials(|trial| trial.decision.id == id, &end);
             }
+        }
+        self.start_blocks();
+    }
+
+    /// Keeps a change that all hosts of its job have voted for, as soon as it is on. `agreed` ends its summary.
+    pub(super) fn carry(&mut self, id: DecisionId, agreed: &str) {
+        let is_open = |trial: &&mut Trial| trial.decision.id == id && trial.proved.is_none();
+        let Some(trial) = self.trials.open.iter_mut().find(is_open) else { return };
+        trial.proved = trial.vote.as_ref().map(|summary| format!("{summary}{agreed}"));
+        if let Err(why) = self.switch(id, Arm::On) {
+            self.end_trials(|trial| trial.decision.id == id, &End::interrupted(why));
         }
         self.start_blocks();
     }
@@ -346,4 +365,11 @@ pub(super) struct Trials {
     pub(super) closing: Vec<Closing>,
     /// Kept decisions of which a knob is still held.
     pub(super) kept: BTreeMap<DecisionId, Decision>,
+}
+
+impl Trials {
+    /// The decision with this number, if it is being tried or is kept.
+    pub(super) fn find(&self, id: DecisionId) -> Option<&Decision> {
+        self.open.iter().map(|trial| &trial.decision).find(|it| it.id == id).or_else(|| self.kept.get(&id))
+    }
 }

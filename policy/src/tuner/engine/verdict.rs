@@ -3,7 +3,7 @@
 use super::blocks::{Compared, GuestPair};
 use super::harm::{Harm, harm};
 use super::work::{Measure, Side, Unit};
-use crate::tuner::family::{Spec, Throughput};
+use crate::tuner::family::{Spec, Throughput, network};
 use crate::tuner::host::Host;
 use crate::tuner::trial::{
     Criteria, Evidence, FIRST_PAIRS, Judgement, Pair, Tick, adjust_for_transients, can_detect, gain, judge,
@@ -20,7 +20,7 @@ const CONFIDENCE_KEPT: f64 = 0.95;
 /// A single pair ends a trial if nobody gains and the guests together lose this much, by this many standard errors.
 const CLEAR_LOSS: f64 = 0.1;
 const CLEAR_ERRORS: f64 = 3.0;
-/// A trial of disk limits ends if the guests together lose this much in its latest pair, in bytes or by weight. The limits stand
+/// A trial of limits ends if the guests together lose this much in its latest pair, in bytes or by weight. The limits stand
 /// still during a trial, so a guest whose load has grown would go on paying while the earlier pairs hide that.
 const SUDDEN_LOSS: f64 = 0.25;
 /// The smallest saving of energy that is worth a change.
@@ -162,7 +162,7 @@ impl Case<'_> {
         (!pays_off).then(|| "the others may lose as much as it brings".to_owned())
     }
 
-    /// The family's own judgement of the guests whose work is on disks, which stands for their floors.
+    /// The family's own judgement of the guests that share its disk or link, which stands for their floors.
     pub(super) fn family_verdict(&self) -> Option<Result<String, String>> {
         self.family.tried()?.custom_verdict(&self.throughputs())
     }
@@ -173,7 +173,13 @@ impl Case<'_> {
             before: pair.off / measure.scale,
             after: pair.on / measure.scale,
         };
-        self.means().into_values().filter(|(guest, ..)| shares_disk(guest)).map(throughput).collect()
+        self.means().into_values().filter(|(guest, ..)| self.is_shared(guest)).map(throughput).collect()
+    }
+
+    /// Whether the family's own verdict covers the guest. All others are guarded against harm like under any change.
+    fn is_shared(&self, guest: &GuestPair) -> bool {
+        let unit = if self.family.name == network::SPEC.name { Unit::Network } else { Unit::Disk };
+        guest.side != Side::Beside && guest.work.is_some_and(|(measure, _)| measure.unit == unit)
     }
 
     fn harm(&self) -> Harm {
@@ -183,7 +189,7 @@ impl Case<'_> {
         }
         let mut others = self.compared.to_vec();
         for it in &mut others {
-            it.guests.retain(|_, guest| !shares_disk(guest));
+            it.guests.retain(|_, guest| !self.is_shared(guest));
         }
         harm(self.host, &others, false_alarms)
     }
@@ -323,11 +329,6 @@ impl Case<'_> {
             named.collect::<Vec<_>>().join(", ")
         )
     }
-}
-
-/// Whether a family's own verdict covers the guest. All others are guarded against harm like under any change.
-fn shares_disk(guest: &GuestPair) -> bool {
-    guest.side != Side::Beside && guest.work.is_some_and(|(measure, _)| measure.unit == Unit::Disk)
 }
 
 #[cfg(test)]

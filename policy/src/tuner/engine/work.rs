@@ -1,7 +1,7 @@
 //! Whose work a change is judged on, and how that work is measured.
 
 use crate::tuner::decision::Decision;
-use crate::tuner::family::{Spec, soft_scaling};
+use crate::tuner::family::{Spec, network, soft_scaling};
 use crate::tuner::host::{Guest, Host};
 use crate::tuner::identify::GuestRole;
 use crate::tuner::identify::features::Point;
@@ -24,6 +24,9 @@ pub(super) enum Unit {
     Requests,
     /// Bytes over the network.
     Network,
+    /// Bytes that a node sends, which grow as fast as its job advances. Packets would not do: the slower the job, the more of them
+    /// are mere acknowledgements.
+    Progress,
     /// Time in which all vCPUs run at once. Unless it `is_watched`, they are taken to be scheduled independently. `by_instructions`
     /// multiplies it by the instructions of a CPU second, which is all that shows a better core, cache or memory node.
     Together { is_watched: bool, by_instructions: bool },
@@ -43,6 +46,7 @@ impl Unit {
             Self::Disk => io(p.disk_bps),
             Self::Requests => io(p.ops_per_s),
             Self::Network => io(p.net_bps),
+            Self::Progress => io(p.sent_bps),
             Self::Together { is_watched, by_instructions } => {
                 let vcpus = p.roles.iter().filter(|load| !load.role.is_service());
                 let together = if is_watched { p.together? } else { vcpus.map(|load| load.run).product() };
@@ -67,7 +71,7 @@ impl Unit {
 
     /// Whether it comes from libvirt's statistics, which may be rare.
     pub(super) fn is_io(self) -> bool {
-        matches!(self, Self::Disk | Self::Requests | Self::Network)
+        matches!(self, Self::Disk | Self::Requests | Self::Network | Self::Progress)
     }
 }
 
@@ -85,6 +89,10 @@ impl Measure {
         let (was, is) = (off / self.scale, on / self.scale);
         match self.unit {
             Unit::Disk => format!("{name} {:.1} -> {:.1} MB/s", was / 1e6, is / 1e6),
+            Unit::Network if was.max(is) < 1e5 => {
+                format!("{name} {:.1} -> {:.1} kB/s of network", was / 1e3, is / 1e3)
+            }
+            Unit::Progress => format!("{name} sends {:.1} -> {:.1} kB/s", was / 1e3, is / 1e3),
             Unit::Network => format!("{name} {:.1} -> {:.1} MB/s of network", was / 1e6, is / 1e6),
             Unit::Requests => format!("{name} {was:.0} -> {is:.0} requests/s"),
             Unit::Together { by_instructions: true, .. } => {
@@ -127,6 +135,8 @@ pub(super) struct Subject {
     pub(super) measures: Vec<Measure>,
     /// Its CPU time at the start, or its floor if that was less.
     pub(super) least: f64,
+    /// Whether it works although it seems idle, because it waits for a full link.
+    pub(super) is_queued: bool,
 }
 
 /// The guests that a change is judged on.
@@ -179,7 +189,12 @@ pub(super) fn subjects(
         let term = host.score.term(guest.id)?;
         let is_watched = spinners.iter().any(|it| it.id == guest.id);
         let together = spins(guest).then(|| together(guest, is_watched, family.moves_threads));
-        let measures = measures(host, guest, together);
+        let mut measures = measures(host, guest, together);
+        if let Some(work) = by_traffic(guest, family, side(guest)) {
+            // Spinning ranks may well get further with less CPU time.
+            measures.retain(|it| it.unit != work.unit && (it.unit.is_io() || side(guest) != Side::Gains));
+            measures.insert(0, work);
+        }
         let least = term.run.min(term.floor);
         (!measures.is_empty()).then(|| (guest.id, Subject::new(guest, side(guest), measures, least)))
     };
@@ -198,6 +213,7 @@ impl Subject {
             spins: is_gang(guest),
             measures,
             least,
+            is_queued: guest.traffic.is_queued,
         }
     }
 
@@ -219,6 +235,17 @@ fn together(guest: &Guest, is_watched: bool, is_placed: bool) -> Measure {
         unit: Unit::Together { is_watched, by_instructions: pace.is_some() },
         scale: 1.0 / pace.unwrap_or(1.0),
     }
+}
+
+/// The guest's work if its traffic shows that: it is a node of a job, or gains or pays by limits on its link.
+fn by_traffic(guest: &Guest, family: &Spec, side: Side) -> Option<Measure> {
+    let features = &guest.finding.features;
+    let (unit, rate) = if family.name == network::SPEC.name && side != Side::Beside {
+        (Unit::Network, features.net_bps)
+    } else {
+        (Unit::Progress, features.sent_bps.filter(|_| guest.shows_progress()))
+    };
+    Some(Measure { unit, scale: guest.finding.speed? / rate.filter(|rate| *rate > 0.0)? })
 }
 
 /// What the guest is there for comes first: its dominant I/O, else the time in which its vCPUs run `together`, else their work.

@@ -6,6 +6,7 @@
 pub mod disk;
 pub mod gang;
 pub mod memory;
+pub mod network;
 pub mod placement;
 pub mod priority;
 pub(crate) mod reach;
@@ -29,8 +30,15 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 /// The registry of families.
-pub const FAMILIES: [&dyn Family; 6] =
-    [&placement::Placement, &priority::Priority, &gang::Gang, &disk::Disk, &memory::Memory, &vcpus::Vcpus];
+pub const FAMILIES: [&dyn Family; 7] = [
+    &placement::Placement,
+    &priority::Priority,
+    &gang::Gang,
+    &disk::Disk,
+    &memory::Memory,
+    &vcpus::Vcpus,
+    &network::Network,
+];
 
 /// The most guests that a plan's description names.
 const MAX_NAMED: usize = 6;
@@ -195,7 +203,7 @@ pub fn restore_steps(guest: &Guest, family: &dyn Family) -> Vec<Step> {
 }
 
 /// The guests' names, separated by commas: `a, b, c, d, e, f and 94 more`.
-fn names<'h>(mut guests: impl Iterator<Item = &'h Guest>) -> String {
+pub(crate) fn names<'h>(mut guests: impl Iterator<Item = &'h Guest>) -> String {
     let named: Vec<&str> = guests.by_ref().take(MAX_NAMED).map(|guest| guest.name.as_str()).collect();
     match guests.count() {
         0 => named.join(", "),

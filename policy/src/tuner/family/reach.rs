@@ -36,8 +36,12 @@ fn whole_caches(topology: &Topology, cpus: &CpuSet) -> CpuSet {
 
 /// The guests that the steps change, and the active ones that share a cache with them before or after.
 pub(super) fn neighbours(host: &Host, steps: &[Step]) -> BTreeSet<GuestId> {
+    around(host, steps.iter().map(|step| step.guest).collect(), steps)
+}
+
+/// These guests, and the active ones that share a cache with them before or after the steps.
+pub(crate) fn around(host: &Host, mut guests: BTreeSet<GuestId>, steps: &[Step]) -> BTreeSet<GuestId> {
     let all = host.cpus();
-    let mut guests: BTreeSet<GuestId> = steps.iter().map(|step| step.guest).collect();
     let now = guests.iter().filter_map(|id| host.guests.get(id)).map(|guest| cpus_of(guest, &all));
     let pins = steps.iter().flat_map(|step| [&step.from, &step.to]).filter_map(|value| value.cpus().cloned());
     let reach = whole_caches(&host.topology, &now.chain(pins).fold(CpuSet::new(), |sum, cpus| sum.or(&cpus)));

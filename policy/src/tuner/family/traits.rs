@@ -6,7 +6,7 @@
 //! | family | kind | fitted | monitor |
 //! |---|---|---|---|
 //! | placement, priority | tried | | |
-//! | gang, disk, vcpus | tried | yes | yes |
+//! | gang, disk, vcpus, network | tried | yes | yes |
 //! | memory | lent | yes | yes |
 
 use super::{Plan, Scheduling, reach};

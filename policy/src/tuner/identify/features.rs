@@ -70,6 +70,8 @@ pub struct Point {
     pub stats_from: Option<MonoNs>,
     /// Network bytes per second, if known.
     pub net_bps: Option<f64>,
+    /// The part of them that it sends.
+    pub sent_bps: Option<f64>,
     /// Time throttled by a quota, in CPUs.
     pub throttled: f64,
     /// The vCPU overlap, if known: the fraction of the time in which all vCPUs ran at once.
@@ -94,6 +96,7 @@ impl Point {
             misses_per_s: rates.perf.llc_misses,
             stats_from: rates.stats_from,
             net_bps: rates.net_bps.map(|(received, sent)| received + sent),
+            sent_bps: rates.net_bps.map(|(_, sent)| sent),
             throttled: rates.throttled.unwrap_or(0.0),
             together: rates.together,
             uncounted_disk: rates.uncounted_disk,
@@ -123,6 +126,8 @@ pub struct Features {
     pub in_flight: Option<f64>,
     /// Bytes per second over the network, where known.
     pub net_bps: Option<f64>,
+    /// The part of them that it sends.
+    pub sent_bps: Option<f64>,
     /// Time throttled by a quota, in CPUs.
     pub throttled: f64,
     /// The vCPU overlap, if known: the fraction of the time in which all vCPUs ran at once.
@@ -143,6 +148,8 @@ pub struct Features {
     pub usual_pace: Option<UsualPace>,
     /// The part of its CPU time in which another thread ran on the same core, beyond what it would cause alone.
     pub shared_cores: f64,
+    /// Whether its messages wait for a full link, however few they are.
+    pub is_queued: bool,
 }
 
 impl Features {
@@ -221,6 +228,11 @@ impl Features {
         let count = vcpus().count();
         count > 1 && vcpus().all(|r| r.run + r.wait + self.throttled / count as f64 >= ALWAYS_BUSY)
     }
+    /// The time for which its vhost threads wait for CPUs, if no other thread waits as long.
+    pub fn vhost_wait(&self) -> Option<f64> {
+        let longest = self.roles.iter().max_by(|a, b| a.wait.total_cmp(&b.wait))?;
+        (longest.role == ThreadRole::Vhost).then_some(longest.wait)
+    }
     /// Whether the measured vCPU overlap is far below the vCPUs' run time.
     pub fn vcpus_rarely_overlap(&self) -> bool {
         let vcpus = self.roles.iter().filter(|role| !role.role.is_service()).count().max(1) as f64;
@@ -254,6 +266,7 @@ impl Features {
             ops_per_s: known(|p| p.ops_per_s),
             in_flight: known(|p| p.in_flight),
             net_bps: known(|p| p.net_bps),
+            sent_bps: known(|p| p.sent_bps),
             throttled: points.iter().map(|p| p.throttled).sum::<f64>() / n as f64,
             together: known(|p| p.together),
             uncounted_disk: points.iter().any(|p| p.uncounted_disk),

@@ -16,11 +16,15 @@ pub struct Lost {
     pub memory: f64,
     /// Cores and caches that it shares with other threads.
     pub cache: f64,
+    /// Waiting in the queue of a full link, or for a limit on its card.
+    pub network: f64,
 }
 
 impl Lost {
     /// The largest part.
     pub fn largest(&self) -> f64 {
-        [self.cpu, self.quota, self.disk, self.memory, self.cache].into_iter().fold(0.0, f64::max)
+        [self.cpu, self.quota, self.disk, self.memory, self.cache, self.network]
+            .into_iter()
+            .fold(0.0, f64::max)
     }
 }

@@ -9,6 +9,7 @@ pub mod features;
 pub mod habits;
 pub mod lost;
 pub mod memory;
+pub mod network;
 pub mod profile;
 
 use crate::tuner::config::IdentifyConfig;
@@ -87,6 +88,8 @@ pub enum Bottleneck {
     Quota,
     /// It shares cores or a last-level cache with other threads, and gets less done in its CPU time.
     Cache,
+    /// Its packets wait: for a full link, for the admin's limit on its card, or for a vhost thread that gets no CPU.
+    Network,
 }
 
 impl fmt::Display for Bottleneck {
@@ -104,6 +107,7 @@ impl fmt::Display for Bottleneck {
             Self::Vcpus => "vcpus",
             Self::Quota => "quota",
             Self::Cache => "cache",
+            Self::Network => "network",
         })
     }
 }
@@ -128,6 +132,7 @@ pub fn role(features: &Features, was: GuestRole, config: &IdentifyConfig) -> Gue
     match (does_io, saturated) {
         (true, false) => GuestRole::Io,
         (true, true) => GuestRole::Mixed,
+        (false, false) if is_idle && features.is_queued => GuestRole::Io,
         // A saturated vCPU is never idle, however little CPU it gets.
         (false, false) if is_idle => GuestRole::Idle,
         (false, _) => GuestRole::Cpu,
@@ -168,7 +173,7 @@ pub struct Finding {
     pub role: GuestRole,
     /// Estimated speed relative to running alone, 0.01..=1; absent unless active.
     pub speed: Option<f64>,
-    /// The part of its speed that it loses although it has a CPU: to shared cores and caches, and to Trimtab's limit on its disk.
+    /// The part of its speed that it loses although it has a CPU: to shared cores and caches, to a full link, and to Trimtab's limit on its disk.
     pub other_loss: f64,
     /// Whether it loses enough to waiting for CPUs that something may be done about it.
     pub waits_for_cpus: bool,
@@ -222,6 +227,7 @@ impl Finding {
             Some(_) if !waits => Bottleneck::None,
             Some(_) if idle_elsewhere >= IDLE_ELSEWHERE_MIN => Bottleneck::PinnedIn,
             Some(_) if features.vcpus_rarely_overlap() => Bottleneck::CoScheduling,
+            Some(_) if role == GuestRole::Io && features.vhost_wait().is_some() => Bottleneck::Network,
             Some(_) if role == GuestRole::Io => Bottleneck::IoService,
             Some(_) => Bottleneck::Cpu,
         };
@@ -264,12 +270,13 @@ impl Finding {
             Bottleneck::Memory => &mut self.lost.memory,
             Bottleneck::Quota => &mut self.lost.quota,
             Bottleneck::Cache => &mut self.lost.cache,
+            Bottleneck::Network => &mut self.lost.network,
             _ => return,
         };
         *part = part.max(lost);
     }
 
-    /// Takes shared cores and caches into the speed, and the part of it that Trimtab's limit on its disk costs.
+    /// Takes shared cores and caches into the speed, and the part of it that a full link or Trimtab's limit on its disk costs.
     pub fn slow_by(&mut self, limit: f64) {
         let cpu_speed = self.cpu_speed();
         self.other_loss = (1.0 - (1.0 - self.lost.cache) * (1.0 - limit)).min(0.99);
@@ -320,6 +327,10 @@ impl Finding {
                 "loses {:.0} % of its speed to the cores and caches that it shares",
                 self.lost.cache * 100.0
             ),
+            Bottleneck::Network if self.lost.network > 0.0 => {
+                format!("loses {:.0} % of its speed to waiting for the network", self.lost.network * 100.0)
+            }
+            Bottleneck::Network => format!("{waits}; most of all the vhost threads, which carry its packets"),
             Bottleneck::Cpu | Bottleneck::Unknown => waits,
         }
     }

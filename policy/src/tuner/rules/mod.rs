@@ -52,6 +52,9 @@ pub struct Rule {
     /// Whether the vCPUs of each guest never spin while they wait for each other, so that their CPU time is work.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub independent: Option<bool>,
+    /// The MPI job that the guests are nodes of; 1 to 128 characters.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub job: Option<String>,
     /// The families that must not tune these guests.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub exclude: Vec<FamilyName>,
@@ -71,6 +74,7 @@ impl Default for Rule {
             disk_iops: None,
             memory_min_mib: None,
             independent: None,
+            job: None,
             exclude: Vec::new(),
         }
     }
@@ -108,6 +112,8 @@ pub struct RuleSettings {
     pub memory_min_mib: Option<u64>,
     /// Whether its vCPUs are independent of each other.
     pub independent: Option<bool>,
+    /// The job that it is a node of.
+    pub job: Option<String>,
     /// The knob values that rules set.
     pub knobs: BTreeMap<Knob, KnobValue>,
     /// Knob families that are not tuned, and why.

@@ -17,6 +17,7 @@ fn allocation(cluster: u8, nodes: usize) -> Allocation {
         slurm_s: None,
         is_urgent: false,
         may_lend: true,
+        is_gang: false,
     }
 }
 

@@ -114,7 +114,7 @@ fn spark(history: &VecDeque<Option<f64>>, width: usize) -> String {
 }
 
 /// The guest table's columns: heading, width, alignment, and the minimum screen width at which the column is shown.
-const COLUMNS: [(&str, Constraint, Alignment, u16); 10] = [
+const COLUMNS: [(&str, Constraint, Alignment, u16); 12] = [
     ("NAME", Fill(1), Alignment::Left, 0),
     ("STATE", Length(8), Alignment::Left, 90),
     ("CPU", Length(6), Alignment::Right, 0),
@@ -124,6 +124,8 @@ const COLUMNS: [(&str, Constraint, Alignment, u16); 10] = [
     ("SPEED SO FAR", Length(SPARK as u16), Alignment::Left, 115),
     ("READ MB/s", Length(9), Alignment::Right, 100),
     ("WRITE MB/s", Length(10), Alignment::Right, 60),
+    ("RECV MB/s", Length(9), Alignment::Right, 135),
+    ("SEND MB/s", Length(9), Alignment::Right, 125),
     ("BOTTLENECK", Length(12), Alignment::Left, 50),
 ];
 
@@ -142,6 +144,8 @@ fn guest_cells(app: &App, g: &GuestRecord) -> [Cell<'static>; COLUMNS.len()] {
         app.speeds.get(&g.uuid).map(|history| spark(history, SPARK)).unwrap_or_default().into(),
         right(mb_per_s(g.read_bytes_per_s)),
         right(mb_per_s(g.write_bytes_per_s)),
+        right(mb_per_s(g.received_bytes_per_s)),
+        right(mb_per_s(g.sent_bytes_per_s)),
         left(&bottleneck).style(warn_if(g.bottleneck() != Some(Bottleneck::None))),
     ]
 }

@@ -1,10 +1,10 @@
 //! One check of a kept change: lifts it for a block, measures a block with it, and puts it back in force whatever happens meanwhile.
 
 use super::Probation;
-use crate::tuner::decision::{Decision, Effect, Step};
+use crate::tuner::decision::{Decision, DecisionId, Effect, Step};
 use crate::tuner::engine::Engine;
 use crate::tuner::engine::assessment::mark_disturbed;
-use crate::tuner::engine::blocks::{Arm, Blocks, Progress};
+use crate::tuner::engine::blocks::{Arm, Blocks, Clock, Progress};
 use crate::tuner::engine::trials::{UNRESPONSIVE_MAX_MS, stand_in};
 use crate::tuner::engine::work::subjects;
 use crate::tuner::family::Plan;
@@ -27,8 +27,18 @@ pub(super) struct Check {
 }
 
 impl Engine {
+    /// Begins the check of a decision that all hosts of its job have agreed on.
+    pub(in crate::tuner::engine) fn check_by_clock(&mut self, id: DecisionId, clock: Clock) {
+        let is_it = |it: &Probation| it.decisions.contains(&id) && it.check.is_none();
+        if let Some(at) = self.probations.iter().position(is_it).filter(|_| !self.paused) {
+            let mut it = self.probations.remove(at);
+            self.begin_check(&mut it, Some(clock));
+            self.probations.push(it);
+        }
+    }
+
     /// Begins a check, unless a trial or another check affects one of its guests.
-    pub(super) fn begin_check(&mut self, it: &mut Probation) {
+    pub(super) fn begin_check(&mut self, it: &mut Probation, clock: Option<Clock>) {
         let host = &self.host;
         let decisions: Vec<&Decision> =
             it.decisions.iter().filter_map(|id| self.trials.kept.get(id)).collect();
@@ -58,12 +68,14 @@ impl Engine {
         let affects = tried.affected_guests(host, &plan);
         let is_settled =
             |id: &GuestId| host.guests.get(id).is_none_or(|guest| guest.stable_since < host.sampled_at);
-        if plan.steps.is_empty() || !affects.iter().all(|id| is_settled(id) && !self.is_taken(*id)) {
+        if plan.steps.is_empty()
+            || !affects.iter().all(|id| (clock.is_some() || is_settled(id)) && self.is_free_for(*id, clock))
+        {
             return;
         }
         let subjects = subjects(host, it.family, &decisions, &affects);
-        let blocks = Blocks::new(host, it.family, &newest.recipe, subjects, Arm::On);
-        let (arm, steps) = (Arm::toss(host.now, newest.id), plan.steps);
+        let blocks = Blocks::new(host, it.family, &newest.recipe, subjects, Arm::On).by(clock);
+        let (arm, steps) = (blocks.toss(host.now, newest.id), plan.steps);
         it.check = Some(Check { blocks, affects, steps, stand_ins: Vec::new() });
         (it.load, it.checked) = ((host.profile.clone(), self.is_payer_below(&decisions)), host.now);
         self.switch_check(it, arm);
@@ -170,8 +182,17 @@ impl Engine {
 
     /// Ends all checks in progress.
     pub(in crate::tuner::engine) fn end_checks(&mut self) {
+        self.end_checks_if(|_| true);
+    }
+
+    /// Ends the checks that affect any of these guests.
+    pub(in crate::tuner::engine) fn end_checks_of(&mut self, guests: &BTreeSet<GuestId>) {
+        self.end_checks_if(|check| !check.affects.is_disjoint(guests));
+    }
+
+    fn end_checks_if(&mut self, ends: impl Fn(&Check) -> bool) {
         let mut all = std::mem::take(&mut self.probations);
-        all.iter_mut().for_each(|it| self.end_check(it));
+        all.iter_mut().filter(|it| it.check.as_ref().is_some_and(&ends)).for_each(|it| self.end_check(it));
         self.probations = all;
     }
 

@@ -1,5 +1,9 @@
 //! Suggests changes to a guest's definition, which need a restart. Trimtab never applies them itself.
 
+mod network;
+
+pub use network::may_be_job;
+
 use crate::topology::CpuSet;
 use crate::tuner::family::placement::seats;
 use crate::tuner::family::vcpus::{could_use_more_vcpus, idle_cpus};
@@ -29,6 +33,7 @@ pub fn of(host: &Host, guest: &Guest) -> Vec<Advice> {
         .chain(layout)
         .chain([emulation(definition), vectors(definition), huge_pages(definition), quota(guest, definition)])
         .chain([emulated_disks(definition), emulated_cards(definition)])
+        .chain(network::of(host, guest, definition))
         .flatten()
         .collect()
 }

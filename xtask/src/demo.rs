@@ -20,8 +20,9 @@ pub(crate) struct Args {
     yes: bool,
     /// neighbour: an I/O guest against two CPU hogs (up to 10 minutes); gang: an MPI guest against a CPU hog (2 minutes);
     /// disk: three writers on a slow disk (2 minutes); balance: an overloaded host migrates a guest (3 minutes);
+    /// job: an MPI job on two hosts against CPU hogs (4 minutes);
     /// survive: an MPI job outlives an evacuation and a preemption (2 minutes)
-    #[arg(long, value_name = "NAME", default_value = "neighbour", value_parser = ["neighbour", "gang", "disk", "balance", "survive"])]
+    #[arg(long, value_name = "NAME", default_value = "neighbour", value_parser = ["neighbour", "gang", "job", "disk", "balance", "survive"])]
     scenario: String,
     /// Write the arms, gains and decisions to this file as JSON
     #[arg(long, value_name = "FILE")]
@@ -47,7 +48,7 @@ pub(crate) fn run(args: &Args) -> Result<ExitCode> {
     ]))?;
     let (purposes, more): (&[Purpose], &[&str]) = match args.scenario.as_str() {
         "balance" => (&[Purpose::Host], &["trimtab-link"]),
-        "survive" => (&[Purpose::Host, Purpose::Mpi], &["trimtab-link", "trimtab-vc", "trimtab-vcd"]),
+        "job" | "survive" => (&[Purpose::Host, Purpose::Mpi], &["trimtab-link", "trimtab-vc", "trimtab-vcd"]),
         _ => (&[Purpose::Host], &[]),
     };
     setup::ensure(purposes, Consent { yes: args.yes, no_install: args.no_install, dry_run: false })?;

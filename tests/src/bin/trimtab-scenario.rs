@@ -7,7 +7,7 @@ use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use trimtab_tests::scenario::{
-    balance, bench, cluster, demo, disks, exit_status, finish, hosts, machines, moved, shares, turns,
+    balance, bench, cluster, demo, disks, exit_status, finish, hosts, job, machines, moved, shares, turns,
     vcluster,
 };
 use trimtab_tests::site::containers;
@@ -77,6 +77,15 @@ enum Command {
         #[arg(long, value_enum, value_name = "PART")]
         part: Vec<vcluster::Part>,
     },
+    /// Benchmark an MPI job on two hosts beside burners, and small messages on a full link
+    Jobs {
+        /// Write the results to FILE as [{"name","value","bound","unit","pass"}]
+        #[arg(long, value_name = "FILE")]
+        json: Option<PathBuf>,
+        /// Run only these parts
+        #[arg(long, value_enum, value_name = "PART")]
+        part: Vec<job::bench::Part>,
+    },
     /// Load one of two hosts until a guest moves, and measure the gain
     Balance {
         /// Write the results to FILE as [{"name","value","bound","unit","pass"}]
@@ -144,6 +153,8 @@ enum Scenario {
     Neighbour,
     /// An MPI guest beside a burner; 2 minutes
     Gang,
+    /// An MPI job on two hosts, each node beside a burner; 4 minutes
+    Job,
     /// Three writers that saturate one disk; 2 minutes
     Disk,
     /// A host that is short of CPU moves a guest to another host; 3 minutes
@@ -185,6 +196,7 @@ fn main() -> ExitCode {
             let run = match scenario {
                 Scenario::Neighbour => demo::run,
                 Scenario::Gang => turns::run,
+                Scenario::Job => job::demo::run,
                 Scenario::Disk => shares::run,
                 Scenario::Balance => balance::run,
                 Scenario::Survive => vcluster::survive::demo::run,
@@ -201,6 +213,7 @@ fn main() -> ExitCode {
         }
         Command::Cluster { json } => cluster::run(json.as_deref()),
         Command::Vcluster { json, part } => vcluster::run(json.as_deref(), part),
+        Command::Jobs { json, part } => job::bench::run(json.as_deref(), part),
         Command::Balance { json } => balance::bench(json.as_deref()),
         Command::Health { json } => machines::health::bench(json.as_deref()),
         Command::HealthCost { json } => machines::health::cost(json.as_deref()),

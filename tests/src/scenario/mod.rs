@@ -15,6 +15,7 @@ pub mod demo;
 pub mod disks;
 pub mod finish;
 pub mod hosts;
+pub mod job;
 pub mod machines;
 pub mod moved;
 pub mod moves;

@@ -51,6 +51,11 @@ impl Builder {
         Self { is_calm: true, ..self }
     }
 
+    /// Undoes [`Builder::calm`], for hosts that have to tune their guests.
+    pub fn lively(self) -> Self {
+        Self { is_calm: false, ..self }
+    }
+
     /// Adds users to every host, as lines of sysusers.d(5).
     pub fn users(self, lines: &str) -> Self {
         Self { users: format!("{}{lines}\n", self.users), ..self }

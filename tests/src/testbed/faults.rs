@@ -149,4 +149,36 @@ impl Host {
         run(Command::new("cc").args(["-shared", "-fPIC", "-O1", "-o"]).arg(&library).arg(source))?;
         Ok(library.display().to_string())
     }
+
+    /// A wall clock for programs on this host that can be set while they run. It begins at the right time.
+    pub fn clock(&self) -> Result<Clock> {
+        let clock = Clock { library: self.clock_ahead()?, file: self.dir().join("clock.shift") };
+        clock.shift(0).map(|()| clock)
+    }
+}
+
+/// A shifted CLOCK_REALTIME. As when the clock is really set, CLOCK_MONOTONIC is unaffected.
+#[derive(Debug)]
+pub struct Clock {
+    library: String,
+    file: std::path::PathBuf,
+}
+
+impl Clock {
+    /// The environment that gives a program this clock.
+    pub fn env(&self) -> Vec<(String, String)> {
+        vec![
+            ("LD_PRELOAD".to_owned(), self.library.clone()),
+            ("CLOCK_SHIFT".to_owned(), self.file.display().to_string()),
+        ]
+    }
+
+    /// Sets it this far ahead of the right time.
+    pub fn shift(&self, seconds: i64) -> Result<()> {
+        // Programs have the file mapped, so it must not be cut.
+        let file = std::fs::File::options().create(true).truncate(false).write(true).open(&self.file);
+        let written =
+            file.and_then(|file| std::os::unix::fs::FileExt::write_all_at(&file, &seconds.to_ne_bytes(), 0));
+        written.map_err(Error::io("set the clock"))
+    }
 }

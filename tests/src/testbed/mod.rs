@@ -33,7 +33,7 @@ pub use accel::Accel;
 pub use crowd::{crowd, odd_name, oddly_named};
 pub use domain::{Disk, GuestSpec, Place};
 pub use error::{Error, Missing, Result};
-pub use faults::Daemon;
+pub use faults::{Clock, Daemon};
 pub use guest::{Guest, GuestRates, GuestStats};
 pub use host::{Host, HostSpec, Init};
 pub use keeper::reap;

@@ -9,6 +9,7 @@
 mod balance;
 mod cluster;
 mod daemon;
+mod job;
 mod lab;
 mod libvirt;
 mod machines;

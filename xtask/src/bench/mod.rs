@@ -41,7 +41,7 @@ pub(crate) struct Args {
     /// or health-cost; lab: small, agents, lines, store, verdicts, equal, tune, agent or first;
     /// node: gang, disk, memory, not-full, lending, cpu-limit, beside, interval, named, job, rules, busy-neighbour,
     /// busy-gang, busy-disk or simulated; vcluster: spread, guests, crowd, thousand, slurm or survive;
-    /// ranks: counts, growth, accept or threads;
+    /// jobs: turns or link; ranks: counts, growth, accept or threads;
     /// hpcc: avx512, avx2 or baseline, the newest instructions that both programs may use
     #[arg(long, value_name = "NAME")]
     part: Option<String>,
@@ -81,6 +81,8 @@ enum Group {
     Loop,
     /// The other knobs on a real libvirt host: MPI guests beside neighbours, a slow disk, lent memory; and how bottlenecks are named
     Node,
+    /// An MPI job on two real hosts beside neighbours, and small messages on a full link
+    Jobs,
     /// The page in Cockpit: how soon it can be used, and what it costs
     Page,
     /// The policy on simulated hosts for six hours
@@ -145,6 +147,10 @@ impl Args {
         match group {
             Group::Loop => scenario(group, &[], consent),
             Group::Node => node::run(self.part.as_deref(), consent),
+            Group::Jobs => {
+                setup::ensure(&[Purpose::Mpi], consent)?;
+                cluster::live("jobs", self.part.as_deref(), consent)
+            }
             Group::Page => {
                 setup::ensure(&[Purpose::Page], consent)?;
                 scenario(group, &["--part", "page"], consent)
@@ -307,6 +313,7 @@ mod tests {
             [
                 Group::Loop,
                 Group::Node,
+                Group::Jobs,
                 Group::Page,
                 Group::Hosts,
                 Group::Cluster,

@@ -287,6 +287,8 @@ fn is_confined(machine: &Machine<'_>) {
     const PERFMON: u64 = 1 << 38;
     assert_eq!(u64::from_str_radix(&field("CapEff:"), 16).unwrap() & !PERFMON, 0);
     assert_eq!(field("NoNewPrivs:"), "1");
+    // It has no network, but reads the counters of the host's.
+    machine.ok(&["test", "-r", &format!("/proc/{pid}/root/sys/class/net/br0/statistics/tx_bytes")]);
 
     // The bus policy lets the service's user query and pin a guest, but not stop it.
     let path = machine.guest.object_path();

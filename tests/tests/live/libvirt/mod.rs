@@ -145,7 +145,9 @@ fn live_knobs_are_turned_undone_and_given_up_to_the_admin() {
         let before = libvirt.knobs(id(a)).await.unwrap();
         check_stats(&libvirt, a).await;
         let all = before[&vcpu(0)].clone();
-        let names: Vec<&str> = before.keys().map(Knob::as_str).collect();
+        let (of_card, names): (Vec<&str>, Vec<&str>) =
+            before.keys().map(Knob::as_str).partition(|name| name.starts_with("net-"));
+        assert_eq!(of_card.len(), 2, "{of_card:?}");
         let known = [
             "cpu.quota",
             "cpu.shares",

@@ -59,8 +59,8 @@ fn loaded_every_change_is_on_record_and_can_be_reverted() {
     let (pulse, untouched) = (stage.pulse(), stage.knobs());
     let trimtab = stage.daemon(&quick("observe"));
     trimtab.until("three guests", |status| status.guests == 3);
-    // Five vCPU pins, plus seven knobs per guest: emulator, iothread, shares, quota, two disk limits, vCPU count.
-    let before = values(&trimtab.until_shown("every knob", |shown| values(shown).len() == 1 + 2 + 2 + 3 * 7));
+    // Five vCPU pins, plus nine knobs per guest: emulator, iothread, shares, quota, two limits each for disk and card, vCPU count.
+    let before = values(&trimtab.until_shown("every knob", |shown| values(shown).len() == 1 + 2 + 2 + 3 * 9));
 
     trimtab.ctl(&["mode", "enforce"]).unwrap();
     let first = kept(&trimtab, 0);

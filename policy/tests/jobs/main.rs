@@ -61,6 +61,37 @@ fn turns_are_kept_on_all_hosts_and_lifted_together() {
 }
 
 #[test]
+fn the_first_trial_has_turns_on_a_host_that_has_just_lost_cpus() {
+    let mut site = Site::new(2, 1);
+    site.job(0..2, 0.55);
+    site.hosts[0].spare_cpus = 1;
+    site.seconds(40);
+    site.hosts[0].spare_cpus = 0;
+    site.guest(0, None);
+    site.guest(1, None);
+    assert!(site.within(90, |site| site.kept(0) == 2), "{}", site.story());
+    let decisions = site.hosts.iter().flat_map(|host| host.decisions.values());
+    let are_halves = decisions.map(|it| (48_000..=52_000).contains(&it.changes[0].to.number().unwrap()));
+    assert_eq!(are_halves.collect::<Vec<_>>(), [true; 2], "{}", site.story());
+}
+
+#[test]
+fn a_trial_begins_anew_for_a_node_that_has_come_to_wait() {
+    let mut site = Site::new(2, 1);
+    site.job(0..2, 0.55);
+    site.guest(0, None);
+    assert!(site.within(60, |site| !site.hosts[0].decisions.is_empty()), "{}", site.story());
+    site.guest(1, None);
+    assert!(
+        site.within(90, |site| site.kept(0) == 2 && verdicts(site, Verdict::Kept) == 2),
+        "{}",
+        site.story()
+    );
+    let first = &site.hosts[0].decisions.values().next().unwrap().outcome;
+    assert!(first.contains("has come to wait for CPUs"), "{first}");
+}
+
+#[test]
 fn what_does_not_help_is_kept_nowhere_and_seldom_tried() {
     let mut site = crowded(1, 1.0);
     site.seconds(3_600);

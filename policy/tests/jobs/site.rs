@@ -61,6 +61,8 @@ pub(crate) struct Host {
     pub(crate) ahead_ms: i64,
     pub(crate) is_cut_off: bool,
     pub(crate) is_dead: bool,
+    /// CPUs that it has besides the one of its guests. They idle.
+    pub(crate) spare_cpus: u32,
 }
 
 impl Host {
@@ -113,6 +115,7 @@ impl Site {
             ahead_ms: 0,
             is_cut_off: false,
             is_dead: false,
+            spare_cpus: 0,
         };
         let (hosts, random) = ((0..hosts).map(host).collect(), StdRng::seed_from_u64(seed));
         Self {
@@ -260,13 +263,14 @@ impl Site {
             return;
         }
         let busy = CpuTimes { user_ns: second * 1_000_000_000, ..CpuTimes::default() };
+        let idle = CpuTimes { idle_ns: busy.user_ns, ..CpuTimes::default() };
         let sample = Sample {
             at: now,
             wall,
             host: HostSample {
-                topology: Arc::new(Topology::flat(1)),
+                topology: Arc::new(Topology::flat(1 + host.spare_cpus)),
                 cpu_groups: CpuGroups::V2,
-                cpus: [(0, busy)].into(),
+                cpus: (1..=host.spare_cpus).map(|cpu| (cpu, idle)).chain([(0, busy)]).collect(),
                 ..HostSample::default()
             },
             guests: host.guests.iter().map(|(id, guest)| (*id, sample(*id, guest, now))).collect(),

@@ -36,6 +36,8 @@ pub(super) struct Assessment {
     watts: VecDeque<(MonoNs, f64)>,
     /// When the workload profile last changed.
     pub(super) profile_since: MonoNs,
+    /// The number of usable CPUs, and since when it is so.
+    cpus: (usize, MonoNs),
 }
 
 impl Assessment {
@@ -205,7 +207,10 @@ impl Assessment {
             self.profile_since = host.now;
         }
         let capacity = self.capacity_since(host, host.now.before_ms(host.config.identify.window_ms));
-        host.usual_capacity = Some(self.capacity_since(host, host.now.before_ms(USUAL_MS)));
+        if self.cpus.0 != host.topology.cpus.len() {
+            self.cpus = (host.topology.cpus.len(), host.now);
+        }
+        host.usual_capacity = Some(self.capacity_since(host, host.now.before_ms(USUAL_MS).max(self.cpus.1)));
         host.score =
             score(host.present().filter_map(Guest::term).collect(), capacity, host.config.arbiter.floor_pct);
     }

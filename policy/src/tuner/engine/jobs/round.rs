@@ -30,6 +30,7 @@ const RETRY_MS: (u64, u64) = (5_000, 300_000);
 const CLOCK_SET_MS: u64 = 100;
 /// The longest block, and the longest time for which guests are kept free before a start.
 const BLOCK_MAX_MS: u32 = 900_000;
+const HAS_COME_TO_WAIT: &str = "a node that needed no change has come to wait for CPUs";
 
 /// How far a round has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -218,7 +219,7 @@ impl Engine {
 
     /// Calls the job's hosts to a round.
     pub(in crate::tuner::engine) fn call_round(&mut self, key: JobKey) {
-        self.leave(key, "a node that needed no change has come to wait for CPUs", false);
+        self.leave(key, HAS_COME_TO_WAIT, false);
         let Some(job) = self.jobs.all.get(&key) else { return };
         let needs = job.members.reports().map(|it| it.block_ms);
         let block_ms = needs.fold(clock_block_ms(&self.host), u32::max).min(BLOCK_MAX_MS);
@@ -245,6 +246,7 @@ impl Engine {
                 self.answer_call(key);
                 self.begin_round(key);
             }
+            Some(Stage::Tried) if self.has_missed_turns(key) => self.leave(key, HAS_COME_TO_WAIT, false),
             Some(Stage::Tried) => self.count_votes(key),
             Some(Stage::Kept) => self.step_check_of(key),
         }
@@ -357,14 +359,18 @@ impl Engine {
         }
     }
 
-    /// This host's change for the job: cores of its own if they can be had. An error if it needs one that rests after a failure.
+    /// This host's change for the job: cores of its own if they can be had. An error if it needs one that rests after a failure, or
+    /// turns that it may not take: turns on the other hosts alone would slow the job.
     fn offer(&self, key: JobKey) -> Result<Option<Proposal>, String> {
         let host = &self.host;
         if host.config.mode != Mode::Enforce || self.paused {
             return Ok(None);
         }
-        let mut safe = propose(host, self.families, &[]).safe;
-        safe.retain(|it| self.job_of_proposal(it) == Some(key));
+        let Proposals { mut safe, rejected } = propose(host, self.families, &[]);
+        let is_for_job = |it: &Proposal| self.job_of_proposal(it) == Some(key);
+        safe.retain(is_for_job);
+        let barred =
+            rejected.iter().find(|it| it.proposal.plan.recipe == gang::JOB_TURNS && is_for_job(&it.proposal));
         let rest =
             |it: &Proposal| self.chooser.knowledge.backoff_until(&it.profile, &it.plan.recipe, host.now);
         let rests_until = safe.iter().filter_map(rest).min();
@@ -381,8 +387,17 @@ impl Engine {
                 Some(why) => Err(format!("its change {why}")),
                 None => Ok(Some(offer)),
             },
-            (None, None) => Ok(None),
+            (None, None) => barred.map_or(Ok(None), |it| Err(format!("its change {}", it.why))),
         }
+    }
+
+    /// Whether this host has begun a trial without a change, and would now take turns.
+    fn has_missed_turns(&self, key: JobKey) -> bool {
+        let Some(Job { part: Some(Part { decision: None, nodes, .. }), .. }) = self.jobs.all.get(&key) else {
+            return false;
+        };
+        nodes.iter().filter_map(|id| self.host.guests.get(id)).any(|it| it.finding.waits_for_cpus)
+            && matches!(self.offer(key), Ok(Some(offer)) if offer.plan.recipe == gang::JOB_TURNS)
     }
 
     /// Ends this host's own trials and checks of these guests.

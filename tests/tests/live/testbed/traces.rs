@@ -30,7 +30,12 @@ impl Traces {
                 let lives_in = ["net", "pid", "mnt", "cgroup", "uts", "ipc"]
                     .iter()
                     .any(|kind| proc::namespace(pid, kind).is_some_and(|n| namespaces.contains(&n)));
-                line.contains(tag) || String::from_utf8_lossy(&environment).contains(tag) || lives_in
+                // The kernel gives the number of a namespace that has ended to the next one, which may be another testbed's.
+                let group = std::fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
+                let is_anothers = group.contains("trimtab-tb-") && !group.contains(tag);
+                line.contains(tag)
+                    || String::from_utf8_lossy(&environment).contains(tag)
+                    || lives_in && !is_anothers
             })
             .map(|pid| format!("{pid} {}", proc::command_line(pid).unwrap_or_default()))
             .collect();

@@ -220,6 +220,10 @@ pub trait Cluster {
     #[zbus(property)]
     fn copy_limit(&self) -> zbus::Result<u32>;
 
+    /// When this host's latest sign of failing hardware began, in ms since the Unix epoch; 0 if it has none.
+    #[zbus(property)]
+    fn latest_sign(&self) -> zbus::Result<i64>;
+
     /// `alone`, `ok`, or why the other hosts cannot be reached.
     #[zbus(property)]
     fn state(&self) -> zbus::Result<String>;

@@ -4,6 +4,7 @@
 #   build.sh OUT small                 slurmd, munged, Open MPI over TCP and shared memory, PMIx, dropbear, busybox: about 28 MB
 #   build.sh OUT debian PACKAGE...     a whole Debian with these packages, configured, and the same programs
 #   build.sh OUT kit                   what any root needs to boot as a node. An imported root is never seen here: its links may lead anywhere
+# DRIVERS: if set, the full kernel with the drivers of cards, rdma-core and UCX. A whole Debian gets all drivers, those of GPUs too.
 # ADD: programs to put into /usr/bin with their libraries, separated by colons. Packages come from the machine's apt sources; nothing is
 # installed. An image contains nothing specific to a cluster or node: rc reads that at boot.
 set -eu; shopt -s nullglob; umask 022
@@ -35,7 +36,8 @@ put() { # copies unpacked files and their libraries into the image
 some() { (cd "$P" && ls $1/*.so | grep -vE "$2"); }     # plugins, without those that need other hardware or services
 
 # Debian's small kernel, or Ubuntu's, whose modules are a package of their own.
-kernel=$(for p in linux-image-{cloud-amd64,virtual}; do apt-cache depends $p 2>/dev/null | awk '/Depends: linux-image/ { print $2; exit }'; done | head -n 1)
+flavour=cloud-amd64 verbs=; [ -z "${DRIVERS:-}" ] || flavour=amd64 verbs='ibverbs-utils ibverbs-providers libucx0'
+kernel=$(for p in linux-image-{$flavour,virtual}; do apt-cache depends $p 2>/dev/null | awk '/Depends: linux-image/ { print $2; exit }'; done | head -n 1)
 needs() { command -v "$1" >/dev/null || { say "$1 is missing, which $3 needs: apt-get install $2"; exit 1; }; }
 needs mksquashfs squashfs-tools 'every image'
 [[ $kernel != *-generic ]] || needs zstd zstd "Ubuntu's kernel"
@@ -43,13 +45,17 @@ needs mksquashfs squashfs-tools 'every image'
 modules=${kernel/image/modules}; apt-cache show "$modules" >/dev/null 2>&1 || modules=
 case $kind in
   small)
-    fetch slurmd slurm-client openmpi-bin dropbear-bin busybox-static bash kmod; usr_tree "$R"
+    fetch slurmd slurm-client openmpi-bin dropbear-bin busybox-static bash kmod $verbs; usr_tree "$R"
     put usr/bin/{bash,busybox,dbclient,dropbearconvert,munge,srun,sbcast,scontrol,squeue,sinfo} usr/sbin/{munged,dropbear,slurmd-wlm,slurmstepd-wlm}
     if [ -e "$P/usr/bin/orterun" ]; then run=orterun; put usr/bin/{orted,orterun}             # Open MPI 4
     else run=mpirun.openmpi; put usr/bin/{prte,prted,mpirun.openmpi}; ln -s prte "$R/usr/bin/prterun"; fi      # 5
     put "$lib"/{libmpi.so.40,libnss_files.so.2,libnss_dns.so.2,libgcc_s.so.1,libstdc++.so.6}
     put $(some "$lib/slurm-wlm" 'cray|openapi|rest_|knl|jobcomp|job_submit|burst|serializer|lua')
     put $(some "$lib/openmpi/lib/openmpi[0-9]*" 'ucx|ofi|psm|openib|romio|oshmem|spml|scoll|sshmem|memheap')
+    if [ -n "$verbs" ]; then
+      put usr/bin/ibv_{devices,devinfo} $(cd "$P" && ls "$lib"/libibverbs/*.so "$lib"/ucx/libuct_{ib,rdmacm,cma}*.so.0 "$lib"/openmpi/lib/openmpi[0-9]*/mca_{pml,osc}_ucx.so)
+      (cd "$P" && cp -r --parents etc/libibverbs.d "$R")
+    fi
     put $(cd "$P" && find "$lib/pmix2" -name '*.so')
     install -D "$P/$lib/ld-linux-x86-64.so.2" "$R/usr/lib64/ld-linux-x86-64.so.2"
     (cd "$P" && cp -r --parents usr/share/{openmpi,prte,pmix2} "$R" 2>/dev/null) || :
@@ -63,7 +69,7 @@ case $kind in
   debian)
     needs mmdebstrap mmdebstrap --packages
     cat /etc/apt/sources.list /etc/apt/sources.list.d/*.list 2>/dev/null > "$out/work/sources.list" || :
-    include="slurmd,openmpi-bin,dropbear-bin,busybox-static,munge,iproute2,libpmix-dev,$(IFS=,; echo "$*")"
+    include="slurmd,openmpi-bin,dropbear-bin,busybox-static,munge,iproute2,libpmix-dev,${verbs:+rdma-core,ucx-utils,${verbs// /,},}$(IFS=,; echo "$*")"
     exclude=(); for d in doc man locale info; do exclude+=("--dpkgopt=path-exclude=/usr/share/$d/*"); done
     . /etc/os-release
     mmdebstrap --quiet --variant=minbase --include="$include" "${exclude[@]}" --dpkgopt='path-exclude=/usr/include/*' \
@@ -118,8 +124,23 @@ done
   for d in ./*.deb; do dpkg-deb --fsys-tarfile "$d" | tar -x --keep-directory-symlink -C "$P"; done)
 version=$(ls "$P/usr/lib/modules"); install -m 644 "$P/boot/vmlinuz-$version" "$out/vmlinuz"
 mkdir -p "$I"/{bin,modules,proc,sys,dev,lower,upper,root}; cp "$P/usr/bin/busybox" "$I/bin"; install "$here/init" "$I/init"
-n=10; for m in virtio_ring virtio virtio_pci_modern_dev virtio_pci_legacy_dev virtio_pci virtio_blk failover net_failover virtio_net squashfs overlay qemu_fw_cfg button virtio_balloon fuse virtiofs; do
+n=10; for m in virtio_ring virtio virtio_pci_modern_dev virtio_pci_legacy_dev virtio_pci virtio_blk failover net_failover virtio_net squashfs overlay qemu_fw_cfg button virtio_balloon fuse virtiofs crc16 crc32c_generic mbcache jbd2 ext4; do
   f=$(find "$P/usr/lib/modules/$version" -name "$m.ko*"); [ -n "$f" ] || continue      # built in
   n=$((n+1)); case $f in *.xz) "$P/usr/bin/busybox" xzcat "$f";; *.zst) zstd -dcq "$f";; *) cat "$f";; esac > "$I/modules/$n-$m.ko"
 done
+kmod() { loader --argv0 "$1" "$P/usr/bin/kmod" "${@:2}"; }
+if [ -n "${DRIVERS:-}" ]; then
+  from=$P/usr/lib/modules/$version to=$R/usr/lib/modules/$version
+  take() { # copies modules and those that they need
+    local f d; for f in "$@"; do
+      [ ! -e "$to/${f#"$from"/}" ] || continue
+      install -D -m 644 "$f" "$to/${f#"$from"/}"
+      for d in $(kmod modinfo -F depends "$f" | tr , ' '); do take $(grep -E "/${d//[-_]/[-_]}\.ko" "$out/work/modules"); done
+    done; }
+  find "$from" -name '*.ko*' > "$out/work/modules"
+  if [ "$kind" = debian ]; then mkdir -p "$to"; cp -r "$from/kernel" "$to"
+  else take $(grep -E '/(igbvf|ixgbevf|iavf|mlx[45]_(core|en|ib)|bnxt_(en|re)|qed[er]|cxgb4vf|sfc|irdma|ib_(uverbs|umad|ipoib)|rdma_ucm)\.ko' "$out/work/modules"); fi
+  cp "$from"/modules.* "$to"; kmod depmod -b "$R" "$version"
+  put usr/bin/kmod; mkdir -p "$R/usr/lib/trimtab-vc"; ln -s ../../bin/kmod "$R/usr/lib/trimtab-vc/modprobe"
+fi
 (cd "$I" && find . | LC_ALL=C sort | "$P/usr/bin/busybox" cpio -o -H newc 2>/dev/null | gzip -9n) > "$out/initrd"

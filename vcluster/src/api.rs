@@ -42,6 +42,15 @@ pub trait VCluster {
     /// Begins bringing a parked cluster back.
     fn unpark(&self, name: &str) -> Result<(), Error>;
 
+    /// Begins taking a checkpoint.
+    fn checkpoint(&self, name: &str) -> Result<(), Error>;
+
+    /// Begins restarting a cluster from its last checkpoint.
+    fn restart(&self, name: &str) -> Result<(), Error>;
+
+    /// Notes how many lines of a job's standard output and standard error have been shown.
+    fn shown(&self, name: &str, out: u64, err: u64) -> Result<(), Error>;
+
     /// Makes the caller the one whose presence keeps a cluster's job alive.
     fn attach(&self, name: &str) -> Result<(), Error>;
 

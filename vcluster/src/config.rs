@@ -1,6 +1,7 @@
 //! The configuration of trimtab-vcd. Client programs ask the service instead of reading it.
 
 use crate::address::Range;
+use crate::device::Devices;
 use crate::error::{Error, Result};
 
 use serde::Deserialize;
@@ -57,6 +58,10 @@ pub struct Config {
     pub park: Park,
     /// Optional second network.
     pub mpi: Mpi,
+    /// The cards that nodes can have.
+    pub devices: Devices,
+    /// Directory on a local disk for the nodes' scratch disks; empty if they can have none.
+    pub scratch_dir: PathBuf,
     /// Settings for nodes started by Slurm.
     pub slurm: Slurm,
 }
@@ -108,8 +113,10 @@ pub struct Quota {
     pub memory_gib: u64,
     /// Number of nodes in urgent clusters.
     pub urgent_nodes: u32,
-    /// Total memory of the clusters that are parked or offer to be.
+    /// Total memory of the clusters that are parked or offer to be, and of checkpoints.
     pub parked_gib: u64,
+    /// Total size of scratch disks.
+    pub scratch_gib: u64,
     /// The lifetime of one cluster.
     pub days: NonZeroU16,
 }
@@ -173,6 +180,8 @@ impl Default for Config {
             quota: Quota::default(),
             park: Park::default(),
             mpi: Mpi::default(),
+            devices: Devices::default(),
+            scratch_dir: PathBuf::new(),
             slurm: Slurm::default(),
         }
     }
@@ -188,7 +197,15 @@ impl Default for Slurm {
 impl Default for Quota {
     fn default() -> Self {
         let days = const { NonZeroU16::new(30).unwrap() };
-        Self { nodes: 64, vcpus: 128, memory_gib: 256, urgent_nodes: 0, parked_gib: 256, days }
+        Self {
+            nodes: 64,
+            vcpus: 128,
+            memory_gib: 256,
+            urgent_nodes: 0,
+            parked_gib: 256,
+            scratch_gib: 1024,
+            days,
+        }
     }
 }
 
@@ -206,17 +223,20 @@ impl Config {
                 && parts.clone().count() > 0
                 && parts.all(|part| matches!(part, Component::Normal(_)))
         };
-        let park = Some(("park.dir", &config.park.dir)).filter(|(_, dir)| !dir.as_os_str().is_empty());
-        let mut dirs = config.shared.iter().map(|dir| ("shared", dir)).chain(park);
+        let own = [("park.dir", &config.park.dir), ("scratch_dir", &config.scratch_dir)];
+        let own = || own.into_iter().filter(|(_, dir)| !dir.as_os_str().is_empty());
+        let dirs = || config.shared.iter().map(|dir| ("shared", dir)).chain(own());
         let bad = |key, reason: &str| Err(Error::ConfigFile(format!("{}: {key}: {reason}", file.display())));
-        if let Some((key, dir)) = dirs.find(|(_, dir)| !is_plain(dir)) {
+        if let Some((key, dir)) = dirs().find(|(_, dir)| !is_plain(dir)) {
             return bad(key, &format!("{} is not a plain absolute path, such as /home", dir.display()));
         }
-        match park {
-            None if config.park.at_shutdown => bad("park.at_shutdown", "needs park.dir"),
-            Some((key, dir)) if config.is_shared(dir) => bad(key, "must not be visible to nodes (`shared`)"),
-            _ => Ok(config),
+        if config.park.at_shutdown && config.park.dir.as_os_str().is_empty() {
+            return bad("park.at_shutdown", "needs park.dir");
         }
+        if let Some((key, _)) = own().find(|(_, dir)| config.is_shared(dir)) {
+            return bad(key, "must not be visible to nodes (`shared`)");
+        }
+        Ok(config)
     }
 
     /// Whether nodes can see this directory.

@@ -63,6 +63,14 @@ pub enum Error {
     ClockSkew(u64, &'static str),
     #[error("{0} cannot be parked: {1}")]
     Unparkable(String, &'static str),
+    #[error("{0} can have no checkpoints: {1}")]
+    NoCheckpoint(String, &'static str),
+    #[error("{0}; it has been restarted {1} times without reaching another checkpoint")]
+    Fruitless(Box<Error>, u32),
+    #[error("no longer keeps the cluster's addresses, so others may have them")]
+    AddressesLost,
+    #[error("{0}")]
+    Unoffered(String),
     #[error("an urgent cluster has borrowed its addresses")]
     AddressesLent,
     #[error("saving its nodes takes up to {needed_mib} MiB, but {} has only {free_mib} MiB free", dir.display())]
@@ -124,6 +132,8 @@ impl From<Error> for BusError {
             | Error::TooLong(_)
             | Error::SlurmName(_)
             | Error::Unparkable(..)
+            | Error::NoCheckpoint(..)
+            | Error::Unoffered(_)
             | Error::NoRoom { is_final: true, .. } => Self::InvalidArgs,
             Error::NoImage(_) | Error::NoCluster(_) => Self::NotFound,
             Error::OverQuota { .. } | Error::NameTaken(..) | Error::NoRoom { .. } => Self::Conflict,

@@ -11,8 +11,10 @@
 pub mod address;
 pub mod api;
 pub mod archive;
+mod checkpoint;
 mod clock;
 pub mod config;
+pub mod device;
 pub mod error;
 pub mod host;
 pub mod image;

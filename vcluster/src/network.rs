@@ -17,6 +17,8 @@ pub struct Network {
     pub dns: Vec<Ipv4Addr>,
     /// The MPI network's bridge and range, and the first address of the primary range. A node has the same offset in both ranges.
     mpi: Option<(String, Range, Ipv4Addr)>,
+    /// The range of the nodes' network cards, and the first address of the primary range.
+    cards: Option<(Range, Ipv4Addr)>,
     /// What the admin lets all nodes reach. It has no node's address.
     listed: Vec<Ipv4Net>,
 }
@@ -50,13 +52,26 @@ impl Network {
                 Some((bridge.to_owned(), range, all.first))
             }
         };
+        let cards = Some(&config.devices.addresses).filter(|text| !text.is_empty());
+        let cards = cards.map(|text| Range::new(text, config.count)).transpose();
+        let cards = cards.map_err(|error| Error::key("devices.addresses", error))?;
+        let mut others = mpi.iter().map(|(_, range, _)| *range).chain([all]);
+        if cards.is_some_and(|own| {
+            others.any(|it| own.subnet_contains(it.first) || it.subnet_contains(own.first))
+        }) {
+            return Err(Error::key(
+                "devices.addresses",
+                "overlaps the subnet of `addresses` or `mpi.addresses`",
+            ));
+        }
+        let cards = cards.map(|range| (range, all.first));
         let servers = gateway.iter().chain(&config.dns).map(|address| Ok(Ipv4Net::from(*address)));
         let mut listed =
             config.reach.iter().map(|text| subnet(text)).chain(servers).collect::<Result<Vec<_>>>()?;
         for nodes in mpi.iter().map(|(_, range, _)| *range).chain([all]) {
             listed = listed.into_iter().flat_map(|net| without(net, nodes)).collect();
         }
-        let network = Self { gateway, dns: config.dns.clone(), mpi, listed };
+        let network = Self { gateway, dns: config.dns.clone(), mpi, cards, listed };
         network.check_slurmctld(&config.slurm.slurmctld, all)?;
         Ok(network)
     }
@@ -89,6 +104,13 @@ impl Network {
         let (bridge, range, first) = self.mpi.as_ref()?;
         let place = address.to_bits().wrapping_sub(first.to_bits());
         Some((bridge, Ipv4Addr::from_bits(range.first.to_bits().wrapping_add(place)), range.prefix))
+    }
+
+    /// Address and prefix length of the network card of the node with this primary address, and its place in the range.
+    pub(crate) fn card(&self, address: Ipv4Addr) -> Option<(Ipv4Addr, u8, u32)> {
+        let (range, first) = self.cards?;
+        let place = address.to_bits().wrapping_sub(first.to_bits());
+        Some((Ipv4Addr::from_bits(range.first.to_bits().wrapping_add(place)), range.prefix, place))
     }
 }
 

@@ -7,8 +7,12 @@
 //! While a cluster runs, the coordinator compares each [`Status`] with what it wants and sends what is missing, so any order may be lost.
 //! Orders are idempotent and never contain paths. An allocation that is no longer polled expires.
 
-pub use crate::clock::now_s;
+mod hosts_file;
 
+pub use crate::clock::now_s;
+pub use hosts_file::{HostsFile, hosts_text};
+
+use crate::device::Device;
 use crate::error::{Error, Result};
 use crate::image::Image;
 use crate::is_default;
@@ -17,6 +21,7 @@ use crate::record::{NodeState, Record, Shape};
 use crate::transfer::Ticket;
 use crate::usage::Usage;
 use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
 
 /// A request from the coordinating host. The strings are cluster ids.
@@ -43,8 +48,21 @@ pub enum Order {
     Receive(Allocation, Arrival),
     /// Give up the room of the node with this index, but not its address. Refused while its guest is there.
     Vacate(String, usize),
+    /// Refuse unless the cluster's checkpoints can be seen from there, and let its nodes end soon without a coordinator.
+    Protect(String, Epoch),
+    /// End the nodes of earlier epochs, but keep their addresses. Refused until they are gone.
+    Discard(String, Epoch),
     /// An order for the host's coordinator.
     Coordinator(CoordinatorOrder),
+}
+
+/// Tells the nodes that a restart brings from those that it ends.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Epoch {
+    /// Grows when a deputy takes the cluster over.
+    pub term: u32,
+    /// Grows with each attempt to restart it.
+    pub restart: u32,
 }
 
 /// An order from one coordinator to another.
@@ -59,6 +77,15 @@ pub enum CoordinatorOrder {
     TakeOver(Piece),
     /// Report what the user with this uid has or is about to get there. Older versions refuse this order.
     Usage(u32),
+    /// Mirror a cluster with checkpoints, and take it over if this order stops coming.
+    Deputize {
+        /// Cluster id.
+        cluster: String,
+        /// The host that sends this.
+        coordinator: String,
+        /// See [`Epoch::term`].
+        term: u32,
+    },
 }
 
 /// What users and other coordinators can ask of a cluster.
@@ -79,6 +106,12 @@ pub enum Call {
     Preempt(String, u64),
     /// Tear it down for this reason.
     End(String),
+    /// Take a checkpoint.
+    Checkpoint,
+    /// End its nodes, and restore them from the last checkpoint.
+    Restart,
+    /// So many lines of its job's standard output and standard error have been shown.
+    Shown([u64; 2]),
 }
 
 /// A piece of a cluster's state.
@@ -113,7 +146,7 @@ pub struct Directive {
     pub leave: Leave,
 }
 
-/// The steps of parking, in order. Unparking takes them in reverse.
+/// The steps of parking, in order. Unparking takes them in reverse, and a checkpoint goes from `Paused` to `Copied` and `Running`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Goal {
@@ -126,6 +159,8 @@ pub enum Goal {
     Saved,
     /// Their room is free for others.
     Parked,
+    /// Nodes are stopped, and their memory is also in the checkpoint with this id.
+    Copied(u32),
 }
 
 /// What the nodes' metadata tells trimtabd about migrating them.
@@ -152,6 +187,9 @@ pub struct Arrival {
     pub addresses: Vec<Ipv4Addr>,
     /// The host that has saved it; `None` if it comes by migration.
     pub saved_by: Option<String>,
+    /// The checkpoint that it comes from instead.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub checkpoint: Option<u32>,
 }
 
 /// Whether a host takes nodes.
@@ -182,55 +220,6 @@ pub struct Contact {
 const MAX_MESSAGE_BYTES: usize = 15 << 10;
 /// The most nodes whose addresses or states fit into one answer.
 const MAX_NODES: usize = 800;
-
-/// The nodes' /etc/hosts.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(untagged)]
-pub enum HostsFile {
-    /// The file itself. Older versions understand only this form.
-    Text(String),
-    /// For clusters whose file would not fit into an order.
-    Packed {
-        /// The nodes are named CLUSTER-1, CLUSTER-2 and so on.
-        cluster: String,
-        /// Each node's address minus the previous node's, modulo 2^32.
-        deltas: Vec<u32>,
-    },
-}
-
-impl HostsFile {
-    /// The packed form for a cluster with these addresses.
-    pub fn packed(cluster: &str, addresses: &[Ipv4Addr]) -> Self {
-        let bits = addresses.iter().map(|address| address.to_bits());
-        let deltas = bits.scan(0, |last, next| Some(next.wrapping_sub(std::mem::replace(last, next))));
-        Self::Packed { cluster: cluster.to_owned(), deltas: deltas.collect() }
-    }
-
-    /// The nodes' addresses.
-    pub fn addresses(&self) -> Vec<Ipv4Addr> {
-        let address = |line: &str| line.split(' ').next()?.parse::<Ipv4Addr>().ok();
-        self.text().lines().filter_map(address).filter(|address| !address.is_loopback()).collect()
-    }
-
-    /// The contents of the file.
-    pub fn text(&self) -> String {
-        match self {
-            Self::Text(text) => text.clone(),
-            Self::Packed { cluster, deltas } => {
-                hosts_text(deltas.iter().zip(1..).scan(0_u32, |bits, (delta, number)| {
-                    *bits = bits.wrapping_add(*delta);
-                    Some((Ipv4Addr::from_bits(*bits), format!("{cluster}-{number}")))
-                }))
-            }
-        }
-    }
-}
-
-/// Formats addresses and names as /etc/hosts.
-pub fn hosts_text(nodes: impl Iterator<Item = (Ipv4Addr, String)>) -> String {
-    let lines: String = nodes.map(|(address, name)| format!("{address} {name}\n")).collect();
-    format!("127.0.0.1 localhost\n{lines}")
-}
 
 /// Serializes plain data, which cannot fail.
 fn json<T: Serialize>(value: &T) -> Vec<u8> {
@@ -328,6 +317,18 @@ pub struct Allocation {
     /// Its one node runs all ranks of the job, so that trimtabd may treat it as a gang.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_gang: bool,
+    /// The epoch of its nodes, once the cluster has checkpoints.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub epoch: Option<Epoch>,
+    /// The kinds of cards that each node gets one of.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub devices: BTreeSet<Device>,
+    /// The size of each node's scratch disk; 0 for none.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub scratch_mib: u64,
+    /// The bridges whose MTU was above 1500 where the cluster was started. No node has a larger one.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub mtus: BTreeMap<String, u32>,
 }
 
 /// Leaves a margin below 30 s, the lifetime of job credentials that `slurm-conf --alone` sets (`cred_expire`).
@@ -448,6 +449,9 @@ pub struct Status {
     /// An urgent cluster has borrowed one of its addresses.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_lent: bool,
+    /// When the host's latest sign of failing hardware began, in ms since the Unix epoch.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub sign: Option<i64>,
 }
 
 #[cfg(test)]

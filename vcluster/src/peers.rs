@@ -13,7 +13,7 @@ use crate::error::{Error, Result};
 use crate::locked;
 use crate::machine::Machine;
 use crate::order::{Answer, HostState, Order};
-use crate::place::{Capacity, Room};
+use crate::place::{Capacity, Extras, Room};
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -58,6 +58,11 @@ impl Peers {
         self.trimtabd.copy_limit().await
     }
 
+    /// See [`Trimtabd::latest_sign`].
+    pub async fn latest_sign(&self) -> Option<i64> {
+        self.trimtabd.latest_sign().await
+    }
+
     /// The names of all peers, as of the last call of [`Peers::rooms`].
     pub fn names(&self) -> Vec<String> {
         locked(&self.directory).others.keys().cloned().collect()
@@ -96,12 +101,12 @@ impl Peers {
     pub async fn rooms(&self, config: &Config) -> Vec<Room> {
         let refine = |estimate: Room| async move {
             let answer = tokio::time::timeout(ROOM_TIMEOUT, self.send(&estimate.host, &Order::Room)).await;
-            let Ok(Ok(Answer::Room(Room { mut free, total, lendable, .. }))) = answer else {
+            let Ok(Ok(Answer::Room(Room { mut free, total, lendable, extras, .. }))) = answer else {
                 return estimate;
             };
             free.vcpus = free.vcpus.min(estimate.free.vcpus);
             free.memory_mib = free.memory_mib.min(estimate.free.memory_mib);
-            Room { free, total, lendable, ..estimate }
+            Room { free, total, lendable, extras, ..estimate }
         };
         let estimates: Vec<Room> = self
             .refresh()
@@ -194,5 +199,11 @@ fn estimate(peer: &Peer, config: &Config) -> Option<Room> {
     };
     let free_mib = load.memory_free_mib.saturating_sub(load.memory_mib / 10);
     let free = capacity(load.cpus - load.cpus_wanted, free_mib);
-    Some(Room { host, free, total: capacity(load.cpus, load.memory_mib * 9 / 10), lendable: 0 })
+    Some(Room {
+        host,
+        free,
+        total: capacity(load.cpus, load.memory_mib * 9 / 10),
+        lendable: 0,
+        extras: Extras::default(),
+    })
 }

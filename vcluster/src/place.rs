@@ -1,8 +1,9 @@
 //! Distributes a cluster's nodes over hosts, all or nothing.
 
+use crate::device::Device;
 use crate::error::{Error, Result};
 use crate::is_default;
-use crate::record::Shape;
+use crate::record::{Request, Shape};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -54,6 +55,41 @@ pub struct Room {
     /// The addresses of parked clusters that an urgent one may borrow.
     #[serde(default, skip_serializing_if = "is_default")]
     pub lendable: u32,
+    /// What only some clusters ask for.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub extras: Extras,
+}
+
+/// A host's free cards and scratch space. An older host has none.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Extras {
+    /// The number of cards of each kind.
+    pub cards: BTreeMap<Device, u32>,
+    /// Why a listed card that no node has is not among them, for one such card.
+    pub withheld: Option<String>,
+    /// Free space for scratch disks.
+    pub scratch_mib: u64,
+}
+
+impl Extras {
+    /// How many nodes of this request they are enough for.
+    pub(crate) fn fit(&self, request: &Request) -> u32 {
+        let by_scratch =
+            self.scratch_mib.checked_div(request.scratch_mib).and_then(|it| u32::try_from(it).ok());
+        let by_cards = request.devices.iter().map(|kind| self.cards.get(kind).copied().unwrap_or(0));
+        by_cards.chain(by_scratch).min().unwrap_or(u32::MAX)
+    }
+
+    /// What there is of the things that this request asks for.
+    pub(crate) fn describe(&self, request: &Request) -> String {
+        let cards =
+            request.devices.iter().map(|kind| format!("{} {kind} cards", self.cards.get(kind).unwrap_or(&0)));
+        let scratch = (request.scratch_mib > 0).then(|| format!("{} MiB of scratch space", self.scratch_mib));
+        let withheld = self.withheld.as_ref().filter(|_| !request.devices.is_empty());
+        let free = cards.chain(scratch).collect::<Vec<_>>().join(", ");
+        format!("{free} free{}", withheld.map(|why| format!(" ({why})")).unwrap_or_default())
+    }
 }
 
 /// Returns the number of nodes for each of `hosts`, using as many hosts as possible, or with `pack` as few.
@@ -145,6 +181,7 @@ mod tests {
             free: Capacity { vcpus, memory_mib, addresses: 9 },
             total: Capacity { vcpus: 8, memory_mib: 9000, addresses: 9 },
             lendable: 0,
+            extras: Extras::default(),
         };
         sizes.iter().enumerate().map(room).collect()
     }

@@ -1,8 +1,10 @@
 //! Requests for clusters and their status records. The JSON is the same on D-Bus, on disk and in `--json`.
 
+use crate::device::Device;
 use crate::image::Selector;
 use crate::is_default;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
@@ -54,17 +56,54 @@ pub struct Request {
     /// If there is no room, have clusters with `may_park` parked.
     #[serde(default, skip_serializing_if = "is_default")]
     pub urgent: bool,
+    /// Take a checkpoint when its job starts, and then whenever it has run for so long.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub checkpoint_every_s: Option<u64>,
+    /// The kinds of cards that each node gets one of.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub devices: BTreeSet<Device>,
+    /// The size of each node's scratch disk; 0 for none.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub scratch_mib: u64,
 }
 
 impl Request {
     /// An unnamed cluster that lasts as long as the caller's bus connection.
     pub fn new(nodes: u32, shape: Shape, image: Selector) -> Self {
         let (pack, slurm, may_park, urgent) = (false, false, false, false);
-        Self { name: None, nodes, shape, image, pack, dir: None, lifetime_s: None, slurm, may_park, urgent }
+        let (name, dir, lifetime_s, checkpoint_every_s, devices, scratch_mib) = Default::default();
+        Self {
+            name,
+            nodes,
+            shape,
+            image,
+            pack,
+            dir,
+            lifetime_s,
+            slurm,
+            may_park,
+            urgent,
+            checkpoint_every_s,
+            devices,
+            scratch_mib,
+        }
+    }
+
+    /// What ties its nodes to their hosts, so that they can neither move nor be saved.
+    pub fn tie(&self) -> Option<&'static str> {
+        tie(&self.devices, self.scratch_mib)
     }
 }
 
-/// The stages of a cluster's life, in order. `Unparking` is followed by `Ready`, and any stage can be followed by `Ending`.
+fn tie(devices: &BTreeSet<Device>, scratch_mib: u64) -> Option<&'static str> {
+    if devices.is_empty() {
+        (scratch_mib > 0).then_some("its nodes have scratch disks on their hosts")
+    } else {
+        Some("its nodes have cards of their hosts")
+    }
+}
+
+/// The stages of a cluster's life, in order. The three before `Ending` are followed by `Ready`, and any stage can be followed by `Ending`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Stage {
@@ -82,6 +121,10 @@ pub enum Stage {
     Parked,
     /// Nodes are being restored.
     Unparking,
+    /// Nodes stand still while their memory is copied.
+    Checkpointing,
+    /// Nodes are being ended, and restored from a checkpoint.
+    Restarting,
     /// Being torn down.
     Ending,
     /// Teardown is complete.
@@ -121,7 +164,7 @@ pub enum NodeState {
     Up,
     /// Its guest has ended, or could not be started.
     Down,
-    /// Stopped for parking, but still in memory.
+    /// Stopped, but still in memory.
     Paused,
     /// Its memory is in a file.
     Saved,
@@ -144,6 +187,45 @@ pub struct Parked {
     pub why: String,
     /// Whether it comes back by itself when there is room.
     pub returns: bool,
+}
+
+/// The memory of all nodes at one moment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Checkpoint {
+    /// Names its directory.
+    pub id: u32,
+    /// Unix time at which the nodes were stopped for it.
+    pub at: u64,
+    /// The lifetime that was left then.
+    pub left_s: Option<u64>,
+}
+
+/// Why and from where a cluster was restarted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restart {
+    /// What was lost.
+    pub why: String,
+    /// The time of the checkpoint, once that is chosen.
+    pub from: Option<u64>,
+}
+
+/// A cluster's checkpoints and restarts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Checkpoints {
+    /// At most two, the latest last.
+    pub whole: Vec<Checkpoint>,
+    /// Another has been asked for, or is being taken.
+    #[serde(rename = "wanted")]
+    pub is_wanted: bool,
+    /// Why the last checkpoint has failed, or the restart that its user has asked for.
+    pub failure: Option<String>,
+    /// How many restarts have begun.
+    pub restarts: u32,
+    /// The last of them.
+    pub last_restart: Option<Restart>,
+    /// The lines of its job's standard output and standard error that are known to have been shown.
+    pub shown: [u64; 2],
 }
 
 /// The status of a cluster.
@@ -187,9 +269,18 @@ pub struct Record {
     /// Set from `Parking` to `Unparking`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub parked: Option<Parked>,
-    /// Why the last attempt to park or unpark it failed.
+    /// Why the last attempt to park or unpark it failed, or what its restart waits for.
     #[serde(default, skip_serializing_if = "is_default")]
     pub failure: Option<String>,
+    /// Its checkpoints and restarts.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub checkpoints: Checkpoints,
+    /// The kinds of cards that each node has.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub devices: BTreeSet<Device>,
+    /// The size of each node's scratch disk; 0 for none.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub scratch_mib: u64,
 }
 
 impl Record {
@@ -202,6 +293,12 @@ impl Record {
         }
     }
 
+    /// Adds the time for which it has been parked to its lifetime.
+    pub(crate) fn end_parking(&mut self, now_s: u64) {
+        let stood_s = self.parked.take().map_or(0, |parked| now_s.saturating_sub(parked.since));
+        self.until = self.until.map(|until| until.saturating_add(stood_s));
+    }
+
     /// The Unix time at which the cluster ends. Its lifetime stands still while it is parked.
     pub fn deadline(&self) -> Option<u64> {
         self.parked.as_ref().map(|parked| parked.until).or(self.until)
@@ -212,9 +309,15 @@ impl Record {
     pub fn seen_by(mut self, uid: u32) -> Self {
         if uid != 0 && uid != self.owner {
             self.nodes.iter_mut().for_each(|node| node.last_line.clear());
-            self.why = self.why.map(|_| "only its owner is told why".to_owned());
+            let restart = self.checkpoints.last_restart.iter_mut().map(|it| &mut it.why);
+            restart.chain(&mut self.why).for_each(|why| "only its owner is told why".clone_into(why));
         }
         self
+    }
+
+    /// See [`Request::tie`].
+    pub fn tie(&self) -> Option<&'static str> {
+        tie(&self.devices, self.scratch_mib)
     }
 
     /// The number of nodes that are up.
@@ -245,6 +348,11 @@ impl fmt::Display for Record {
             Stage::Unparking => match &self.failure {
                 Some(failure) => write!(f, "unparking ({failure})"),
                 None => f.write_str("unparking"),
+            },
+            Stage::Checkpointing => f.write_str("taking a checkpoint"),
+            Stage::Restarting => match &self.failure {
+                Some(failure) => write!(f, "restarting ({failure})"),
+                None => f.write_str("restarting"),
             },
             Stage::Ending => f.write_str("taking down"),
             Stage::Gone => f.write_str("gone"),

@@ -321,6 +321,13 @@ impl Cluster {
         self.view().copy_mib_per_s.map_or(0, |rate| rate.max(1).into())
     }
 
+    /// When this host's latest sign of failing hardware began, in ms since the Unix epoch; 0 if it has none.
+    #[zbus(property(emits_changed_signal = "false"))]
+    fn latest_sign(&self) -> i64 {
+        let view = self.shared.handle.view.borrow();
+        view.status.signs.iter().flatten().map(|sign| sign.since).max().unwrap_or(0)
+    }
+
     /// Whether this host takes guests: open, cordoned or evacuating.
     #[zbus(property)]
     fn admission(&self) -> String {

@@ -94,6 +94,10 @@
       <annotation name="org.freedesktop.DBus.Property.EmitsChangedSignal" value="false"/>
       <annotation name="org.gtk.GDBus.DocString" value="The rate that a copy may use beside the jobs of this host, in MiB/s; 0 while none needs its link."/>
     </property>
+    <property name="LatestSign" type="x" access="read">
+      <annotation name="org.freedesktop.DBus.Property.EmitsChangedSignal" value="false"/>
+      <annotation name="org.gtk.GDBus.DocString" value="When this host's latest sign of failing hardware began, in ms since the Unix epoch; 0 if it has none."/>
+    </property>
     <property name="Reason" type="s" access="read">
       <annotation name="org.gtk.GDBus.DocString" value="Why this host takes no guests; missing if no reason is known."/>
     </property>

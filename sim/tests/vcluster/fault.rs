@@ -28,6 +28,8 @@ pub(crate) enum Fault {
     Clocks,
     Libvirt,
     FullDisk,
+    /// The host does not reach `park.dir`.
+    StorageAway,
     /// Other guests take the CPUs of all hosts.
     NoRoom,
     FailingMigrations,
@@ -48,7 +50,7 @@ impl Fault {
             Self::Partition => state.network.cut(host),
             Self::LongPartition => {
                 state.network.cut(host);
-                state.fates.values_mut().for_each(|fate| fate.may_end = true);
+                state.fates.values_mut().for_each(|fate| fate.may_end |= !fate.is_protected);
             }
             Self::Kill => state.kill(host),
             Self::Reboot => state.power_off(host),
@@ -58,6 +60,7 @@ impl Fault {
             }
             Self::Libvirt => state.hosts[host].is_libvirt_failing = true,
             Self::FullDisk => state.hosts[host].is_disk_full = true,
+            Self::StorageAway => state.hosts[host].is_storage_away = true,
             Self::NoRoom => state.hosts.iter_mut().for_each(|host| host.is_crowded = true),
             Self::FailingMigrations => state.are_migrations_failing = true,
             Self::Uncordon => state.hosts.iter_mut().for_each(|host| host.admission = HostState::Open),
@@ -84,5 +87,6 @@ pub(crate) fn cure(state: &mut State) {
     (state.network, state.are_migrations_failing) = (Network::default(), false);
     for host in &mut state.hosts {
         (host.is_disk_full, host.is_libvirt_failing, host.is_crowded) = (false, false, false);
+        host.is_storage_away = false;
     }
 }

@@ -1,6 +1,6 @@
 //! What must stay true (docs/internals/ARCHITECTURE.md). The models call these checks at the moment that could break one.
 
-use crate::state::{Content, HOSTS, Node, Parked, SECRET, State};
+use crate::state::{Content, Domain, HOSTS, Node, Parked, SECRET, State};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use trimtab_vc::record::{Record, Stage};
@@ -20,7 +20,20 @@ pub(crate) fn before_running(state: &State, host: usize, node: &Node) {
     let (name, now_s) = (&node.name, state.now_s());
     let has_twin = state.domains().any(|(at, it)| at != host && it.node.uuid == node.uuid && it.is_running);
     assert!(!has_twin, "{now_s:.3} s: {name} runs twice, on h{host} and elsewhere");
-    let is_saved = state.memories().any(|it| it.uuid == node.uuid);
+    let past = state.hosts[host].domains[&node.uuid].past;
+    if let (Some((from, at)), None) = (past.restored, past.began) {
+        let is_other = |it: &Domain| it.node.cluster == node.cluster && it.node.uuid != node.uuid;
+        for (_, other) in state.domains().filter(|(_, it)| is_other(it) && it.is_running) {
+            let is_of_this_restart =
+                other.past.restored.is_some_and(|it| it.0 == from) && other.past.began > Some(at);
+            assert!(
+                is_of_this_restart,
+                "{now_s:.3} s: {name} is restored beside an older {}",
+                other.node.name
+            );
+        }
+    }
+    let is_saved = state.memories().any(|it| it.uuid == node.uuid) && past.restored.is_none();
     assert!(!is_saved, "{now_s:.3} s: {name} runs, and a reboot could set it back to its saved memory");
     for (other, parked) in state.parked.values().filter(|(it, _)| it.cluster == node.cluster) {
         assert!(*parked == Parked::Restored, "{now_s:.3} s: {name} runs before {} is restored", other.name);
@@ -38,10 +51,11 @@ pub(crate) fn before_saving(state: &State, node: &Node) {
 /// trimtab-vcd has deleted or overwritten a file.
 pub(crate) fn after_deleting(state: &State, content: &Content) {
     if let Content::Memory(Some(node)) = content {
+        let fate = &state.fates[&node.cluster];
         let is_restored =
             |(it, parked): &(Arc<Node>, Parked)| it.cluster != node.cluster || *parked == Parked::Restored;
         assert!(
-            state.parked.values().all(is_restored) || state.fates[&node.cluster].is_ending,
+            state.parked.values().all(is_restored) || fate.is_ending || fate.is_protected,
             "{:.3} s: the saved memory of {} is deleted before all nodes are restored",
             state.now_s(),
             node.name
@@ -60,7 +74,15 @@ pub(crate) fn after_change(state: &mut State, records: &[Record]) {
             continue;
         }
         if let Some(other) = records[..at].iter().find(|it| it.name == *name && it.stage < Stage::Ending) {
-            panic!("{now_s:.3} s: {name} has two coordinators, {coordinator} and {}", other.coordinator);
+            // One that has been replaced gives no orders, but may not know why yet.
+            let is_replaced = state.fates[name].is_protected
+                && other.checkpoints.restarts + record.checkpoints.restarts > 0;
+            assert!(
+                is_replaced,
+                "{now_s:.3} s: {name} has two coordinators, {coordinator} and {}",
+                other.coordinator
+            );
+            continue;
         }
         for (node, address) in record.nodes.iter().filter_map(|it| Some((&it.name, it.address?))) {
             let other = owners.insert(address, node);
@@ -80,7 +102,7 @@ pub(crate) fn after_ending(state: &State) {
         let is_secret = match &file.content {
             Content::Dir => false,
             Content::Bytes(bytes) => String::from_utf8_lossy(bytes).contains(SECRET),
-            Content::Memory(_) => true,
+            Content::Memory(_) | Content::Copy(_) => true,
         };
         assert!(!is_secret, "the secret in {path} outlives its cluster");
     }

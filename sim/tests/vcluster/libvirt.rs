@@ -22,7 +22,9 @@ enum Call {
     Suspend,
     Resume,
     Save(String),
-    Restore(Arc<Node>),
+    Snapshot(String),
+    /// With the moment of its checkpoint, if it is from one.
+    Restore(Arc<Node>, Option<u64>),
     /// Lets it migrate to this host, or to none.
     Allow(Option<usize>),
 }
@@ -53,9 +55,10 @@ impl Job {
     async fn run(self) -> Result<()> {
         let (turn, time) = {
             let mut state = self.world.lock();
-            let is_long = matches!(self.call, Call::Create(_) | Call::Save(_) | Call::Restore(_));
+            let is_long =
+                matches!(self.call, Call::Create(_) | Call::Save(_) | Call::Snapshot(_) | Call::Restore(..));
             let turn = state.hosts[self.host].jobs.entry(self.uuid.clone()).or_default().clone();
-            let is_copy = matches!(self.call, Call::Save(_) | Call::Restore(_));
+            let is_copy = matches!(self.call, Call::Save(_) | Call::Snapshot(_) | Call::Restore(..));
             let more = if is_copy { state.copy_time } else { Duration::ZERO };
             (turn, state.some_ms(if is_long { 20..400 } else { 1..20 }) + more)
         };
@@ -70,8 +73,8 @@ impl Job {
         let done = if self.is_broken { Err(failure("the job has failed")) } else { self.finish(state) };
         if done.is_err() && !state.hosts[self.host].is_off {
             match &self.call {
-                Call::Create(_) | Call::Restore(_) => drop(qemu::end(state, self.host, &self.uuid)),
-                Call::Save(file) => drop(state.tree(self.host, file).remove(file)),
+                Call::Create(_) | Call::Restore(..) => drop(qemu::end(state, self.host, &self.uuid)),
+                Call::Save(file) | Call::Snapshot(file) => drop(state.tree(self.host, file).remove(file)),
                 _ => {}
             }
         }
@@ -80,11 +83,18 @@ impl Job {
 
     fn begin(&self, state: &mut State) -> Result<()> {
         match &self.call {
-            Call::Create(node) | Call::Restore(node) => qemu::start(state, self.host, node.clone()),
+            Call::Create(node) | Call::Restore(node, _) => qemu::start(state, self.host, node.clone()),
             Call::Save(file) => {
                 let node = domain(state, self.host, &self.uuid)?.node.clone();
                 invariants::before_saving(state, &node);
                 put(state, self.host, file, Content::Memory(None)).map(drop).context(file)
+            }
+            Call::Snapshot(file) => {
+                let it = domain(state, self.host, &self.uuid)?;
+                if std::mem::replace(&mut it.past.is_copied, true) {
+                    return Err(failure("Can't migrate the vm that was paused due to previous migration"));
+                }
+                put(state, self.host, file, Content::Copy(None)).map(drop).context(file)
             }
             _ => Ok(()),
         }
@@ -116,7 +126,21 @@ impl Job {
                 state.parked.insert(uuid.clone(), (node, Parked::Saved));
                 return qemu::end(state, host, uuid);
             }
-            Call::Restore(_) => {
+            Call::Snapshot(file) => {
+                // Copies of nodes that have run in between make no checkpoint, which shows when they are restored.
+                let is_still =
+                    !state.domains().any(|(_, it)| it.node.cluster == node.cluster && it.is_running);
+                let moment = if is_still { state.fate(&node.cluster).moment } else { state.random.random() };
+                put(state, host, file, Content::Copy(Some((node, moment)))).context(file)?;
+            }
+            Call::Restore(_, Some(from)) => {
+                let restored = Some((*from, state.fate(&node.cluster).moment));
+                let it = domain(state, host, uuid)?;
+                (it.is_complete, it.past.restored) = (true, restored);
+                state.parked.retain(|_, (it, _)| it.cluster != node.cluster);
+                state.change(host, format_args!("{} is restored from moment {from}", node.name));
+            }
+            Call::Restore(..) => {
                 it.is_complete = true;
                 state.change(host, format_args!("{} is restored", node.name));
                 state.parked.insert(uuid.clone(), (node, Parked::Restored));
@@ -149,7 +173,7 @@ impl Process {
         let (mishap, (answer, answered)) = (self.mishap()?, oneshot::channel());
         if mishap != Some(Mishap::Refused) {
             let (world, is_broken) = (self.world.clone(), mishap == Some(Mishap::Broken));
-            let hangs = matches!((&call, mishap), (Call::Restore(_), Some(Mishap::Unanswered)))
+            let hangs = matches!((&call, mishap), (Call::Restore(..), Some(Mishap::Unanswered)))
                 && world.lock().random.random_bool(0.5);
             let job = Job { world, host: self.host, uuid: uuid.to_owned(), call, is_broken, hangs };
             let task = self.world.spawn(Box::pin(async move { drop(answer.send(job.run().await)) }));
@@ -208,12 +232,25 @@ impl Hypervisor for Process {
         self.call(uuid, Call::Save(text(file).to_owned())).await
     }
 
+    async fn snapshot(&self, uuid: &str, file: &Path) -> Result<()> {
+        self.call(uuid, Call::Snapshot(text(file).to_owned())).await
+    }
+
+    async fn pin(&self, _: &str, _: u32, _: &[u32]) -> Result<()> {
+        unreachable!("each host has one NUMA node")
+    }
+
+    async fn reattach(&self, _: &str) -> Result<()> {
+        unreachable!("no host has cards")
+    }
+
     async fn restore(&self, file: &Path) -> Result<()> {
-        let node = match self.world.lock().tree(self.host, text(file)).get(text(file)) {
-            Some(File { content: Content::Memory(Some(node)), .. }) => node.clone(),
+        let (node, moment) = match self.world.lock().tree(self.host, text(file)).get(text(file)) {
+            Some(File { content: Content::Memory(Some(node)), .. }) => (node.clone(), None),
+            Some(File { content: Content::Copy(Some((node, moment))), .. }) => (node.clone(), Some(*moment)),
             _ => return Err(failure("the file is missing or incomplete")),
         };
-        self.call(&node.uuid, Call::Restore(node.clone())).await
+        self.call(&node.uuid, Call::Restore(node.clone(), moment)).await
     }
 
     async fn is_incomplete(&self, file: &Path) -> Result<bool> {

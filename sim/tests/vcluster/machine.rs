@@ -79,6 +79,10 @@ impl Files for Process {
         Ok(())
     }
 
+    fn allocate(&self, _: &Path, _: u64) -> io::Result<()> {
+        unreachable!("no node has a scratch disk")
+    }
+
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let (mut state, from, to) = (self.step().ok_or(ErrorKind::Interrupted)?, text(from), text(to));
         let file = state.tree(self.host, from).remove(from).ok_or(ErrorKind::NotFound)?;
@@ -121,7 +125,11 @@ impl Files for Process {
     fn metadata(&self, path: &Path) -> Option<Metadata> {
         let mut state = self.world.lock();
         let File { content, modified_s } = state.tree(self.host, text(path)).get(text(path))?;
-        Some(Metadata { is_dir: matches!(content, Content::Dir), modified_s: *modified_s })
+        Some(Metadata { is_dir: matches!(content, Content::Dir), modified_s: *modified_s, bytes: 1 << 20 })
+    }
+
+    fn size_mib(&self, _: &Path) -> io::Result<u64> {
+        Ok(1 << 20)
     }
 
     fn free_mib(&self, _: &Path) -> io::Result<u64> {
@@ -155,8 +163,21 @@ impl Images for Process {
         tokio::time::sleep(time).await;
         let mut state = self.step().ok_or(Error::CorruptTransfer)?;
         check_space(&mut state, self.host).context("the image")?;
+        if state.hosts[self.host].is_image_lost {
+            return Err(Error::MissingBlob("blob".to_owned()));
+        }
         state.hosts[self.host].has_image = true;
         Ok(())
+    }
+
+    fn export(&self, blob: &Blob, to: &Path) -> Result<()> {
+        self.write(to, &blob.sha256.0, Write::Plain).context("the image")
+    }
+
+    fn import(&self, from: &Path) -> Result<Blob> {
+        let sha256 = Digest(self.read(from).context("the image")?.try_into().expect("a digest"));
+        self.world.lock().hosts[self.host].has_image = true;
+        Ok(Blob { sha256, size: 1 << 20 })
     }
 
     async fn serve(&self, _: u16, _: Access) {}
@@ -199,6 +220,15 @@ impl System for Process {
 
     fn address_towards(&self, _: Ipv4Addr) -> Option<Ipv4Addr> {
         Some(Ipv4Addr::new(10, 77, 0, 1 + self.host as u8))
+    }
+
+    async fn answers(&self, node: Ipv4Addr) -> bool {
+        tokio::time::sleep(std::time::Duration::from_millis(2_500)).await;
+        let state = self.world.lock();
+        let is_reached = |at| state.network.reaches(self.host, at) && state.network.reaches(at, self.host);
+        state
+            .domains()
+            .any(|(at, it)| it.is_running && it.node.address == format!("{node}/24") && is_reached(at))
     }
 
     fn user(&self, _: u32) -> Result<User> {

@@ -7,6 +7,7 @@
 //! ```
 //! All that happens follows from the seed. Must not: decide anything that trimtab-vcd decides.
 
+mod checkpoints;
 mod fault;
 mod invariants;
 mod libvirt;
@@ -26,7 +27,6 @@ use story::{FIRST, SECOND, SPARE, during};
 /// The hosts that have nodes at first.
 const BOTH: &[usize] = &[FIRST, SECOND];
 const ALL: &[usize] = &[FIRST, SECOND, SPARE];
-
 trimtab_sim::faults! {
     start_loss: during(Start, Loss, ALL);
     start_long_partition: during(Start, LongPartition, &[SECOND]);

@@ -1,7 +1,7 @@
 //! A node's qemu: what it needs to start, and how trimtabd migrates it. `tests/site/` has the faults of the migration itself.
 
 use crate::invariants;
-use crate::state::{Domain, Node, State, cluster_name};
+use crate::state::{Domain, Node, Past, State, cluster_name};
 use crate::world::World;
 use futures_util::FutureExt as _;
 use std::sync::Arc;
@@ -45,7 +45,14 @@ pub(crate) fn start(state: &mut State, at: usize, node: Arc<Node>) -> Result<()>
     socket.and_then(|it| it.send(Box::new(output)).ok()).ok_or_else(|| failure("no console"))?;
     invariants::before_starting(state, &node);
     state.change(at, format_args!("{} has a qemu", node.name));
-    let domain = Domain { node, is_running: false, is_complete: false, may_go_to: None, console };
+    let domain = Domain {
+        node,
+        is_running: false,
+        is_complete: false,
+        may_go_to: None,
+        console,
+        past: Past::default(),
+    };
     state.hosts[at].domains.insert(domain.node.uuid.clone(), domain);
     Ok(())
 }
@@ -62,6 +69,10 @@ pub(crate) fn run(state: &mut State, host: usize, uuid: &str) -> Result<()> {
     let node = domain.node.clone();
     invariants::before_running(state, host, &node);
     state.parked.remove(uuid);
+    state.fate(&node.cluster).moment += 1;
+    let moment = state.fate(&node.cluster).moment;
+    let past = &mut self::domain(state, host, uuid)?.past;
+    (past.began, past.is_copied) = (past.began.or(Some(moment)), false);
     state.change(host, format_args!("{} runs", node.name));
     Ok(())
 }
@@ -121,7 +132,9 @@ async fn migrate(world: &World, from: usize, to: usize, uuid: &str) -> Result<()
         if !is_there || !is_connected(state) || state.are_migrations_failing {
             return end(state, to, uuid).and(Err(failure("the copy has failed")));
         }
-        domain(state, to, uuid)?.is_complete = true;
+        let past = domain(state, from, uuid)?.past;
+        let arrived = domain(state, to, uuid)?;
+        (arrived.is_complete, arrived.past) = (true, past);
         end(state, from, uuid)?;
     }
     sleep(settling).await;

@@ -240,6 +240,11 @@ impl Site {
         self.records.iter().find(|it| it.name == name && it.stage < Stage::Ending)
     }
 
+    /// The same once it is.
+    pub(crate) fn ending(&self, name: &str) -> Option<&Record> {
+        self.records.iter().find(|it| it.name == name && it.stage >= Stage::Ending)
+    }
+
     /// Whether no trimtab-vcd that runs knows the cluster.
     pub(crate) fn is_gone(&self, name: &str) -> bool {
         !self.known.iter().any(|it| it == name)

@@ -45,6 +45,18 @@ pub(crate) struct Domain {
     /// The host that its metadata lets it migrate to.
     pub may_go_to: Option<usize>,
     pub console: DuplexStream,
+    pub past: Past,
+}
+
+/// Where a node's memory comes from. Moments are counts of [`Fate::moment`].
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Past {
+    /// The moment of the checkpoint that it was restored from, and that of the restore.
+    pub restored: Option<(u64, u64)>,
+    /// When it first ran.
+    pub began: Option<u64>,
+    /// It has been copied, or that was tried, since it last ran.
+    pub is_copied: bool,
 }
 
 pub(crate) enum Content {
@@ -52,6 +64,8 @@ pub(crate) enum Content {
     Bytes(Vec<u8>),
     /// What libvirt has saved; `None` while it is incomplete.
     Memory(Option<Arc<Node>>),
+    /// The same in a checkpoint, with its moment.
+    Copy(Option<(Arc<Node>, u64)>),
 }
 
 pub(crate) struct File {
@@ -82,6 +96,12 @@ pub(crate) struct Host {
     pub files: Tree,
     pub sockets: BTreeMap<String, mpsc::UnboundedSender<ConsoleOutput>>,
     pub has_image: bool,
+    /// No host gives it the image.
+    pub is_image_lost: bool,
+    /// It does not reach the shared files.
+    pub is_storage_away: bool,
+    /// When its sign of failing hardware began.
+    pub sign: Option<i64>,
     /// By UUID.
     pub domains: BTreeMap<String, Domain>,
     /// libvirt does one job at a time for each domain.
@@ -108,6 +128,10 @@ pub(crate) struct Fate {
     pub has_been_ready: bool,
     /// Its coordinator has begun to tear it down.
     pub is_ending: bool,
+    /// It has a checkpoint, so that no loss is a reason to end.
+    pub is_protected: bool,
+    /// Grows whenever one of its nodes begins to run.
+    pub moment: u64,
 }
 
 /// How far a node that has been saved has come back.
@@ -129,6 +153,8 @@ pub(crate) struct State {
     /// What a save or restore takes beyond a fraction of a second.
     pub copy_time: Duration,
     pub shared_files: Tree,
+    /// What a host finds in their place while it does not reach them.
+    void: Tree,
     /// By name.
     pub fates: BTreeMap<String, Fate>,
     /// The nodes that have not run since they were saved, by UUID.
@@ -159,6 +185,7 @@ impl State {
             vcpus: 2,
             copy_time: Duration::ZERO,
             shared_files: Tree::new(),
+            void: Tree::new(),
             fates: BTreeMap::new(),
             parked: BTreeMap::new(),
             steps: 0,
@@ -206,7 +233,12 @@ impl State {
 
     /// The file system in which a host finds this path.
     pub(crate) fn tree(&mut self, host: usize, path: &str) -> &mut Tree {
-        if path.starts_with(PARK_DIR) { &mut self.shared_files } else { &mut self.hosts[host].files }
+        self.void.clear();
+        match (path.starts_with(PARK_DIR), self.hosts[host].is_storage_away) {
+            (true, true) => &mut self.void,
+            (true, false) => &mut self.shared_files,
+            (false, _) => &mut self.hosts[host].files,
+        }
     }
 
     /// All domains, each with its host.
@@ -248,7 +280,8 @@ impl State {
         for (uuid, lost) in std::mem::take(&mut host.domains) {
             let is_saved = self.memories().any(|it| it.uuid == uuid);
             if !is_saved && !self.domains().any(|(_, it)| it.node.uuid == uuid && it.is_complete) {
-                self.fate(&lost.node.cluster).may_end = true;
+                let fate = self.fate(&lost.node.cluster);
+                fate.may_end |= !fate.is_protected;
             }
         }
     }

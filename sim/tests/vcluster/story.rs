@@ -141,14 +141,17 @@ async fn play(seed: u64, story: Story, fault: Fault, host: usize, moment: u64) -
     Some(site)
 }
 
+pub(crate) fn runtime() -> tokio::runtime::Runtime {
+    tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().expect("a runtime")
+}
+
 /// Plays a story in which a fault strikes one of `hosts` at some step. If it comes too late to matter, the story is played again with
 /// an earlier one. Returns the number of steps and the seconds that the run has taken.
 pub(crate) fn run(seed: u64, story: Story, fault: Fault, hosts: &[usize]) -> (u64, f64) {
     let (mut random, mut most) = (StdRng::seed_from_u64(!seed), story.steps());
     for _ in 0..20 {
         let (host, moment) = (*hosts.choose(&mut random).expect("a host"), random.random_range(0..=most));
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-        let length = runtime.expect("a runtime").block_on(async {
+        let length = runtime().block_on(async {
             let site = play(seed, story, fault, host, moment).await?;
             let state = site.world.lock();
             Some((state.steps, state.now_s()))

@@ -52,6 +52,10 @@ impl Trimtabd for Process {
         None
     }
 
+    async fn latest_sign(&self) -> Option<i64> {
+        self.world.lock().hosts[self.host].sign
+    }
+
     async fn members(&self) -> Option<Members> {
         let mut state = self.step()?;
         let peers = (0..HOSTS.len()).filter(|at| *at != self.host).map(|at| peer(&mut state, at)).collect();

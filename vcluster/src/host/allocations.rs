@@ -1,8 +1,10 @@
 //! Bookkeeping of each cluster's allocation on this host: addresses, node states and lease. Pure: the caller passes in the time.
 
+use super::devices::Card;
 use crate::address::Range;
 use crate::error::{Error, Result};
-use crate::order::{Allocation, Arrival, Directive, Goal, Leave, Status};
+use crate::lifecycle::time::NODE_LEASE;
+use crate::order::{Allocation, Arrival, Directive, Epoch, Goal, Leave, Status};
 use crate::place::Capacity;
 use crate::record::{NodeState, Shape};
 use serde::{Deserialize, Serialize};
@@ -12,6 +14,8 @@ use std::net::Ipv4Addr;
 
 /// Console lines are truncated to this length in status reports.
 const MAX_LINE_BYTES: usize = 120;
+/// What is left of [`NODE_LEASE`] after a restart of the service, which does not know when it was last polled.
+const ADOPTED_LEASE_S: u64 = 12;
 
 /// All allocations on this host, by cluster id.
 #[derive(Debug)]
@@ -43,13 +47,33 @@ pub(super) struct Entry {
     /// The migration rule in each node's metadata, if it has changed since the node booted.
     #[serde(default)]
     pub rules: BTreeMap<usize, String>,
+    /// The cards of each node; empty if they have none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cards: Vec<Vec<Card>>,
+    /// The checkpoint of each node that comes from one, until it runs.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub checkpoints: BTreeMap<usize, u32>,
+    /// The nodes that may have parked memory. The others go on after a checkpoint without waiting for `park.dir`.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub was_saved: BTreeSet<usize>,
+    /// The nodes that have come from elsewhere, and are not booked on a NUMA node yet.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unbooked: BTreeSet<usize>,
+    /// How often restoring from a checkpoint has failed in a row.
+    #[serde(skip)]
+    pub failures: u32,
     /// The nodes whose recorded state libvirt has confirmed since the goal last changed. A call may still be changing the others.
     #[serde(skip)]
     pub confirmed: BTreeSet<usize>,
     #[serde(skip)]
     polled_ms: u64,
     #[serde(skip)]
+    is_adopted: bool,
+    #[serde(skip)]
     ending: bool,
+    /// Its nodes are being ended, but it stays.
+    #[serde(skip)]
+    discarding: bool,
 }
 
 impl Entry {
@@ -64,14 +88,21 @@ impl Entry {
             rules: BTreeMap::new(),
             confirmed: BTreeSet::new(),
             polled_ms: 0,
+            cards: Vec::new(),
+            checkpoints: BTreeMap::new(),
+            was_saved: BTreeSet::new(),
+            unbooked: BTreeSet::new(),
+            failures: 0,
+            is_adopted: false,
             ending: false,
+            discarding: false,
         }
     }
 
     /// A saved allocation as it is after a restart, when its boot files may be gone.
     pub(super) fn restarted(mut self) -> Self {
         self.status.nodes.resize(self.uuids.len(), (NodeState::Up, String::new()));
-        self.status.needs_boot = true;
+        (self.status.needs_boot, self.is_adopted) = (true, true);
         self
     }
 
@@ -99,7 +130,7 @@ impl Entry {
         for (index, (state, _)) in status.nodes.iter_mut().enumerate() {
             *state = match (*state, self.goal()) {
                 _ if self.confirmed.contains(&index) => continue,
-                (NodeState::Paused, Goal::Paused) => NodeState::Up,
+                (NodeState::Paused, Goal::Paused | Goal::Copied(_)) => NodeState::Up,
                 (NodeState::Saved, Goal::Saved) => NodeState::Paused,
                 _ => continue,
             };
@@ -141,7 +172,23 @@ impl Entry {
     pub(super) fn is_durable(&self) -> bool {
         let may_leave = matches!(self.status.directive.leave, Leave::To(..));
         let kept = self.count(&[NodeState::Away, NodeState::Saved, NodeState::Paused]);
-        self.goal() != Goal::Running || may_leave || kept > 0
+        self.goal() != Goal::Running || may_leave || kept > 0 || self.allocation.epoch.is_some()
+    }
+
+    fn is_open(&self) -> bool {
+        !self.ending && !self.discarding
+    }
+
+    /// Whether its nodes have to end, because a coordinator that does not reach this host may restart them elsewhere. Those of a parked
+    /// cluster cannot run without an order.
+    fn has_lapsed(&self, now_ms: u64) -> bool {
+        let is_parked =
+            matches!(self.goal(), Goal::Paused | Goal::Saved | Goal::Parked) && self.checkpoints.is_empty();
+        let lease_s = if self.is_adopted { ADOPTED_LEASE_S } else { NODE_LEASE.as_secs() };
+        self.allocation.epoch.is_some()
+            && self.present() > 0
+            && !is_parked
+            && self.is_unpolled_for(lease_s, now_ms)
     }
 }
 
@@ -218,9 +265,17 @@ impl Allocations {
     ) -> Result<()> {
         let known = self.all.get(&allocation.cluster).cloned();
         let mut entry = known.unwrap_or_else(|| Entry::new(allocation.clone()));
+        // Nodes of two epochs never share an allocation.
+        if entry.allocation.epoch > allocation.epoch
+            || entry.allocation.epoch < allocation.epoch && entry.present() > 0
+        {
+            return Err(Error::BadRequest("it has nodes of the cluster from another epoch"));
+        }
+        entry.allocation.epoch = allocation.epoch;
         entry.extend(&allocation.nodes, &arrival.addresses, NodeState::Away);
         let name = allocation.nodes.get(arrival.index);
-        let Some(name) = name.filter(|_| !entry.ending && entry.allocation.nodes == allocation.nodes) else {
+        let Some(name) = name.filter(|_| entry.is_open() && entry.allocation.nodes == allocation.nodes)
+        else {
             return Err(Error::NameTaken("cluster", allocation.cluster.clone()));
         };
         if entry.state(arrival.index) != Some(NodeState::Away) {
@@ -229,7 +284,13 @@ impl Allocations {
         self.check_name(name)?;
         if arrival.saved_by.is_some() {
             take(name)?;
+            entry.was_saved.insert(arrival.index);
             entry.status.directive.goal = Goal::Parked;
+            entry.status.nodes[arrival.index].0 = NodeState::Saved;
+        } else if let Some(id) = arrival.checkpoint {
+            self.check_room(allocation.shape, 1)?;
+            entry.checkpoints.insert(arrival.index, id);
+            entry.status.directive.goal = Goal::Paused;
             entry.status.nodes[arrival.index].0 = NodeState::Saved;
         } else {
             self.check_room(allocation.shape, 1)?;
@@ -237,6 +298,8 @@ impl Allocations {
         }
         // It brings the rule that let it leave.
         entry.rules.insert(arrival.index, String::new());
+        entry.unbooked.insert(arrival.index);
+        entry.is_adopted = false;
         entry.allocation.sources.clone_from(&allocation.sources);
         entry.status.fault = None;
         self.insert(now_ms, entry);
@@ -288,7 +351,10 @@ impl Allocations {
     /// The addresses that an urgent cluster may borrow: this host's own, of nodes that are parked here.
     pub(super) fn lendable(&self) -> Vec<Ipv4Addr> {
         let borrowed: BTreeSet<&Ipv4Addr> = self.entries().flat_map(|entry| &entry.borrowed).collect();
-        let parked = self.entries().filter(|entry| entry.allocation.may_lend && entry.goal() == Goal::Parked);
+        // A restart does not wait for addresses to come back.
+        let may_lend = |it: &Allocation| it.may_lend && it.epoch.is_none();
+        let parked =
+            self.entries().filter(|entry| may_lend(&entry.allocation) && entry.goal() == Goal::Parked);
         let nodes = parked.flat_map(|entry| entry.addresses.iter().zip(&entry.status.nodes));
         let saved = nodes.filter(|(_, (state, _))| *state == NodeState::Saved).map(|(address, _)| *address);
         saved.filter(|address| self.range.contains(*address) && !borrowed.contains(address)).collect()
@@ -303,7 +369,7 @@ impl Allocations {
     pub(super) fn get(&self, cluster: &str) -> Result<&Entry> {
         self.all
             .get(cluster)
-            .filter(|entry| !entry.ending)
+            .filter(|entry| entry.is_open())
             .ok_or_else(|| Error::NoCluster(cluster.to_owned()))
     }
 
@@ -314,7 +380,8 @@ impl Allocations {
 
     /// Returns an allocation's status and renews its lease.
     pub(super) fn status(&mut self, now_ms: u64, cluster: &str) -> Option<Status> {
-        self.all.get_mut(cluster).filter(|entry| !entry.ending)?.polled_ms = now_ms;
+        let entry = self.all.get_mut(cluster).filter(|entry| entry.is_open())?;
+        (entry.polled_ms, entry.is_adopted) = (now_ms, false);
         let entry = self.all.get(cluster)?;
         Some(Status { is_lent: self.is_lent(entry), ..entry.report() })
     }
@@ -334,10 +401,39 @@ impl Allocations {
         self.all.contains_key(cluster)
     }
 
-    /// Marks an allocation as being torn down, and returns its guests' UUIDs; `None` if it is unknown or already marked.
+    /// Marks an allocation as being torn down, and returns its guests' UUIDs; `None` if it is unknown, already marked, or discarding its nodes.
     pub(super) fn begin_teardown(&mut self, cluster: &str) -> Option<Vec<String>> {
-        let entry = self.all.get_mut(cluster)?;
+        let entry = self.all.get_mut(cluster).filter(|entry| !entry.discarding)?;
         (!std::mem::replace(&mut entry.ending, true)).then(|| entry.uuids.clone())
+    }
+
+    /// The epoch of an allocation, and whether its nodes are being ended.
+    pub(super) fn epoch(&self, cluster: &str) -> Option<(Option<Epoch>, bool)> {
+        self.all.get(cluster).map(|entry| (entry.allocation.epoch, !entry.is_open()))
+    }
+
+    /// Marks an allocation whose nodes are being ended, and returns it; `None` if they are being ended already.
+    pub(super) fn begin_discarding(&mut self, cluster: &str) -> Option<Entry> {
+        let entry = self.all.get_mut(cluster).filter(|entry| entry.is_open())?;
+        entry.discarding = true;
+        Some(entry.clone())
+    }
+
+    /// Leaves only the addresses of an allocation.
+    pub(super) fn finish_discarding(&mut self, cluster: &str, epoch: Option<Epoch>) {
+        self.update(cluster, |old| {
+            let mut entry = Entry { polled_ms: old.polled_ms, ..Entry::new(old.allocation.clone()) };
+            entry.extend(&old.allocation.nodes, &old.addresses, NodeState::Away);
+            (entry.allocation.epoch, entry.borrowed) =
+                (epoch.max(old.allocation.epoch), old.borrowed.clone());
+            *old = entry;
+        });
+    }
+
+    /// The clusters whose nodes have to end, although their addresses stay.
+    pub(super) fn lapsed(&self, now_ms: u64) -> Vec<String> {
+        let lapsed = self.entries().filter(|entry| entry.is_open() && entry.has_lapsed(now_ms));
+        lapsed.map(|entry| entry.allocation.cluster.clone()).collect()
     }
 
     /// Forgets an allocation, freeing its addresses.
@@ -354,7 +450,8 @@ impl Allocations {
     /// The clusters whose lease has expired.
     pub(super) fn expired(&self, now_ms: u64) -> Vec<String> {
         let is_late = |entry: &Entry| {
-            let lease_s = if entry.is_dormant() { self.long_lease_s } else { entry.allocation.lease_s };
+            let is_kept = entry.is_dormant() || entry.allocation.epoch.is_some();
+            let lease_s = if is_kept { self.long_lease_s } else { entry.allocation.lease_s };
             !entry.ending && entry.is_unpolled_for(lease_s, now_ms)
         };
         self.all.iter().filter(|(_, entry)| is_late(entry)).map(|(cluster, _)| cluster.clone()).collect()

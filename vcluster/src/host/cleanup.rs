@@ -16,7 +16,18 @@ impl Host {
         loop {
             self.delete_unused_keys();
             self.remove_orphaned_guests().await;
+            self.take_back_cards().await;
             self.remove_orphaned_dirs(&self.machine.dirs.run);
+            if let Some(dir) = self.scratch_dir() {
+                let host = self.clone();
+                let sweep = move |machine: &Machine| {
+                    host.remove_orphaned_dirs(&dir);
+                    machine.files.create_dir(&dir)
+                };
+                if let Err(error) = self.machine.blocking(sweep).await {
+                    tracing::warn!(%error, "scratch_dir cannot be used");
+                }
+            }
             if let Err(error) = self.machine.blocking(move |it| it.images.evict(cache_bytes)).await {
                 tracing::warn!(%error, "the cache of images could not be cleaned");
             }

@@ -58,8 +58,7 @@ pub(super) struct Cores {
 pub(super) struct NumaNode {
     /// The kernel's node number.
     pub(super) id: u32,
-    /// Its CPUs as a comma-separated list.
-    pub(super) cpus: String,
+    pub(super) cpus: Vec<u32>,
     capacity: Capacity,
 }
 
@@ -70,26 +69,35 @@ impl Cores {
         let counted = || topology.cpus.iter().filter(|cpu| threads || cpu.core == cpu.cpu);
         let nodes = topology.nodes.iter().map(|node| {
             let id = node.node;
-            let cpus = topology.cpus.iter().filter(|cpu| cpu.node == id).map(|cpu| cpu.cpu.to_string());
+            let cpus = topology.cpus.iter().filter(|cpu| cpu.node == id).map(|cpu| cpu.cpu);
             let vcpus = (counted().filter(|cpu| cpu.node == id).count() as f64 * vcpus_per_cpu) as u32;
             let memory_mib = node.mem_total_kib.unwrap_or_default() / 1024;
             let capacity = Capacity { vcpus, memory_mib, addresses: u32::MAX };
-            NumaNode { id, cpus: cpus.collect::<Vec<_>>().join(","), capacity }
+            NumaNode { id, cpus: cpus.collect(), capacity }
         });
         Self { count: counted().count() as u32, nodes: nodes.collect(), assigned: BTreeMap::new() }
     }
 
-    /// Assigns a guest to the emptiest NUMA node that still has room for it. Returns `None` if the host has only one, or if none has room:
-    /// sharing cores would slow an MPI job far more than remote memory does.
-    pub(super) fn assign(&mut self, uuid: &str, shape: Shape) -> Option<NumaNode> {
+    /// All CPUs.
+    pub(super) fn cpus(&self) -> Vec<u32> {
+        self.nodes.iter().flat_map(|node| &node.cpus).copied().collect()
+    }
+
+    /// Assigns a guest to a NUMA node that still has room for it: the one that has its card or memory, if `near` names one, or else the
+    /// emptiest. Returns `None` if the host has only one, or if none has room: sharing cores would slow an MPI job far more than remote
+    /// memory does.
+    pub(super) fn assign(&mut self, uuid: &str, shape: Shape, near: Option<u32>) -> Option<NumaNode> {
+        self.assigned.remove(uuid);
         let free = |node: &NumaNode| {
             let guests = self.assigned.values().filter(|(id, _)| *id == node.id);
             guests.fold(node.capacity, |free, (_, shape)| free.minus(*shape))
         };
-        let fits = |node: &&NumaNode| {
-            free(node).fits(shape) > 0 && shape.vcpus as usize <= node.cpus.split(',').count()
-        };
-        let best = self.nodes.iter().filter(fits).min_by_key(|node| Reverse(free(node).vcpus));
+        let fits = |node: &&NumaNode| free(node).fits(shape) > 0 && shape.vcpus as usize <= node.cpus.len();
+        let best = self
+            .nodes
+            .iter()
+            .filter(fits)
+            .min_by_key(|node| (Some(node.id) != near, Reverse(free(node).vcpus)));
         let node = best.filter(|_| self.nodes.len() > 1)?.clone();
         self.assigned.insert(uuid.to_owned(), (node.id, shape));
         Some(node)
@@ -136,7 +144,7 @@ mod tests {
     fn a_guest_stays_in_the_emptiest_numa_node_that_it_fits_into() {
         let mut cores = Cores::read(machine().path(), false, 1.0);
         let shape = |vcpus, memory_mib| Shape { vcpus, memory_mib };
-        let mut take = |uuid, shape| cores.assign(uuid, shape).map(|node| node.id);
+        let mut take = |uuid, shape| cores.assign(uuid, shape, None).map(|node| node.id);
         assert_eq!(take("a", shape(2, 1024)), Some(0));
         assert_eq!(take("b", shape(1, 1024)), Some(1));
         assert_eq!(take("cpus", shape(2, 1024)), None, "only one core is left");
@@ -145,6 +153,15 @@ mod tests {
         assert_eq!(take("d", shape(3, 1024)), None);
         assert_eq!(take("e", shape(1, 9000)), None);
         cores.assigned.remove("a");
-        assert_eq!(cores.assign("f", shape(1, 1024)).map(|node| node.cpus), Some("0,1,4,5".to_owned()));
+        assert_eq!(cores.assign("f", shape(1, 1024), None).map(|node| node.cpus), Some(vec![0, 1, 4, 5]));
+    }
+
+    #[test]
+    fn a_guest_goes_to_its_card_or_memory_while_there_is_room() {
+        let mut cores = Cores::read(machine().path(), false, 1.0);
+        let shape = Shape { vcpus: 1, memory_mib: 1024 };
+        let mut near = |uuid, id| cores.assign(uuid, shape, Some(id)).map(|node| node.id);
+        let ids = [near("a", 1), near("b", 1), near("b", 1), near("c", 1), near("d", 7), near("e", 1)];
+        assert_eq!(ids, [Some(1), Some(1), Some(1), Some(0), Some(0), None]);
     }
 }

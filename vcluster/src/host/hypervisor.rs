@@ -34,12 +34,18 @@ pub trait Hypervisor: Send + Sync {
     async fn resume(&self, uuid: &str) -> Result<()>;
     /// Writes a domain to a file that only root can read, and ends it.
     async fn save(&self, uuid: &str, file: &Path) -> Result<()>;
+    /// Writes a stopped domain to such a file, and leaves it. It has to run before it can be written again.
+    async fn snapshot(&self, uuid: &str, file: &Path) -> Result<()>;
     /// Restores a saved domain, paused.
     async fn restore(&self, file: &Path) -> Result<()>;
     /// Whether a file is marked as one whose save has not finished.
     async fn is_incomplete(&self, file: &Path) -> Result<bool>;
     /// Replaces the settings that trimtabd reads from a domain's metadata.
     async fn set_settings(&self, uuid: &str, xml: &str) -> Result<()>;
+    /// Lets a domain's vCPUs and its other threads run on these CPUs.
+    async fn pin(&self, uuid: &str, vcpus: u32, cpus: &[u32]) -> Result<()>;
+    /// Resets a PCI function that no domain has, and gives it back to the host's driver.
+    async fn reattach(&self, function: &str) -> Result<()>;
     /// A domain's XML.
     async fn xml(&self, uuid: &str) -> Result<String>;
     /// libvirt's major version.
@@ -121,6 +127,23 @@ impl Queued {
         self.calls.save(uuid, file).await
     }
 
+    pub(super) async fn snapshot(&self, uuid: &str, file: &Path) -> Result<()> {
+        let _turn = self.copies.acquire().await;
+        self.calls.snapshot(uuid, file).await
+    }
+
+    pub(super) async fn pin(&self, uuid: &str, vcpus: u32, cpus: &[u32]) -> Result<()> {
+        self.short(self.calls.pin(uuid, vcpus, cpus)).await
+    }
+
+    pub(super) async fn reattach(&self, function: &str) -> Result<()> {
+        self.short(self.calls.reattach(function)).await
+    }
+
+    pub(super) async fn xml(&self, uuid: &str) -> Result<String> {
+        self.short(self.calls.xml(uuid)).await
+    }
+
     pub(super) async fn restore(&self, file: &Path) -> Result<()> {
         let _turn = self.copies.acquire().await;
         self.calls.restore(file).await
@@ -146,9 +169,7 @@ impl Queued {
     pub(super) async fn find_by_xml(&self, mark: &str, known: &[String]) -> Result<Vec<String>> {
         let mut found = Vec::new();
         for uuid in self.active().await? {
-            if !known.contains(&uuid)
-                && self.short(self.calls.xml(&uuid)).await.is_ok_and(|xml| xml.contains(mark))
-            {
+            if !known.contains(&uuid) && self.xml(&uuid).await.is_ok_and(|xml| xml.contains(mark)) {
                 found.push(uuid);
             }
         }

@@ -15,6 +15,8 @@ const ACTIVE: u32 = 1;
 const RUNNING: i32 = 1;
 /// `VIR_DOMAIN_SAVE_PAUSED`: a restored domain does not run yet.
 const THEN_PAUSED: u32 = 4;
+/// `VIR_DOMAIN_SNAPSHOT_CREATE_NO_METADATA`: libvirt keeps no record of it.
+const NO_RECORD: u32 = 4;
 /// `VIR_DOMAIN_METADATA_ELEMENT`.
 const METADATA_ELEMENT: i32 = 2;
 /// `VIR_DOMAIN_AFFECT_LIVE`.
@@ -34,6 +36,7 @@ trait Connect {
     #[zbus(name = "NWFilterDefineXML")]
     fn nw_filter_define_xml(&self, xml: &str) -> zbus::Result<OwnedObjectPath>;
     fn list_domains(&self, flags: u32) -> zbus::Result<Vec<OwnedObjectPath>>;
+    fn node_device_lookup_by_name(&self, name: &str) -> zbus::Result<OwnedObjectPath>;
     #[zbus(property)]
     fn lib_version(&self) -> zbus::Result<u64>;
 }
@@ -49,6 +52,16 @@ trait Domain {
     fn resume(&self) -> zbus::Result<()>;
     fn save(&self, to: &str, xml: &str, flags: u32) -> zbus::Result<()>;
     fn set_metadata(&self, kind: i32, xml: &str, key: &str, uri: &str, flags: u32) -> zbus::Result<()>;
+    #[zbus(name = "SnapshotCreateXML")]
+    fn snapshot_create_xml(&self, xml: &str, flags: u32) -> zbus::Result<OwnedObjectPath>;
+    fn pin_vcpu(&self, vcpu: u32, cpumap: &[bool], flags: u32) -> zbus::Result<()>;
+    fn pin_emulator(&self, cpumap: &[bool], flags: u32) -> zbus::Result<()>;
+}
+
+#[zbus::proxy(interface = "org.libvirt.NodeDevice", default_service = "org.libvirt")]
+trait NodeDevice {
+    fn reset(&self) -> zbus::Result<()>;
+    fn re_attach(&self) -> zbus::Result<()>;
 }
 
 /// A client of libvirt-dbus.
@@ -106,6 +119,30 @@ impl Hypervisor for LibvirtClient {
 
     async fn save(&self, uuid: &str, file: &Path) -> Result<()> {
         self.domain(uuid).await?.save(&file.to_string_lossy(), "", THEN_PAUSED).await.map_err(describe)
+    }
+
+    async fn snapshot(&self, uuid: &str, file: &Path) -> Result<()> {
+        let xml = super::xml::snapshot(file);
+        self.domain(uuid).await?.snapshot_create_xml(&xml, NO_RECORD).await.map(drop).map_err(describe)
+    }
+
+    async fn pin(&self, uuid: &str, vcpus: u32, cpus: &[u32]) -> Result<()> {
+        let map: Vec<bool> =
+            (0..=cpus.iter().copied().max().unwrap_or(0)).map(|cpu| cpus.contains(&cpu)).collect();
+        let domain = self.domain(uuid).await?;
+        for vcpu in 0..vcpus {
+            domain.pin_vcpu(vcpu, &map, LIVE).await.map_err(describe)?;
+        }
+        domain.pin_emulator(&map, LIVE).await.map_err(describe)
+    }
+
+    async fn reattach(&self, function: &str) -> Result<()> {
+        let name = format!("pci_{}", function.replace([':', '.'], "_"));
+        let path = self.connect().await?.node_device_lookup_by_name(&name).await.map_err(describe)?;
+        let builder = NodeDeviceProxy::builder(&self.bus).path(path).cache_properties(CacheProperties::No);
+        let device = builder.build().await.map_err(describe)?;
+        device.reset().await.map_err(describe)?;
+        device.re_attach().await.map_err(describe)
     }
 
     async fn restore(&self, file: &Path) -> Result<()> {

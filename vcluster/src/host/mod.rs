@@ -1,21 +1,25 @@
 //! Runs nodes on this host as ordered, and removes every trace of them when their cluster ends. Knows nothing of users or quotas.
 
 mod allocations;
+mod checkpoint;
 mod cleanup;
 pub mod console;
 mod cores;
+mod devices;
 mod hypervisor;
 mod libvirt;
 mod moves;
 mod park;
 mod persist;
 mod run;
+mod scratch;
 mod xml;
 
 pub use crate::machine::Dirs;
 pub use cores::Hardware;
 pub use hypervisor::Hypervisor;
 pub use libvirt::LibvirtClient;
+pub(crate) use park::OVERHEAD_MIB;
 
 use crate::address::Range;
 use crate::config::Config;
@@ -26,7 +30,7 @@ use crate::machine::Machine;
 use crate::network::Network;
 use crate::order::{Allocation, Answer, Contact, HostState, Order, Status};
 use crate::peers::Peers;
-use crate::place::Room;
+use crate::place::{Extras, Room};
 use crate::record::NodeState;
 use crate::transfer::{Access, Ticket};
 use allocations::{Allocations, Entry};
@@ -66,6 +70,10 @@ pub struct Host {
     tasks: Mutex<BTreeMap<String, Task>>,
     /// Held while a directory in `park.dir` is made, or orphans are removed there.
     park_disk: Arc<tokio::sync::Mutex<()>>,
+    /// Held while cards are taken back.
+    taking_back: tokio::sync::Mutex<()>,
+    /// See [`Status::sign`].
+    sign: Mutex<Option<i64>>,
 }
 
 /// Handles to the background tasks of one allocation.
@@ -77,6 +85,8 @@ struct Task {
     files: Vec<&'static str>,
     /// What its nodes may reach, known from then on too.
     reach: Vec<Ipv4Net>,
+    /// The address of the cluster's first node.
+    first: Option<Ipv4Addr>,
     /// Those that follow the consoles, by node index.
     consoles: BTreeMap<usize, run::Listener>,
 }
@@ -95,6 +105,8 @@ impl Host {
                 format!("needs Debian 12's virtiofsd, {LOCKING_VIRTIOFSD}"),
             ));
         }
+        let hosts = if config.hosts.is_empty() { vec![name.to_owned()] } else { config.hosts.clone() };
+        config.devices.check(&hosts, config.count, config.isolate)?;
         Network::new(config).map(drop)
     }
 
@@ -120,6 +132,8 @@ impl Host {
             libvirt: Queued::new(libvirt),
             tasks: Mutex::default(),
             park_disk: Arc::default(),
+            taking_back: tokio::sync::Mutex::default(),
+            sign: Mutex::default(),
             state: Mutex::default(),
             machine,
             peers,
@@ -133,9 +147,12 @@ impl Host {
 
     /// This host's free and total capacity for nodes.
     pub fn room(&self) -> Room {
+        let (cards, reasons) = self.free_cards();
+        let extras =
+            Extras { cards, withheld: reasons.into_iter().next(), scratch_mib: self.free_scratch_mib() };
         let allocations = locked(&self.allocations);
         let lendable = allocations.lendable().len() as u32;
-        Room { host: self.name.clone(), free: allocations.free(), total: allocations.limit, lendable }
+        Room { host: self.name.clone(), free: allocations.free(), total: allocations.limit, lendable, extras }
     }
 
     /// How nodes and other hosts reach this one.
@@ -168,13 +185,17 @@ impl Host {
             Order::Set(cluster, directive) => self.direct(&cluster, directive).await.into(),
             Order::Receive(allocation, arrival) => self.receive(&allocation, &arrival).await.into(),
             Order::Vacate(cluster, index) => self.vacate(&cluster, index).await.into(),
+            Order::Protect(cluster, epoch) => self.protect(&cluster, epoch).await.into(),
+            Order::Discard(cluster, epoch) => self.discard(&cluster, epoch),
             Order::Coordinator(_) => Answer::Refused("this order is for a coordinator".to_owned()),
         }
     }
 
     fn status(&self, cluster: &str) -> Answer {
         let status = locked(&self.allocations).status(self.now_ms(), cluster);
-        status.map_or(Answer::Ended, |status| Answer::Status(Status { host: self.state(), ..status }))
+        status.map_or(Answer::Ended, |status| {
+            Answer::Status(Status { host: self.state(), sign: *locked(&self.sign), ..status })
+        })
     }
 
     /// A copy of an allocation that is not being torn down.
@@ -187,7 +208,7 @@ impl Host {
         let start = || {
             let wake = Arc::new(Notify::new());
             let done = self.machine.spawn(self.clone().run_allocation(cluster.to_owned(), wake.clone()));
-            Task { wake, done, files: Vec::new(), reach: Vec::new(), consoles: BTreeMap::new() }
+            Task { wake, done, files: Vec::new(), reach: Vec::new(), first: None, consoles: BTreeMap::new() }
         };
         locked(&self.tasks).entry(cluster.to_owned()).or_insert_with(start).wake.notify_one();
     }
@@ -216,8 +237,18 @@ impl Host {
         self.check(&allocation)?;
         // A repeated order renews the reservation.
         self.reserve(&allocation, allocation.nodes.len()).await?;
+        let (mut cards, count) = (Vec::new(), allocation.nodes.len());
+        if !locked(&self.allocations).contains(&allocation.cluster) {
+            cards = self.choose_cards(&allocation.devices, count)?;
+            if allocation.scratch_mib > 0
+                && allocation.scratch_mib.saturating_mul(count as u64) > self.free_scratch_mib()
+            {
+                return Err(Error::key("scratch_dir", "has too little room"));
+            }
+        }
         let (addresses, is_new) = locked(&self.allocations).prepare(self.now_ms(), &allocation)?;
         if is_new {
+            locked(&self.allocations).update(&allocation.cluster, |entry| entry.cards = cards);
             self.wake(&allocation.cluster);
             self.machine.spawn(self.clone().renew_reservation(allocation.cluster));
         }
@@ -276,29 +307,39 @@ impl Host {
         join_all(all.iter().map(stop)).await;
     }
 
-    /// Destroys an allocation's guests and files, retrying until libvirt confirms it.
+    /// Destroys an allocation's guests and files.
     async fn tear_down(self: Arc<Self>, cluster: String, uuids: Vec<String>) {
-        let task = locked(&self.tasks).remove(&cluster);
-        if let Some(task) = task {
-            task.wake.notify_one();
-            if let Err(error) = task.done.await {
+        self.remove_nodes(&cluster, &uuids).await;
+        self.machine.files.delete_dir(&self.machine.dirs.run.join(&cluster));
+        self.remove_scratch(&cluster).await;
+        self.machine.files.delete(&self.durable_file(&cluster));
+        locked(&self.allocations).update(&cluster, |entry| entry.cards.clear());
+        self.take_back_cards().await;
+        locked(&self.allocations).remove(&cluster);
+        tracing::info!(cluster, "removed from this host");
+    }
+
+    /// Ends an allocation's task, destroys its guests until libvirt confirms it, and deletes their parked memory.
+    async fn remove_nodes(&self, cluster: &str, uuids: &[String]) {
+        let task = locked(&self.tasks).remove(cluster);
+        if let Some(Task { wake, done, consoles, .. }) = task {
+            // Without its console no qemu can start.
+            drop(consoles);
+            wake.notify_one();
+            if let Err(error) = done.await {
                 tracing::error!(cluster, %error, "its task has failed");
             }
         }
-        self.peers.release(&cluster).await;
+        self.peers.release(cluster).await;
         join_all(uuids.iter().map(|uuid| self.destroy(uuid))).await;
         locked(&self.cores).assigned.retain(|uuid, _| !uuids.contains(uuid));
-        self.machine.files.delete_dir(&self.machine.dirs.run.join(&cluster));
-        if let Ok(dir) = self.park_dir(&self.name).map(|dir| dir.join(&cluster)) {
+        if let Ok(dir) = self.park_dir(&self.name).map(|dir| dir.join(cluster)) {
             let delete = move |machine: &Machine| {
                 machine.files.delete_dir(&dir);
                 Ok(())
             };
             drop(self.machine.blocking(delete).await);
         }
-        self.machine.files.delete(&self.durable_file(&cluster));
-        locked(&self.allocations).remove(&cluster);
-        tracing::info!(cluster, "removed from this host");
     }
 
     async fn destroy(&self, uuid: &str) {
@@ -315,13 +356,15 @@ impl Host {
         let is_older_peer = move |address| Box::pin(peers.clone().is_older(address)) as BoxFuture<'_, bool>;
         let access = Access { ticket: self.ticket, is_older_peer: Box::new(is_older_peer) };
         self.machine.images.serve(self.config.port, access).await;
-        join3(self.watch_leases(), self.keep_clean(), self.yield_to_jobs()).await;
+        join3(self.watch_leases(), self.keep_clean(), self.follow_trimtabd()).await;
     }
 
-    /// Keeps copies of images from filling a link that a job needs.
-    async fn yield_to_jobs(&self) {
+    /// Keeps copies of images from filling a link that a job needs, and learns of failing hardware.
+    async fn follow_trimtabd(&self) {
         loop {
             self.machine.images.limit(self.peers.copy_limit().await);
+            let sign = self.peers.latest_sign().await;
+            *locked(&self.sign) = sign;
             tokio::time::sleep(Duration::from_secs(5)).await;
         }
     }
@@ -333,6 +376,14 @@ impl Host {
             for cluster in late {
                 tracing::warn!(cluster, "its lease has expired");
                 self.end(&cluster);
+            }
+            let lapsed = locked(&self.allocations).lapsed(self.now_ms());
+            for cluster in lapsed {
+                tracing::warn!(
+                    cluster,
+                    "its coordinator is silent, so its nodes end, and it may be restarted elsewhere"
+                );
+                self.begin_discarding(&cluster, None);
             }
             tokio::time::sleep(Duration::from_secs(1)).await;
         }

@@ -8,6 +8,8 @@ use crate::locked;
 use crate::machine::{Machine, Write};
 use crate::order::{Allocation, Arrival, HostState};
 use crate::record::NodeState;
+use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 
 /// The first libvirt that we know to migrate virtiofs (`qemuMigrationSrcIsAllowed`); 9.0 refuses.
@@ -43,9 +45,53 @@ impl Host {
         self.change(cluster, |entry| drop(entry.rules.insert(index, rule)))
     }
 
+    /// Books a node that has come from elsewhere on one of this host's NUMA nodes, and moves its threads there. Its XML names the CPUs of
+    /// the host that started it.
+    pub(super) async fn book(&self, entry: &Entry, index: usize) -> Result<()> {
+        if !entry.unbooked.contains(&index) {
+            return Ok(());
+        }
+        let (Allocation { cluster, shape, .. }, uuid) = (&entry.allocation, &entry.uuids[index]);
+        let memory_on = xml::numa_node(&self.libvirt.xml(uuid).await?);
+        let numa = locked(&self.cores).assign(uuid, *shape, memory_on);
+        let cpus = numa.as_ref().map_or_else(|| locked(&self.cores).cpus(), |numa| numa.cpus.clone());
+        if (numa.is_some() || memory_on.is_some())
+            && !cpus.is_empty()
+            && let Err(why) = self.libvirt.pin(uuid, shape.vcpus, &cpus).await
+        {
+            tracing::warn!(uuid, %why, "a node stays on the CPUs that it had on its last host");
+        }
+        self.change(cluster, |entry| {
+            entry.unbooked.remove(&index);
+            entry.numa.retain(|(other, _)| other != uuid);
+            entry.numa.extend(numa.map(|numa| (uuid.clone(), numa.id)));
+        })
+    }
+
+    pub(super) fn mtu(&self, bridge: &str) -> Option<u32> {
+        let text = self.machine.files.read(&Path::new("/sys/class/net").join(bridge).join("mtu")).ok()?;
+        str::from_utf8(&text).ok()?.trim().parse().ok()
+    }
+
+    /// See [`Allocation::mtus`].
+    pub(crate) fn mtus(&self) -> BTreeMap<String, u32> {
+        let bridges = [&self.config.bridge, &self.config.mpi.bridge].into_iter().filter(|it| !it.is_empty());
+        let all = bridges.filter_map(|bridge| Some((bridge.clone(), self.mtu(bridge)?)));
+        all.filter(|(_, mtu)| *mtu > xml::USUAL_MTU).collect()
+    }
+
     /// Makes room for a node of another host.
     pub(super) async fn receive(self: &Arc<Self>, allocation: &Allocation, arrival: &Arrival) -> Result<()> {
         self.check(allocation)?;
+        // Its connections would hang at the first large frame.
+        if let Some((bridge, mtu)) =
+            allocation.mtus.iter().find(|(bridge, mtu)| self.mtu(bridge) < Some(**mtu))
+        {
+            return Err(Error::Remote(format!("the MTU of {bridge} is below the nodes' {mtu}")));
+        }
+        if let Some(id) = arrival.checkpoint {
+            return self.receive_copy(allocation, arrival, id).await;
+        }
         if allocation.shared && self.libvirt.version().await? < MIGRATES_VIRTIOFS {
             return Err(Error::BadRequest(
                 "nodes with shared directories can move only with libvirt 11 or later",

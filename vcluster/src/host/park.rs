@@ -18,7 +18,9 @@ use tokio::time::{Instant, sleep, timeout};
 use trimtab_client::host::Cpu;
 
 /// What a saved node takes besides its memory: libvirt's header and the state of devices.
-const OVERHEAD_MIB: u64 = 8;
+pub(crate) const OVERHEAD_MIB: u64 = 8;
+/// A checkpoint counts as one that cannot be restored after so many failures in a row.
+const MAX_FAILURES: u32 = 5;
 /// How long a host that is shutting down waits for a coordinator to begin parking.
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long an order waits for the file system of `park.dir`, which may be a server's.
@@ -60,13 +62,24 @@ impl Host {
     /// Also if the file system does not answer in time for an order.
     pub(super) async fn open_park_dir(&self, cluster: &str) -> Result<(u64, OwnedMutexGuard<()>)> {
         let dir = self.park_dir(&self.name)?.join(cluster);
+        let free = move |Machine { files, .. }: &Machine| {
+            files.create_dir(&dir)?;
+            files.free_mib(&dir).context(dir.display())
+        };
+        self.on_park_disk(free).await
+    }
+
+    /// Does work in `park.dir` for an order, and returns its result with the guard of that directory.
+    ///
+    /// # Errors
+    /// Also if the file system does not answer in time.
+    pub(super) async fn on_park_disk<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Machine) -> Result<T> + Send + 'static,
+    ) -> Result<(T, OwnedMutexGuard<()>)> {
         let open = async {
             let guard = self.park_disk.clone().lock_owned().await;
-            let free = move |Machine { files, .. }: &Machine| {
-                files.create_dir(&dir)?;
-                Ok((files.free_mib(&dir).context(dir.display())?, guard))
-            };
-            self.machine.blocking(free).await
+            self.machine.blocking(move |machine| Ok((work(machine)?, guard))).await
         };
         timeout(PARK_DIR_TIMEOUT, open).await.map_err(|_| Error::key("park.dir", "does not answer"))?
     }
@@ -128,7 +141,14 @@ impl Host {
             Ok::<_, Error>((self.entry(&entry.allocation.cluster)?.goal() == entry.goal()).then_some(turn))
         };
         let file = self.memory_file(&self.name, &entry.allocation.cluster, &entry.allocation.nodes[index]);
+        let copy =
+            entry.checkpoints.get(&index).map(|id| self.checkpoint_file(entry, index, *id)).transpose()?;
         match (state, exists, entry.goal()) {
+            (NodeState::Up, true, Goal::Copied(_)) => Err(Error::BadRequest("a node has not stood still")),
+            (NodeState::Paused, true, Goal::Copied(id)) if !entry.confirmed.contains(&index) => {
+                let Some(_turn) = turn.await? else { return Ok(state) };
+                self.copy(entry, index, id).await.map(|()| state)
+            }
             (NodeState::Up, true, _) => {
                 // Recorded first, so that the guest is resumed even if libvirt's answer is lost.
                 self.change_state(entry, index, NodeState::Paused)?;
@@ -140,13 +160,23 @@ impl Host {
             }
             (NodeState::Paused, true, Goal::Running) => {
                 // First, so that no reboot can set back a node that has run.
-                if let Ok(file) = file {
+                if let Some(file) =
+                    file.ok().filter(|_| entry.was_saved.contains(&index) || entry.allocation.epoch.is_none())
+                {
                     self.delete_memory(file).await?;
                 }
-                self.libvirt.resume(uuid).await.map(|()| NodeState::Up)
+                self.libvirt.resume(uuid).await?;
+                locked(&self.allocations).update(&entry.allocation.cluster, |entry| {
+                    entry.checkpoints.remove(&index);
+                    entry.was_saved.remove(&index);
+                });
+                Ok(NodeState::Up)
             }
             (NodeState::Paused, true, Goal::Saved | Goal::Parked) => {
                 let (file, Some(_turn)) = (file?, turn.await?) else { return Ok(state) };
+                self.change(&entry.allocation.cluster, |entry| _ = entry.was_saved.insert(index))?;
+                let dir = self.park_dir(&self.name)?.join(&entry.allocation.cluster);
+                self.machine.blocking(move |it| it.files.create_dir(&dir)).await?;
                 self.note_cpu(cpu_file(&file)).await?;
                 self.libvirt.save(uuid, &file).await.map(|()| NodeState::Saved)
             }
@@ -157,11 +187,21 @@ impl Host {
                 let is_lost = self.libvirt.is_incomplete(&file).await.unwrap_or(false);
                 Ok(if is_lost { NodeState::Down } else { NodeState::Saved })
             }
-            (NodeState::Saved, true, _) => self.take_over_restore(uuid, file.ok()).await,
+            (NodeState::Saved, true, _) => self.take_over_restore(uuid, copy.or(file.ok())).await,
             (NodeState::Saved, false, Goal::Paused | Goal::Running) if can_start => {
                 let Some(_turn) = turn.await? else { return Ok(state) };
                 self.listen(entry, index)?;
-                self.libvirt.restore(&file?).await.map(|()| NodeState::Paused)
+                let Some(copy) = copy else {
+                    return self.libvirt.restore(&file?).await.map(|()| NodeState::Paused);
+                };
+                let restored = self.libvirt.restore(&copy).await;
+                locked(&self.allocations).update(&entry.allocation.cluster, |entry| {
+                    entry.failures = if restored.is_ok() { 0 } else { entry.failures + 1 };
+                    if entry.failures >= MAX_FAILURES {
+                        entry.status.fault = restored.as_ref().err().map(ToString::to_string);
+                    }
+                });
+                restored.map(|()| NodeState::Paused)
             }
             _ => Ok(state),
         }
@@ -183,9 +223,8 @@ impl Host {
         self.machine.blocking(|machine| Ok(file.filter(|file| machine.files.exists(file)))).await
     }
 
-    async fn note_cpu(&self, note: PathBuf) -> Result<()> {
+    pub(super) async fn note_cpu(&self, note: PathBuf) -> Result<()> {
         let write = move |Machine { files, system, .. }: &Machine| {
-            note.parent().map(|dir| files.create_dir(dir)).transpose()?;
             let cpu = serde_json::json!(system.cpu()).to_string();
             files.write(&note, cpu.as_bytes(), Write::Plain).context(note.display())
         };
@@ -207,7 +246,9 @@ impl Host {
         let begin = Instant::now();
         let is_awaited = |entry: &Entry| match entry.goal() {
             Goal::Running => entry.present() > 0 && begin.elapsed() < COORDINATOR_TIMEOUT,
-            Goal::Paused | Goal::Saved => true,
+            Goal::Paused | Goal::Saved | Goal::Copied(_) => {
+                entry.checkpoints.is_empty() && entry.present() > 0
+            }
             Goal::Parked => false,
         };
         while locked(&self.allocations).entries().any(is_awaited) {

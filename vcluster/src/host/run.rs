@@ -3,7 +3,9 @@
 use super::allocations::Entry;
 use super::console::Console;
 use super::{Host, xml};
+use crate::checkpoint::CheckpointDir;
 use crate::error::{Context as _, Error, Result};
+use crate::image::Blob;
 use crate::locked;
 use crate::machine::{ConsoleOutput, Held, Write};
 use crate::order::{Allocation, BootConfig, Goal};
@@ -11,7 +13,7 @@ use crate::record::NodeState;
 use futures_util::StreamExt as _;
 use futures_util::future::{join, join_all};
 use ipnet::Ipv4Net;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
@@ -60,7 +62,8 @@ impl Host {
                     Ok(held) => image = Some(held),
                     Err(why) => locked(&self.allocations).update(&cluster, |entry| {
                         // Running guests already have the image open.
-                        let is_fatal = entry.count(&[NodeState::Pending, NodeState::Expected]) > 0;
+                        let is_fatal = entry.count(&[NodeState::Pending, NodeState::Expected]) > 0
+                            || !entry.checkpoints.is_empty();
                         *if is_fatal { &mut entry.status.fault } else { &mut entry.status.error } =
                             Some(why.to_string());
                     }),
@@ -85,7 +88,9 @@ impl Host {
         // Only one node of each cluster is in the queue of starts, so that a small cluster does not wait for all of a large one.
         if let Some(index) = indices.clone().find(|index| entry.state(*index) == Some(NodeState::Pending)) {
             if can_start {
-                self.boot(&entry, index).await;
+                let down = self.boot(&entry, index).await.err().map(|why| (NodeState::Down, why.to_string()));
+                locked(&self.allocations)
+                    .update(cluster, |entry| down.into_iter().for_each(|it| entry.status.nodes[index] = it));
             }
             return Ok(can_start);
         }
@@ -101,7 +106,8 @@ impl Host {
                 NodeState::Up if !exists => NodeState::Down,
                 NodeState::Expected | NodeState::Arriving => self.expect(&entry, index, exists).await?,
                 NodeState::Up if entry.goal() == Goal::Running => {
-                    return self.write_migration_rule(&entry, index).await.map(|()| false);
+                    self.write_migration_rule(&entry, index).await?;
+                    return self.book(&entry, index).await.map(|()| false);
                 }
                 _ => {
                     let state = self.step_parking(&entry, index, exists, can_start, &turn).await?;
@@ -139,7 +145,9 @@ impl Host {
             console.is_some_and(|console| console.is_connected)
         };
         match (entry.status.nodes[index].0, entry.goal()) {
-            (NodeState::Up, Goal::Running) => is_connected() && entry.outdated_rule(index).is_none(),
+            (NodeState::Up, Goal::Running) => {
+                is_connected() && entry.outdated_rule(index).is_none() && !entry.unbooked.contains(&index)
+            }
             (NodeState::Saved, Goal::Parked)
             | (NodeState::Booting | NodeState::Down | NodeState::Away, _) => true,
             _ => false,
@@ -175,7 +183,7 @@ impl Host {
     }
 
     /// Downloads missing image files and verifies all of them. The returned handles protect them from removal.
-    async fn fetch_image(&self, allocation: &Allocation) -> Result<Vec<Held>> {
+    pub(crate) async fn fetch_image(&self, allocation: &Allocation) -> Result<Vec<Held>> {
         let mut held = Vec::new();
         let (total, mut received) = (allocation.image.size().max(1), 0);
         let progress = |received: u64| {
@@ -186,6 +194,7 @@ impl Host {
         for blob in allocation.image.blobs() {
             let file = match self.machine.images.hold(blob).await {
                 Ok(file) => file,
+                Err(_) if self.import(allocation, blob).await => self.machine.images.hold(blob).await?,
                 Err(why) => {
                     tracing::info!(cluster = allocation.cluster, %why, "fetches a file of its image");
                     // Report 100 % only after verification.
@@ -207,6 +216,15 @@ impl Host {
             progress(received);
         }
         Ok(held)
+    }
+
+    /// Takes a file of an image from beside its cluster's checkpoints. Returns whether it was there, and whole.
+    async fn import(&self, allocation: &Allocation, blob: Blob) -> bool {
+        let dir = CheckpointDir::new(&self.config.park, &allocation.cluster)
+            .ok()
+            .filter(|_| allocation.epoch.is_some());
+        let Some(file) = dir.map(|dir| dir.blob(&blob)) else { return false };
+        self.machine.blocking(move |it| it.images.import(&file)).await.is_ok_and(|found| found == blob)
     }
 
     fn shared(&self, entry: &Entry) -> &[PathBuf] {
@@ -232,6 +250,7 @@ impl Host {
         if let Some(task) = locked(&self.tasks).get_mut(cluster) {
             task.files = files.into_iter().map(|(name, _)| name).collect();
             task.reach = self.reach(&entry.allocation, boot_config);
+            task.first = boot_config.hosts.addresses().first().copied();
         }
         self.wake(cluster);
     }
@@ -249,15 +268,19 @@ impl Host {
     }
 
     /// Starts one guest, when it is its turn.
-    async fn boot(self: &Arc<Self>, entry: &Entry, index: usize) {
+    async fn boot(self: &Arc<Self>, entry: &Entry, index: usize) -> Result<()> {
         let (Allocation { cluster, shape, image, nodes, .. }, uuid) =
             (&entry.allocation, &entry.uuids[index]);
-        let numa = locked(&self.cores).assign(uuid, *shape);
+        let (cards, scratch) =
+            (entry.cards.get(index).map_or(&[][..], Vec::as_slice), self.make_scratch(entry, index).await?);
+        self.note_loans(cards)?;
+        let numa = locked(&self.cores).assign(uuid, *shape, cards.iter().find_map(|card| card.numa));
         locked(&self.allocations).update(cluster, |entry| {
             entry.numa.extend(numa.as_ref().map(|numa| (uuid.clone(), numa.id)));
         });
-        let task = locked(&self.tasks).get(cluster).map(|task| (task.files.clone(), task.reach.clone()));
-        let (files, reach) = task.unwrap_or_default();
+        let task =
+            locked(&self.tasks).get(cluster).map(|task| (task.files.clone(), task.reach.clone(), task.first));
+        let (files, reach, first) = task.unwrap_or_default();
         let node = xml::Node {
             cluster,
             name: &nodes[index],
@@ -269,6 +292,12 @@ impl Host {
             network: &self.network,
             reach: self.config.isolate.then_some(&reach),
             numa,
+            cards,
+            vlan: self.vlan(&entry.allocation, first),
+            scratch: scratch.as_deref(),
+            mtu: &|bridge| {
+                Some(self.mtu(bridge)?.min(*entry.allocation.mtus.get(bridge).unwrap_or(&xml::USUAL_MTU)))
+            },
             config: &self.config,
             files: &files,
             shared: self.shared(entry),
@@ -279,10 +308,14 @@ impl Host {
                 .update(cluster, |entry| entry.status.nodes[index].0 = NodeState::Booting);
             self.listen(entry, index).map(|()| xml::domain(&node, image, &*self.machine.images))
         };
-        if let Err(why) = self.libvirt.create(Duration::from_secs(self.config.boot_s), prepare).await {
-            let down = (NodeState::Down, why.to_string());
-            locked(&self.allocations).update(cluster, |entry| entry.status.nodes[index] = down);
-        }
+        self.libvirt.create(Duration::from_secs(self.config.boot_s), prepare).await
+    }
+
+    /// The VLAN of a cluster's network cards. No other cluster has the address of its first node. Slurm's nodes share the first one.
+    fn vlan(&self, allocation: &Allocation, first: Option<Ipv4Addr>) -> Option<u32> {
+        let (.., place) = self.network.card(first?)?;
+        let offset = if allocation.slurm_s.is_some() { 0 } else { place.saturating_add(1) };
+        Some(self.config.devices.first_vlan).filter(|it| *it > 0).map(|it| it.saturating_add(offset))
     }
 
     /// Opens the socket that a node's qemu connects its console to, unless it is open.
@@ -322,18 +355,11 @@ impl Host {
         set_connected(true);
         let (mut parsed, mut bytes) = (Console::default(), vec![0; 4096]);
         while let Ok(length @ 1..) = stream.read(&mut bytes).await {
-            let was_up = parsed.up;
             parsed.feed(&bytes[..length]);
             locked(&self.allocations)
                 .update(cluster, |entry| entry.status.nodes[index].1.clone_from(&parsed.last_line));
-            let has_booted = |entry: &mut Entry| {
-                if let (state @ NodeState::Booting, _) = &mut entry.status.nodes[index] {
-                    *state = NodeState::Up;
-                }
-            };
-            if parsed.up
-                && !was_up
-                && let Err(why) = self.change(cluster, has_booted)
+            if std::mem::take(&mut parsed.up)
+                && let Err(why) = self.note_boot(cluster, index)
             {
                 tracing::warn!(cluster, %why, "its nodes will end with this service");
             }
@@ -348,6 +374,24 @@ impl Host {
                 );
             }
         });
+    }
+
+    /// Takes in that a node says it has booted. However often it does, little is written.
+    fn note_boot(&self, cluster: &str, index: usize) -> Result<()> {
+        let now =
+            match locked(&self.allocations).get(cluster).map(|it| (it.state(index), it.allocation.epoch))? {
+                (Some(NodeState::Booting), _) => NodeState::Up,
+                // After a panic of its kernel, it has lost all that a checkpoint can bring back.
+                (Some(NodeState::Up), Some(_)) => NodeState::Down,
+                _ => return Ok(()),
+            };
+        self.change(cluster, |entry| {
+            let (state, last_line) = &mut entry.status.nodes[index];
+            *state = now;
+            if now == NodeState::Down {
+                "its guest has rebooted".clone_into(last_line);
+            }
+        })
     }
 
     /// Resets an emulated node that is still booting. Without KVM, qemu 10.0 sometimes hangs a booting kernel, with or without a

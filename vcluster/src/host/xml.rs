@@ -1,8 +1,10 @@
 //! Generates a node's domain XML. Secrets are referenced as files and never appear in the XML.
 
 use super::cores::NumaNode;
+use super::devices::Card;
 use crate::address::mac;
 use crate::config::Config;
+use crate::device::{Device, pci_parts};
 use crate::image::Image;
 use crate::machine::Images;
 use crate::network::Network;
@@ -22,8 +24,12 @@ pub(super) const FILTER: &str = include_str!("filter.xml");
 /// sends nothing else unasked that passes the filter, and bridges would go on looking for its MAC where an earlier node has moved it.
 const ANNOUNCE: &str = "sysctl.net.ipv4.conf.all.arp_notify=1";
 
+/// The most queues of a tap (`MAX_TAP_QUEUES` in drivers/net/tun.c).
+const MAX_QUEUES: u32 = 256;
+pub(super) const USUAL_MTU: u32 = 1500;
+
 /// Everything that a node's XML depends on.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(super) struct Node<'a> {
     /// Cluster id.
     pub cluster: &'a str,
@@ -47,6 +53,14 @@ pub(super) struct Node<'a> {
     pub reach: Option<&'a [Ipv4Net]>,
     /// The host NUMA node to confine it to, if any.
     pub numa: Option<NumaNode>,
+    /// The host's cards that it gets.
+    pub cards: &'a [Card],
+    /// The VLAN of its network card, if any.
+    pub vlan: Option<u32>,
+    /// The file of its scratch disk, if any.
+    pub scratch: Option<&'a Path>,
+    /// Tells the MTU of a bridge.
+    pub mtu: &'a (dyn Fn(&str) -> Option<u32> + Sync),
     /// Names of the boot files in `dir`.
     pub files: &'a [&'a str],
     /// Host directories to mount with virtiofs.
@@ -64,12 +78,13 @@ pub(super) fn domain(node: &Node<'_>, image: &Image, images: &dyn Images) -> Str
     let (cpuset, numa) = node.numa.as_ref().map_or_else(Default::default, |NumaNode { id, cpus, .. }| {
         // With `strict`, the guest would be killed when that NUMA node runs out of memory.
         let memory = format!("<numatune><memory mode='preferred' nodeset='{id}'/></numatune>");
+        let cpus = cpus.iter().map(u32::to_string).collect::<Vec<_>>().join(",");
         (format!(" placement='static' cpuset='{cpus}'"), memory)
     });
     let mpi_interface = node
         .network
         .mpi_interface(node.address.0)
-        .map(|(bridge, address, _)| interface(bridge, address, node.reach));
+        .map(|(bridge, address, _)| interface(node, bridge, address));
     let locks = if node.config.shared_locks { "<binary><lock posix='on' flock='on'/></binary>" } else { "" };
     let mut shared = String::new();
     for (at, directory) in node.shared.iter().enumerate() {
@@ -98,22 +113,67 @@ pub(super) fn domain(node: &Node<'_>, image: &Image, images: &dyn Images) -> Str
          <on_poweroff>destroy</on_poweroff><on_reboot>restart</on_reboot><on_crash>destroy</on_crash>\
          <devices><disk type='file' device='disk'><driver name='qemu' type='raw'/>\
          <source file='{root}'><seclabel model='dac' relabel='no'/></source><backingStore/>\
-         <target dev='vda' bus='virtio'/><readonly/></disk>\
-         {interface}{mpi_interface}\
+         <target dev='vda' bus='virtio'/><readonly/></disk>{scratch}\
+         {interface}{mpi_interface}{cards}\
          <serial type='unix'><source mode='connect' path='{dir}/{name}.console'/></serial>\
          {shared}<memballoon model='virtio'><stats period='2'/></memballoon></devices></domain>",
         named = if node.is_named_by_user { format!(" {NAMED_BY_USER}='yes'") } else { String::new() },
         gang = gang(node.is_gang),
+        scratch = node.scratch.map(scratch_disk).unwrap_or_default(),
+        cards = node.cards.iter().map(|it| card(node, it)).collect::<String>(),
         memory = shape.memory_mib,
         vcpus = shape.vcpus,
         kernel = blob(&image.kernel),
         initrd = blob(&image.initrd),
         root = blob(&image.root),
         fw_cfg_entries = fw_cfg_entries(node),
-        interface = interface(&config.bridge, *address, node.reach),
+        interface = interface(node, &config.bridge, *address),
         mitigations = if config.mitigations { "" } else { " mitigations=off" },
         mpi_interface = mpi_interface.unwrap_or_default(),
     )
+}
+
+/// A disk whose contents end with the node, so that nothing has to be flushed to it.
+fn scratch_disk(file: &Path) -> String {
+    format!(
+        "<disk type='file' device='disk'><driver name='qemu' type='raw' cache='unsafe'/><source file='{}'/><backingStore/>\
+         <target dev='vdb' bus='virtio'/></disk>",
+        escape(file)
+    )
+}
+
+/// A card that libvirt takes from the host for as long as the node runs. It gives a network card its MAC and VLAN, which the node cannot
+/// change.
+fn card(node: &Node<'_>, card: &Card) -> String {
+    let function = |function: &String| {
+        let [domain, bus, slot, function] = pci_parts(function)?;
+        let place = format!("domain='0x{domain}' bus='0x{bus}' slot='0x{slot}' function='0x{function}'");
+        if card.kind != Device::Network {
+            return Some(format!(
+                "<hostdev mode='subsystem' type='pci' managed='yes'><source><address {place}/></source></hostdev>"
+            ));
+        }
+        let mac = mac(node.network.card(node.address.0)?.0);
+        let vlan = node.vlan.map(|id| format!("<vlan><tag id='{id}'/></vlan>")).unwrap_or_default();
+        Some(format!(
+            "<interface type='hostdev' managed='yes'><mac address='{mac}'/><source><address type='pci' {place}/></source>\
+             {vlan}</interface>"
+        ))
+    };
+    card.functions.iter().filter_map(function).collect()
+}
+
+/// What has libvirt write a node's memory to a file. Its only disk is read-only.
+pub(super) fn snapshot(file: &Path) -> String {
+    format!(
+        "<domainsnapshot><memory snapshot='external' file='{}'/><disks><disk name='vda' snapshot='no'/></disks></domainsnapshot>",
+        escape(file)
+    )
+}
+
+/// The NUMA node that a domain's memory is on, if [`domain`] has named one.
+pub(super) fn numa_node(xml: &str) -> Option<u32> {
+    xml.split_once("<memory mode='preferred' nodeset='")?.1.split_once('\'')?.0.parse().ok()
 }
 
 /// What a new node's metadata says about migration.
@@ -148,7 +208,13 @@ fn fw_cfg_entries(node: &Node<'_>) -> String {
     let dns: Vec<String> = network.dns.iter().map(ToString::to_string).collect();
     let mpi_interface =
         network.mpi_interface(node.address.0).map(|(_, address, prefix)| format!("{address}/{prefix}"));
+    let card =
+        network.card(node.address.0).filter(|_| node.cards.iter().any(|it| it.kind == Device::Network));
+    let kinds: Vec<&str> = node.cards.iter().map(|it| it.kind.name()).collect();
     let values = [
+        ("card", card.map(|(address, prefix, _)| format!("{address}/{prefix} {}", mac(address)))),
+        ("scratch", node.scratch.map(|_| "1".to_owned())),
+        ("drivers", Some(kinds.join(" ")).filter(|it| !it.is_empty())),
         ("gateway", network.gateway.map(|gateway| gateway.to_string())),
         ("dns", Some(dns.join(" ")).filter(|dns| !dns.is_empty())),
         ("mpi", mpi_interface),
@@ -160,8 +226,14 @@ fn fw_cfg_entries(node: &Node<'_>) -> String {
     values.chain(node.files.iter().map(file)).collect()
 }
 
-/// A bridged virtio interface.
-fn interface(bridge: &str, address: Ipv4Addr, reach: Option<&[Ipv4Net]>) -> String {
+/// A bridged virtio interface, with a queue for each vCPU and the MTU of its bridge. Linux uses both unasked.
+fn interface(node: &Node<'_>, bridge: &str, address: Ipv4Addr) -> String {
+    let queues = Some(node.shape.vcpus.min(MAX_QUEUES)).filter(|it| *it > 1);
+    let queues = queues.map(|it| format!("<driver queues='{it}'/>")).unwrap_or_default();
+    let mtu = (node.mtu)(bridge)
+        .filter(|it| *it != USUAL_MTU)
+        .map(|it| format!("<mtu size='{it}'/>"))
+        .unwrap_or_default();
     let (mac, bridge) = (mac(address), escape(bridge));
     let subnet = |net: &Ipv4Net| {
         format!(
@@ -170,14 +242,14 @@ fn interface(bridge: &str, address: Ipv4Addr, reach: Option<&[Ipv4Net]>) -> Stri
             net.prefix_len()
         )
     };
-    let filter = reach.map_or_else(String::new, |reach| {
+    let filter = node.reach.map_or_else(String::new, |reach| {
         let subnets: String = reach.iter().map(subnet).collect();
         format!(
             "<filterref filter='trimtab-node-1'><parameter name='IP' value='{address}'/>{subnets}</filterref>"
         )
     });
     format!(
-        "<interface type='bridge'><mac address='{mac}'/><source bridge='{bridge}'/><model type='virtio'/>{filter}</interface>"
+        "<interface type='bridge'><mac address='{mac}'/><source bridge='{bridge}'/><model type='virtio'/>{queues}{mtu}{filter}</interface>"
     )
 }
 

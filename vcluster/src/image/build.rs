@@ -35,6 +35,20 @@ pub enum Source {
 /// # Errors
 /// An I/O error, or the script failed; it explains why on standard error.
 pub fn build(store: &Store, name: &str, source: &Source, add: &[PathBuf]) -> Result<Tag> {
+    build_with(store, name, source, add, false)
+}
+
+/// [`build`], optionally with the distribution's full kernel, its drivers for cards, rdma-core and UCX.
+///
+/// # Errors
+/// As [`build`].
+pub fn build_with(
+    store: &Store,
+    name: &str,
+    source: &Source,
+    add: &[PathBuf],
+    has_drivers: bool,
+) -> Result<Tag> {
     super::name(name)?;
     let given = add.iter().chain(match source {
         Source::Root(root, _) => Some(root),
@@ -64,11 +78,13 @@ pub fn build(store: &Store, name: &str, source: &Source, add: &[PathBuf]) -> Res
         Source::Root(..) => script.arg("kit"),
     };
     let add = std::env::join_paths(add).map_err(io::Error::other).context("--add")?;
-    run(script.env("ADD", add)).context(failed)?;
-    let (root, packages) = match &imported {
+    run(script.env("ADD", add).env("DRIVERS", if has_drivers { "1" } else { "" })).context(failed)?;
+    let (root, mut packages) = match &imported {
         Some(root) => root.add_kit(&out.join("root")).map(|()| (root.dir(), root.packages()))?,
         None => (out.join("root"), packages(&out.join("packages"))?),
     };
+    let abilities = [super::SCRATCH].into_iter().chain(has_drivers.then_some(super::DRIVERS));
+    packages.extend(abilities.map(|it| (it.to_owned(), "1".to_owned())));
     pack(&root, &out.join("root.squashfs")).context(failed)?;
     let image = Image {
         kernel: store.add(&out.join("vmlinuz"))?,

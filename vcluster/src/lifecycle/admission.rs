@@ -1,11 +1,12 @@
 //! Decides whether a user may have a new cluster. Every limit on one request belongs here; `quota` has those on a user's total.
 
-use super::cluster::{Cluster, check_parkable};
+use super::cluster::{Cluster, check_copyable, check_parkable};
 use super::time::Now;
 use crate::config::Config;
+use crate::device::Device;
 use crate::error::{Error, Result};
-use crate::image::{self, Tag};
-use crate::record::{Record, Request, Stage};
+use crate::image::{self, Image, Tag};
+use crate::record::{Checkpoints, Record, Request, Stage};
 
 /// How many characters of a cluster's name go into its id.
 const ID_PREFIX_LEN: usize = 20;
@@ -27,7 +28,7 @@ impl Application<'_> {
     /// The first record of the new cluster. `others` are all that this host knows.
     ///
     /// # Errors
-    /// The lifetime is too long, the name is taken, or the cluster could not be parked as it offers to be.
+    /// The lifetime is too long, the name is taken, or the cluster could not be saved as it asks or offers to be.
     pub(crate) fn admit(&self, config: &Config, others: &[&Cluster], now: Now) -> Result<Record> {
         let Self { request, owner, .. } = *self;
         let lifetime_s = if request.slurm {
@@ -58,9 +59,15 @@ impl Application<'_> {
             started: now.unix_s,
             parked: None,
             failure: None,
+            checkpoints: Checkpoints::default(),
+            devices: request.devices.clone(),
+            scratch_mib: request.scratch_mib,
         };
         if request.may_park {
             check_parkable(&record, &config.park)?;
+        }
+        if request.checkpoint_every_s.is_some() {
+            check_copyable(&record, &config.park)?;
         }
         Ok(record)
     }
@@ -88,8 +95,31 @@ pub(crate) fn check(request: &Request) -> Result<()> {
         ((1..=1024).contains(&request.shape.vcpus), "a node has 1 to 1024 vCPUs"),
         (request.shape.memory_mib >= 96, "a node needs at least 96 MiB"),
         (!(request.urgent && (request.may_park || request.slurm)), "this kind of cluster cannot be urgent"),
+        (
+            !(request.urgent && request.tie().is_some()),
+            "parking frees neither cards nor scratch disks, so it cannot be urgent",
+        ),
+        (request.checkpoint_every_s.is_none_or(|it| it >= 5), "checkpoints must be at least 5 s apart"),
+        (request.scratch_mib == 0 || request.scratch_mib >= 64, "a scratch disk has at least 64 MiB"),
     ];
     rules.iter().find(|(holds, _)| !holds).map_or(Ok(()), |(_, rule)| Err(Error::BadRequest(rule)))
+}
+
+/// Checks that the site offers the cards and disks of a request, and that its image can use them.
+pub(crate) fn check_extras(request: &Request, config: &Config, tag: &Tag, image: &Image) -> Result<()> {
+    let lacks = |ability: &str| !image.packages.contains_key(ability);
+    let why = if let Some(kind) = request.devices.iter().find(|kind| !config.devices.has(**kind)) {
+        format!("the admin has listed no {kind} cards in vcluster.toml (devices.{kind})")
+    } else if !request.devices.is_empty() && lacks(image::DRIVERS) {
+        format!("the image {tag} has no drivers for cards; the admin builds one with --drivers")
+    } else if request.scratch_mib > 0 && config.scratch_dir.as_os_str().is_empty() {
+        "the admin has not set scratch_dir in vcluster.toml".to_owned()
+    } else if request.scratch_mib > 0 && lacks(image::SCRATCH) {
+        format!("the image {tag} is too old to use a scratch disk; the admin has to build it again")
+    } else {
+        return Ok(());
+    };
+    Err(Error::Unoffered(why))
 }
 
 /// Checks that neither a user's cluster nor one of its nodes has a name that `slurm-conf` gives the nodes of these images.
@@ -102,8 +132,17 @@ pub(crate) fn check_slurm_names(request: &Request, images: &[String]) -> Result<
         let sizes = shape.strip_suffix(['g', 'm']).and_then(|sizes| sizes.split_once('x'));
         is_number(number) && sizes.is_some_and(|(vcpus, memory)| is_number(vcpus) && is_number(memory))
     };
+    // IMAGE-gpu-1.
+    let has_card = |name: &str| {
+        let mut words: Vec<&str> = name.split('-').collect();
+        let has_number = words.pop().is_some_and(is_number);
+        let kinds = words.iter().rev().take_while(|it| it.parse::<Device>().is_ok()).count();
+        has_number && (1..=kinds).any(|kinds| images.contains(&words[..words.len() - kinds].join("-")))
+    };
     let is_kept = |name: &String| {
-        has_shape(name) || images.iter().any(|image| name.strip_prefix(image).is_some_and(is_number))
+        has_shape(name)
+            || has_card(name)
+            || images.iter().any(|image| name.strip_prefix(image).is_some_and(is_number))
     };
     let nodes = (1..=request.nodes).map(|number| format!("{name}-{number}"));
     std::iter::once(name.clone())

@@ -1,11 +1,11 @@
 //! The state of one cluster: what it is, what users ask of it, and when it ends.
 
-use super::intent::{Cause, Intent, Reason};
+use super::intent::{Cause, Intent, Protection, Reason, Tenure};
 use super::time::{HOST_TIMEOUT, Now};
 use crate::config::Park;
 use crate::error::{Error, Result};
 use crate::image::Image;
-use crate::order::Call;
+use crate::order::{Call, Epoch};
 use crate::place::Parkable;
 use crate::record::{Record, Request, Stage};
 use serde::{Deserialize, Serialize};
@@ -15,6 +15,8 @@ use std::time::Duration;
 
 /// The longest that a cluster is held parked for an urgent one without being asked again.
 const MAX_HOLD_S: u64 = 3600;
+/// How long a job waits for its user after the host of her program was lost.
+const LOST_CLIENT_S: u64 = 8 * 3600;
 /// How long the record of a finished cluster can still be queried.
 pub(crate) const RECORD_RETENTION: Duration = Duration::from_secs(60);
 /// The same for a cluster that has ended while nobody was watching its job.
@@ -37,6 +39,9 @@ pub(crate) struct Cluster {
     /// The addresses of the hosts from which its nodes can be reached; empty if they are not isolated.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub logins: Vec<Ipv4Addr>,
+    /// See [`crate::order::Allocation::mtus`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub mtus: BTreeMap<String, u32>,
     /// Changed only through [`Self::update`].
     record: Record,
     /// The hosts that may hold an allocation.
@@ -52,6 +57,8 @@ pub(crate) struct Cluster {
     /// The uptime until which it stays parked for an urgent cluster, even if there is room.
     #[serde(skip)]
     pub(super) hold: Option<Duration>,
+    #[serde(skip)]
+    pub(super) tenure: Tenure,
 }
 
 /// The nodes that are or were on one host, in the order of [`crate::order::Allocation::nodes`].
@@ -90,12 +97,14 @@ impl Cluster {
             caller: None,
             key,
             logins,
+            mtus: BTreeMap::new(),
             record,
             places,
             intent,
             stop: None,
             seen: None,
             hold: None,
+            tenure: Tenure::default(),
         }
     }
 
@@ -120,6 +129,61 @@ impl Cluster {
         &self.places
     }
 
+    /// The places whose hosts are polled: not those with nodes of an earlier epoch, whose lease has to expire.
+    pub(crate) fn places_in_use(&self) -> Vec<Placement> {
+        // A silent host makes each round wait, and the nodes with it.
+        let is_wanted =
+            |host: &str| !self.is_stale(host) && (!self.is(Stage::Checkpointing) || self.is_on(host));
+        self.places.iter().filter(|place| is_wanted(&place.host)).cloned().collect()
+    }
+
+    /// Whether a host has yet to discard nodes of an earlier epoch.
+    pub(crate) fn is_stale(&self, host: &str) -> bool {
+        self.intent.protection.as_ref().is_some_and(|it| it.stale.contains_key(host))
+    }
+
+    /// Notes that a host may get a node.
+    pub(super) fn add_place(&mut self, node: &str, host: &str) {
+        match self.places.iter_mut().find(|place| place.host == host) {
+            Some(place) if place.nodes.iter().any(|name| name == node) => {}
+            Some(place) => place.nodes.push(node.to_owned()),
+            None => self.places.push(Placement { host: host.to_owned(), nodes: vec![node.to_owned()] }),
+        }
+    }
+
+    /// The state as another host would read it.
+    pub(crate) fn copy(&self) -> Result<Self> {
+        serde_json::to_value(self).and_then(serde_json::from_value).map_err(Error::Protocol)
+    }
+
+    /// Notes that it has a directory for checkpoints.
+    pub(crate) fn protect(&mut self, protection: Protection) {
+        self.intent.protection = Some(protection);
+    }
+
+    pub(crate) fn epoch(&self) -> Option<Epoch> {
+        self.intent.protection.as_ref().map(|it| it.epoch)
+    }
+
+    pub(crate) fn is_protected(&self) -> bool {
+        self.intent.protection.is_some()
+    }
+
+    /// Whether a deputy may take it over. A mirror may know that only from the record.
+    pub(crate) fn outlives_coordinator(&self) -> bool {
+        self.is_protected() || !self.record.checkpoints.whole.is_empty()
+    }
+
+    /// Notes how far its job's output has been shown. That changes too often to count as a revision.
+    pub(super) fn note_shown(&mut self, lines: [u64; 2]) {
+        self.record
+            .checkpoints
+            .shown
+            .iter_mut()
+            .zip(lines)
+            .for_each(|(shown, lines)| *shown = lines.max(*shown));
+    }
+
     /// Changes the record, and raises its revision if that makes a difference.
     pub(super) fn update(&mut self, update: impl FnOnce(&mut Record)) {
         let before = self.record.clone();
@@ -129,6 +193,11 @@ impl Cluster {
 
     pub(crate) fn is(&self, stage: Stage) -> bool {
         self.record.stage == stage
+    }
+
+    /// Whether its nodes run, or only stand still for a checkpoint.
+    fn runs(&self) -> bool {
+        self.is(Stage::Ready) || self.is(Stage::Checkpointing)
     }
 
     /// Whether it has booted and is not ending.
@@ -162,9 +231,18 @@ impl Cluster {
                 self.see_user(now);
                 return Ok(Applied::Noted);
             }
-            Call::Attach => self.intent.has_job = true,
+            Call::Shown(lines) => {
+                self.note_shown(lines);
+                return Ok(Applied::Noted);
+            }
+            Call::Attach => {
+                self.intent.has_job = true;
+                self.intent.protection.iter_mut().for_each(|it| it.has_lost_client = false);
+            }
             Call::End(why) => self.stop = Some(why.into()),
-            Call::Park | Call::Unpark | Call::Preempt(..) if !self.is_up() => {
+            Call::Park | Call::Unpark | Call::Preempt(..) | Call::Checkpoint | Call::Restart
+                if !self.is_up() =>
+            {
                 return Err(Error::BadRequest("the cluster is starting or ending"));
             }
             Call::Park => {
@@ -172,12 +250,32 @@ impl Cluster {
                 self.want_parked(Some(Reason::by_user()));
             }
             Call::Unpark => self.want_parked(None),
+            Call::Checkpoint | Call::Restart if self.is(Stage::Restarting) => {
+                return Err(Error::BadRequest("the cluster is being restarted"));
+            }
+            Call::Checkpoint if self.record.parked.is_some() || self.intent.park.is_some() => {
+                return Err(Error::BadRequest("the cluster is parked"));
+            }
+            Call::Checkpoint => {
+                check_copyable(&self.record, park)?;
+                // One that is being taken counts, and so does its failure.
+                if !self.record.checkpoints.is_wanted {
+                    self.want_checkpoint();
+                }
+            }
+            Call::Restart => {
+                let protection =
+                    self.intent.protection.as_mut().filter(|_| !self.record.checkpoints.whole.is_empty());
+                protection.ok_or(Error::BadRequest("the cluster has no checkpoint"))?.is_restart_wanted =
+                    true;
+                self.update(|record| record.checkpoints.failure = None);
+            }
             Call::Preempt(..) if !self.request.may_park => {
                 return Err(Error::BadRequest("the cluster was not started with --may-park"));
             }
             Call::Preempt(why, hold_s) => {
                 self.hold = Some(now.uptime + Duration::from_secs(hold_s.min(MAX_HOLD_S)));
-                if hold_s > 0 && self.intent.park.is_none() && self.is(Stage::Ready) {
+                if hold_s > 0 && self.intent.park.is_none() && self.runs() {
                     self.want_parked(Some(Reason { why, returns: true }));
                 }
             }
@@ -187,10 +285,14 @@ impl Cluster {
 
     /// Asks for a cluster that runs to be parked, because its coordinator's host shuts down.
     pub(crate) fn park_for_shutdown(&mut self, host: &str) {
-        if self.is(Stage::Ready) {
+        if self.runs() {
             let reason = self.intent.park.take().unwrap_or_else(|| Reason::shutdown(host));
             self.want_parked(Some(reason));
         }
+    }
+
+    pub(super) fn want_checkpoint(&mut self) {
+        self.update(|record| (record.checkpoints.is_wanted, record.checkpoints.failure) = (true, None));
     }
 
     fn want_parked(&mut self, reason: Option<Reason>) {
@@ -201,12 +303,12 @@ impl Cluster {
     /// Whether it is being parked, or about to be.
     pub(crate) fn is_parking(&self) -> bool {
         let is_wanted = self.record.failure.is_none() && self.intent.park.is_some();
-        self.is(Stage::Parking) || self.is(Stage::Ready) && is_wanted
+        self.is(Stage::Parking) || self.runs() && is_wanted
     }
 
     /// Its description for urgent clusters, if they may have it parked now.
     pub(crate) fn parkable(&self, now: Now) -> Option<Parkable> {
-        (self.request.may_park && self.is(Stage::Ready) && self.intent.park.is_none()).then(|| {
+        (self.request.may_park && self.runs() && self.intent.park.is_none()).then(|| {
             let mut nodes = BTreeMap::new();
             self.record.nodes.iter().for_each(|node| *nodes.entry(node.host.clone()).or_default() += 1);
             Parkable {
@@ -222,7 +324,11 @@ impl Cluster {
     /// Why it has to end by the wall clock, if it does.
     pub(crate) fn expiry(&self, now: Now) -> Option<Cause> {
         let cause = if self.record.parked.is_some() { Cause::ParkedTooLong } else { Cause::TimeUp };
-        self.record.deadline().filter(|deadline| now.unix_s >= *deadline).map(|_| cause)
+        // The time of a checkpoint or a restart is added when that is over.
+        let protection =
+            self.intent.protection.as_ref().filter(|_| self.record.stage >= Stage::Checkpointing);
+        let now_s = now.unix_s.saturating_sub(protection.map_or(0, |it| it.spare_s));
+        self.record.deadline().filter(|deadline| now_s >= *deadline).map(|_| cause)
     }
 
     /// Whether it lives only as long as its user's program.
@@ -239,13 +345,16 @@ impl Cluster {
     pub(crate) fn is_abandoned(&self, grace_s: u64, now: Now) -> bool {
         // After a handover, the client is seen only through another host.
         let delay = if self.intent.handovers > 0 { HOST_TIMEOUT } else { Duration::ZERO };
+        let has_lost_client = self.intent.protection.as_ref().is_some_and(|it| it.has_lost_client);
+        let grace_s = if has_lost_client { grace_s.max(LOST_CLIENT_S) } else { grace_s };
         let grace = Duration::from_secs(if self.intent.has_job { grace_s } else { 0 });
         self.seen.is_none_or(|seen| now.since(seen) >= grace.max(delay))
     }
 
-    /// Whether the next start of the service adopts it, so that it need not end with this one.
+    /// Whether the next start of the service or a deputy adopts it, so that it need not end with this one.
     pub(crate) fn outlives_service(&self, is_restarting: bool) -> bool {
-        self.record.parked.is_some() || is_restarting && self.is(Stage::Ready)
+        let is_saved = self.record.parked.is_some() || !self.record.checkpoints.whole.is_empty();
+        is_saved || is_restarting && self.runs()
     }
 
     /// Begins the teardown. Returns how long the record is to be kept after it.
@@ -262,7 +371,8 @@ impl Cluster {
 
     /// Whether a host would keep saved memory or addresses for days, unless it hears of the end.
     pub(crate) fn has_long_lease(&self) -> bool {
-        self.record.parked.is_some() || self.places.iter().any(|place| !self.is_on(&place.host))
+        let has_left = |place: &Placement| !self.is_on(&place.host);
+        self.record.parked.is_some() || self.is_protected() || self.places.iter().any(has_left)
     }
 
     /// Notes that the teardown is over.
@@ -273,7 +383,25 @@ impl Cluster {
 
 /// Checks what can be known about parking a cluster without asking the hosts.
 pub(crate) fn check_parkable(record: &Record, park: &Park) -> Result<()> {
-    let why = if record.slurm {
+    check_saveable(record, park).map_err(|why| Error::Unparkable(record.name.clone(), why))
+}
+
+/// Checks what can be known about checkpoints of a cluster without asking the hosts.
+pub(crate) fn check_copyable(record: &Record, park: &Park) -> Result<()> {
+    let checked = if record.shared && !record.slurm {
+        Err("it mounts shared directories, whose files would not go back to a checkpoint with it; \
+             start it from another directory, or with --out")
+    } else {
+        check_saveable(record, park)
+    };
+    checked.map_err(|why| Error::NoCheckpoint(record.name.clone(), why))
+}
+
+/// Says why the memory of a cluster's nodes is not to be saved, if that is so.
+fn check_saveable(record: &Record, park: &Park) -> Result<(), &'static str> {
+    let why = if let Some(tie) = record.tie() {
+        tie
+    } else if record.slurm {
         "it is a Slurm node, and slurmctld would kill the jobs of a silent node after SlurmdTimeout"
     } else if record.shared {
         "it mounts shared directories, and could not be restored if one of its open files were deleted or renamed; \
@@ -283,5 +411,5 @@ pub(crate) fn check_parkable(record: &Record, park: &Park) -> Result<()> {
     } else {
         return Ok(());
     };
-    Err(Error::Unparkable(record.name.clone(), why))
+    Err(why)
 }

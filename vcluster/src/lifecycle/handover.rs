@@ -21,7 +21,15 @@ const MIRROR_TIMEOUT: Duration = Duration::from_secs(90);
 pub(crate) fn is_wanted(cluster: &Cluster, own: HostState) -> bool {
     let is_quiet =
         cluster.is(Stage::Ready) && cluster.intent.park.is_none() && cluster.intent.moving.is_none();
-    own == HostState::Evacuating && is_quiet && !cluster.request.slurm
+    own == HostState::Evacuating
+        && is_quiet
+        && !cluster.record().checkpoints.is_wanted
+        && !cluster.request.slurm
+}
+
+/// Whether a host may be offered the cluster. Only a deputy is known to see its checkpoints.
+pub(crate) fn may_take(cluster: &Cluster, host: &str) -> bool {
+    cluster.intent.protection.as_ref().is_none_or(|it| it.deputies.contains(host))
 }
 
 /// An empty piece, which only asks whether a host would take the cluster.
@@ -33,6 +41,8 @@ pub(crate) fn probe(cluster: &Cluster) -> Piece {
 /// Stops coordinating, in favour of `host`.
 pub(crate) fn begin(cluster: &mut Cluster, host: &str) {
     (cluster.intent.handovers, cluster.intent.is_handing_over) = (cluster.intent.handovers + 1, true);
+    let own = cluster.record().coordinator.clone();
+    cluster.intent.protection.iter_mut().for_each(|it| _ = it.rivals.insert(own.clone()));
     point_to(cluster, host);
 }
 
@@ -147,6 +157,8 @@ impl Mirror {
             || record.parked.as_ref().is_some_and(|parked| now.unix_s < parked.until);
         match asked {
             Ok(()) => self.answered = now.uptime,
+            // Its directory tells.
+            Err(_) if cluster.outlives_coordinator() => {}
             Err(why @ Error::OnHost(..)) => {
                 return Some(record.why.clone().unwrap_or_else(|| why.to_string()).into());
             }

@@ -1,9 +1,11 @@
 //! What the coordinator is working towards, and why.
 
-use crate::order::Goal;
+use crate::order::{Epoch, Goal};
+use crate::record::Checkpoint;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::time::Duration;
 
 /// What the coordinator is working towards. It is saved before any host hears of it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,6 +26,59 @@ pub(crate) struct Intent {
     pub handovers: u32,
     /// The last handover has not been confirmed.
     pub is_handing_over: bool,
+    /// Set from its first checkpoint on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub protection: Option<Protection>,
+}
+
+/// What a cluster with checkpoints needs to outlive its hosts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
+pub(crate) struct Protection {
+    pub epoch: Epoch,
+    /// The host on which its user looks for it.
+    pub home: String,
+    /// The hosts that take it over if its coordinator is lost.
+    pub deputies: BTreeSet<String>,
+    /// Those, and the hosts that the stored state may still name.
+    pub rivals: BTreeSet<String>,
+    /// The hosts that have yet to discard nodes of an earlier epoch, and whether these are known not to run.
+    pub stale: BTreeMap<String, bool>,
+    /// It has been taken over, and a host that the stored state does not name may still run a node.
+    pub is_taken_over: bool,
+    /// Its user's program may have been lost with the coordinator.
+    pub has_lost_client: bool,
+    /// The checkpoint that is being taken or restored.
+    pub checkpoint: Option<Checkpoint>,
+    /// The id of one that libvirt could not restore.
+    pub unrestorable: Option<u32>,
+    pub is_restart_wanted: bool,
+    /// Whether its user has not asked for the last restart.
+    pub is_for_loss: bool,
+    /// The number of such restarts since the last checkpoint.
+    pub fruitless: u32,
+    /// How much time lost to checkpoints and restarts may still be added to its lifetime.
+    pub spare_s: u64,
+}
+
+impl Protection {
+    /// Whether no node of an earlier epoch can still run.
+    pub(crate) fn is_fenced(&self) -> bool {
+        !self.is_taken_over && self.stale.values().all(|is_fenced| *is_fenced)
+    }
+}
+
+/// What a host has lately heard about who coordinates a cluster. A restart may forget it.
+#[derive(Default)]
+pub(super) struct Tenure {
+    /// As coordinator: when it began its last rename of the token.
+    pub beat: Option<Duration>,
+    /// As coordinator: when it sent the last order that each deputy has accepted.
+    pub promises: BTreeMap<String, Duration>,
+    /// As a mirror: the latest term that it knows, and when it last promised not to take over.
+    pub term: u32,
+    pub promised: Duration,
 }
 
 /// Why a cluster should be parked.

@@ -2,6 +2,8 @@
 //!
 //! ```text
 //! placing ─> image ─> boot ─> ready ─> parking ─> parked ─> unparking ─> ready ...
+//!                              ├──> checkpointing ─> ready ...
+//!                              └──(a loss, if it has a checkpoint)─> restarting ─> ready ...
 //!
 //! any stage ─(failure, `down`, client exit, end of lifetime)─> ending ─> gone
 //! ```
@@ -10,6 +12,7 @@
 //! [`cluster::Cluster`] is saved and handed over; the other types hold timers and refusals, which a restart may forget.
 
 pub(crate) mod admission;
+pub(crate) mod checkpoint;
 pub(crate) mod cluster;
 pub(crate) mod handover;
 pub(crate) mod intent;
@@ -19,6 +22,8 @@ pub(crate) mod parking;
 pub(crate) mod placing;
 pub(crate) mod polling;
 mod quota;
+pub(crate) mod restart;
+pub(crate) mod succession;
 #[cfg(test)]
 mod tests;
 pub(crate) mod time;

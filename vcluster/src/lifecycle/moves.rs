@@ -2,7 +2,7 @@
 //!
 //! For a running node the target gets the image and the boot files first. Then the node's metadata lets trimtabd migrate it there.
 
-use super::cluster::{Cluster, Placement};
+use super::cluster::Cluster;
 use super::intent::{Move, Step};
 use super::polling::Reports;
 use super::time::{HOST_TIMEOUT, Now, Timer};
@@ -65,6 +65,9 @@ impl Moves {
         if !cluster.is(Stage::Ready) || cluster.intent.moving.is_some() || cluster.intent.park.is_some() {
             return None;
         }
+        if cluster.record().tie().is_some() || cluster.record().checkpoints.is_wanted {
+            return None;
+        }
         let is_evacuating = |host: &String| reports.is(host, HostState::Evacuating);
         // If a node has died during its move, the record learns of that only in the round after the move.
         let nodes = cluster.record().nodes.iter();
@@ -98,11 +101,7 @@ impl Moves {
             return;
         }
         let Some(at) = cluster.record().nodes.iter().position(|it| it.name == node) else { return };
-        match cluster.places.iter_mut().find(|place| place.host == to) {
-            Some(place) if place.nodes.iter().any(|name| name == node) => {}
-            Some(place) => place.nodes.push(node.to_owned()),
-            None => cluster.places.push(Placement { host: to.to_owned(), nodes: vec![node.to_owned()] }),
-        }
+        cluster.add_place(node, to);
         cluster.update(|record| record.nodes[at].moving_to = Some(to.to_owned()));
         let (node, from, to) = (node.to_owned(), cluster.record().nodes[at].host.clone(), to.to_owned());
         cluster.intent.moving = Some(Move { node, from, to, step: Step::Preparing });
@@ -178,6 +177,9 @@ impl Moves {
 
     /// What the metadata of a host's nodes should say about migrating them.
     pub(super) fn leave(&self, cluster: &Cluster, reports: &Reports, host: &str, now: Now) -> Leave {
+        if let Some(tie) = cluster.record().tie() {
+            return Leave::Blocked(format!("it is a node of {}, and {tie}", cluster.record().name));
+        }
         if !reports.is(host, HostState::Evacuating) || !cluster.is(Stage::Ready) || !cluster.is_on(host) {
             return Leave::No;
         }

@@ -16,14 +16,14 @@ use std::net::{Ipv4Addr, SocketAddr};
 /// One host's share of a cluster. It fetches the image from `sources`.
 pub(crate) fn allocation(
     cluster: &Cluster,
-    place: &Placement,
+    nodes: Vec<String>,
     sources: Vec<SocketAddr>,
     now: Now,
 ) -> Result<Allocation> {
     let old = Error::BadRequest("its cluster was started by an older trimtab-vcd");
     Ok(Allocation {
         cluster: cluster.id.clone(),
-        nodes: place.nodes.clone(),
+        nodes,
         shape: cluster.request.shape,
         image: cluster.image.clone().ok_or(old)?,
         sources,
@@ -34,6 +34,10 @@ pub(crate) fn allocation(
         may_lend: true,
         // Slurm may put a node of its own into a job with others.
         is_gang: cluster.request.nodes == 1 && !cluster.request.slurm,
+        epoch: cluster.epoch(),
+        devices: cluster.request.devices.clone(),
+        scratch_mib: cluster.request.scratch_mib,
+        mtus: cluster.mtus.clone(),
     })
 }
 
@@ -53,18 +57,43 @@ pub(crate) fn boot(cluster: &Cluster, slurm: Option<Slurm>, user: Option<User>) 
 
 /// The order that has the target of a move make room for the node.
 pub(crate) fn receive(cluster: &Cluster, it: &Move, sources: Vec<SocketAddr>, now: Now) -> Result<Order> {
-    let place = cluster.places.iter().find(|place| place.host == it.to);
+    let saved_by = cluster.is(Stage::Parked).then(|| it.from.clone());
+    arrive(cluster, (&it.node, &it.to), (saved_by, None), sources, now)
+}
+
+/// The order that has a host restore a node from the checkpoint in hand.
+pub(crate) fn restore(
+    cluster: &Cluster,
+    node: &str,
+    host: &str,
+    sources: Vec<SocketAddr>,
+    now: Now,
+) -> Result<Order> {
+    let checkpoint = cluster.intent.protection.as_ref().and_then(|it| it.checkpoint);
+    let id = checkpoint.ok_or(Error::BadRequest("no checkpoint is chosen"))?.id;
+    arrive(cluster, (node, host), (None, Some(id)), sources, now)
+}
+
+fn arrive(
+    cluster: &Cluster,
+    (node, host): (&str, &str),
+    (saved_by, checkpoint): (Option<String>, Option<u32>),
+    sources: Vec<SocketAddr>,
+    now: Now,
+) -> Result<Order> {
+    let place = cluster.places.iter().find(|place| place.host == host);
     let place = place.ok_or_else(|| Error::NoCluster(cluster.id.clone()))?;
     let addresses: BTreeMap<_, _> =
         cluster.record().nodes.iter().filter_map(|node| Some((&node.name, node.address?))).collect();
     let arrival = Arrival {
-        index: place.nodes.iter().take_while(|name| **name != it.node).count(),
+        index: place.nodes.iter().take_while(|name| *name != node).count(),
         addresses: place.nodes.iter().filter_map(|name| addresses.get(name).copied()).collect(),
-        saved_by: cluster.is(Stage::Parked).then(|| it.from.clone()),
+        saved_by,
+        checkpoint,
     };
-    let order = Order::Receive(allocation(cluster, place, sources, now)?, arrival);
+    let order = Order::Receive(allocation(cluster, place.nodes.clone(), sources, now)?, arrival);
     if !order.fits() {
-        return Err(Error::OrderTooLarge { host: it.to.clone(), count: place.nodes.len() }.on(&it.to));
+        return Err(Error::OrderTooLarge { host: host.to_owned(), count: place.nodes.len() }.on(host));
     }
     Ok(order)
 }

@@ -11,7 +11,8 @@ use super::time::{Now, Timer};
 use crate::error::{Error, Result};
 use crate::order::{Goal, HostState};
 use crate::place::{Capacity, Room};
-use crate::record::{NodeRecord, NodeState, Parked, Record, Stage};
+use crate::record::{NodeRecord, NodeState, Parked, Record, Shape, Stage};
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -214,38 +215,48 @@ pub(crate) fn rehouse(
     rooms: Vec<Room>,
 ) -> Result<bool> {
     let rooms = rooms.into_iter().filter(|room| !moves.refusals.contains_key(&room.host));
-    // The nodes have their addresses.
-    let free = rooms.map(|room| (room.host, Capacity { addresses: u32::MAX, ..room.free })).collect();
-    let relocation = relocation(cluster.record(), free).map_err(|why| moves.explain(&why))?;
+    let relocation = relocation(cluster.record(), rooms.collect()).map_err(|why| moves.explain(&why))?;
     let Some((node, host)) = relocation else { return Ok(true) };
     moves.start(cluster, reports, &node, &host);
     cluster.intent.lenders.extend(cluster.intent.moving.as_ref().map(|it| it.from.clone()));
     Ok(false)
 }
 
-/// Takes the next step of parking or unparking once all hosts have taken the last one, or turns back after a failure.
-fn step(record: &mut Record, intent: &mut Intent, reports: &Reports, now_s: u64) {
+/// Why a host with nodes does not get to the goal, if any says so or is silent.
+pub(super) fn problem(record: &Record, goal: Goal, reports: &Reports) -> Option<String> {
     let hosts: BTreeSet<&String> = record.nodes.iter().map(|node| &node.host).collect();
-    let problem = hosts.into_iter().find_map(|host| match reports.statuses.get(host) {
+    hosts.into_iter().find_map(|host| match reports.statuses.get(host) {
         None => Some(format!("{host} does not answer")),
         Some(status) => status
             .error
             .as_ref()
-            .filter(|_| status.directive.goal == intent.goal)
+            .filter(|_| status.directive.goal == goal)
             .map(|why| format!("{host}: {why}")),
-    });
-    let wanted = match intent.goal {
+    })
+}
+
+fn is_done(node: &NodeRecord, goal: Goal, reports: &Reports) -> bool {
+    let wanted = match goal {
         Goal::Running => NodeState::Up,
-        Goal::Paused => NodeState::Paused,
+        Goal::Paused | Goal::Copied(_) => NodeState::Paused,
         Goal::Saved | Goal::Parked => NodeState::Saved,
     };
-    let is_done = |node: &NodeRecord| {
-        let is_told = reports.statuses.get(&node.host).is_some_and(|it| it.directive.goal == intent.goal);
-        is_told && (node.state == wanted || node.state == NodeState::Down)
-    };
-    let is_reached = record.nodes.iter().all(is_done);
-    let has_freed_room =
-        record.nodes.iter().all(|node| is_done(node) || !reports.statuses.contains_key(&node.host));
+    let is_told = reports.statuses.get(&node.host).is_some_and(|it| it.directive.goal == goal);
+    is_told && (node.state == wanted || node.state == NodeState::Down)
+}
+
+/// Whether all nodes that are left have reached the goal.
+pub(super) fn is_reached(record: &Record, goal: Goal, reports: &Reports) -> bool {
+    record.nodes.iter().all(|node| is_done(node, goal, reports))
+}
+
+/// Takes the next step of parking or unparking once all hosts have taken the last one, or turns back after a failure.
+fn step(record: &mut Record, intent: &mut Intent, reports: &Reports, now_s: u64) {
+    let (problem, is_reached) =
+        (problem(record, intent.goal, reports), is_reached(record, intent.goal, reports));
+    let is_out =
+        |node: &NodeRecord| is_done(node, intent.goal, reports) || !reports.statuses.contains_key(&node.host);
+    let has_freed_room = record.nodes.iter().all(is_out);
     let turns_back = problem.is_some() || intent.park.is_none();
     (record.stage, intent.goal) = match (record.stage, intent.goal) {
         (Stage::Parking, goal @ (Goal::Paused | Goal::Saved)) if turns_back => {
@@ -259,8 +270,7 @@ fn step(record: &mut Record, intent: &mut Intent, reports: &Reports, now_s: u64)
         (Stage::Unparking, Goal::Paused) if intent.park.is_some() => (Stage::Parking, Goal::Saved),
         (Stage::Unparking, Goal::Paused) if is_reached => (Stage::Unparking, Goal::Running),
         (Stage::Unparking, Goal::Running) if is_reached => {
-            let stood_s = record.parked.take().map_or(0, |parked| now_s.saturating_sub(parked.since));
-            record.until = record.until.map(|until| until.saturating_add(stood_s));
+            record.end_parking(now_s);
             (Stage::Ready, Goal::Running)
         }
         // Nothing to turn back to: the hosts keep trying.
@@ -272,29 +282,41 @@ fn step(record: &mut Record, intent: &mut Intent, reports: &Reports, now_s: u64)
 }
 
 /// The first node whose host has no room for it, and a host that has. `None` if all fit where they are.
-fn relocation(record: &Record, mut free: BTreeMap<String, Capacity>) -> Result<Option<(String, String)>> {
-    let mut take = |host: Option<&String>| {
-        let fits = |(name, free): &(&String, &mut Capacity)| {
-            host.is_none_or(|it| it == *name) && free.fits(record.shape) > 0
-        };
-        let (name, free) = free.iter_mut().find(fits)?;
-        *free = free.minus(record.shape);
-        Some(name.clone())
-    };
+fn relocation(record: &Record, rooms: Vec<Room>) -> Result<Option<(String, String)>> {
     // A node that is down has no memory to take elsewhere.
     let saved = record.nodes.iter().filter(|node| node.state != NodeState::Down);
-    let homeless: Vec<&NodeRecord> = saved.filter(|node| take(Some(&node.host)).is_none()).collect();
+    Ok(relocations(saved, record.shape, rooms)?.into_iter().next())
+}
+
+/// Those of the nodes whose hosts have no room for them, each with the host that has most.
+pub(super) fn relocations<'a>(
+    nodes: impl Iterator<Item = &'a NodeRecord>,
+    shape: Shape,
+    rooms: Vec<Room>,
+) -> Result<Vec<(String, String)>> {
+    // The nodes have their addresses.
+    let mut free: BTreeMap<String, Capacity> =
+        rooms.into_iter().map(|room| (room.host, Capacity { addresses: u32::MAX, ..room.free })).collect();
+    let mut take = |host: Option<&String>| {
+        let fits = |(name, free): &(&String, &mut Capacity)| {
+            host.is_none_or(|it| it == *name) && free.fits(shape) > 0
+        };
+        let (name, free) = free.iter_mut().filter(fits).min_by_key(|(_, free)| Reverse(free.fits(shape)))?;
+        *free = free.minus(shape);
+        Some(name.clone())
+    };
+    let homeless: Vec<&NodeRecord> = nodes.filter(|node| take(Some(&node.host)).is_none()).collect();
     let targets = homeless.iter().map(|NodeRecord { name, host, .. }| {
         let details = format!("there is no room for {name} on {host} or elsewhere");
         take(None).map(|target| (name.clone(), target)).ok_or(Error::NoRoom { details, is_final: false })
     });
-    Ok(targets.collect::<Result<Vec<_>>>()?.into_iter().next())
+    targets.collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lifecycle::tests::{cluster, record, reports};
+    use crate::lifecycle::tests::{cluster, record, reports, room};
     use crate::order::{Directive, Status};
 
     /// A cluster that has just begun parking at the time 100, with its lifetime ending at 500.
@@ -350,10 +372,7 @@ mod tests {
     #[test]
     fn nodes_stay_with_their_hosts_if_they_fit_and_move_only_if_all_do() {
         let relocate = |free: &[(&str, u32)]| {
-            let room = |&(host, vcpus): &(&str, u32)| {
-                (host.to_owned(), Capacity { vcpus, memory_mib: 999, addresses: 9 })
-            };
-            let found = relocation(&record(Stage::Parked), free.iter().map(room).collect());
+            let found = relocation(&record(Stage::Parked), free.iter().copied().map(room).collect());
             found.map(|it| it.map(|(node, host)| format!("{node} {host}"))).map_err(|why| why.to_string())
         };
         assert_eq!(relocate(&[("a", 1), ("b", 1)]), Ok(None));
@@ -391,7 +410,6 @@ mod tests {
     fn a_node_that_is_down_is_not_relocated() {
         let mut record = record(Stage::Parked);
         record.nodes[0].state = NodeState::Down;
-        let room = |host: &str| (host.to_owned(), Capacity { vcpus: 1, memory_mib: 999, addresses: 9 });
-        assert_eq!(relocation(&record, ["b", "c"].map(room).into()).unwrap(), None);
+        assert_eq!(relocation(&record, [("b", 1), ("c", 1)].map(room).into()).unwrap(), None);
     }
 }

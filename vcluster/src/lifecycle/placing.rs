@@ -44,6 +44,8 @@ impl Placing {
     /// What to try, until one can be done. `is_final`: the nodes would not fit on empty hosts either.
     pub(crate) fn remedies(&self, request: &Request, is_final: bool) -> &'static [Remedy] {
         match self.tries {
+            // Nobody's guests are moved, and no host is woken, for what may lack a card or a disk rather than CPUs.
+            tries if request.tie().is_some() && (is_final || tries >= RETRIES) => &[],
             _ if is_final => &[Remedy::Wake],
             1 if request.urgent && !self.has_preempted => &[Remedy::Preempt],
             ..RETRIES => &[Remedy::Wait],

@@ -10,15 +10,26 @@ use std::time::Duration;
 
 /// How long a start may go without another percent of its image, or another node that gets its turn.
 const STALL_MINUTES: u64 = 10;
+/// Why a node is down that its host no longer has.
+const LOST: &str = "its host has lost it";
 
 /// The reports of one round of polling, by host. Silent hosts are missing.
 pub(crate) struct Reports {
-    /// The cluster's places when the round began.
+    /// The places that were polled.
     pub places: Vec<Placement>,
     pub statuses: BTreeMap<String, Status>,
 }
 
 impl Reports {
+    /// Those of the answers that are reports.
+    pub(crate) fn of(places: Vec<Placement>, answers: Vec<Result<Answer>>) -> Self {
+        let status = |(place, answer): (&Placement, _)| match answer {
+            Ok(Answer::Status(status)) => Some((place.host.clone(), status)),
+            _ => None,
+        };
+        Self { statuses: places.iter().zip(answers).filter_map(status).collect(), places }
+    }
+
     /// A node's index on a host.
     pub(super) fn index(&self, host: &str, node: &str) -> Option<usize> {
         self.places.iter().find(|place| place.host == host)?.nodes.iter().position(|name| name == node)
@@ -48,21 +59,25 @@ pub(crate) struct Polling {
 }
 
 impl Polling {
-    /// Takes in the answers to `Status`, in the order of the cluster's places.
+    /// Takes in the answers to `Status`, in the order of [`Cluster::places_in_use`] when the round began.
     ///
     /// # Errors
     /// The cluster has to end.
     pub(crate) fn observe(
         &mut self,
         cluster: &mut Cluster,
-        answers: Vec<Result<Answer>>,
+        (places, answers): (Vec<Placement>, Vec<Result<Answer>>),
         boot_s: u64,
         now: Now,
     ) -> Result<Reports> {
-        let reports = self.collect(cluster, answers, now)?;
+        let reports = self.collect(cluster, places, answers, now)?;
         cluster.update(|record| apply_statuses(record, &reports));
         let is_job = cluster.request.lifetime_s.is_none() || cluster.intent.has_job;
-        fatal_error(cluster.record(), &reports, is_job).map_or(Ok(()), Err)?;
+        // A host ends the nodes of a cluster with checkpoints on the understanding that it is restarted.
+        let record = cluster.record();
+        let is_given_up =
+            !record.checkpoints.whole.is_empty() && record.nodes.iter().any(|it| it.last_line == LOST);
+        fatal_error(record, &reports, is_job || is_given_up).map_or(Ok(()), Err)?;
         self.check_start(cluster.record(), boot_s, now).map(|()| reports)
     }
 
@@ -82,9 +97,15 @@ impl Polling {
         }
     }
 
-    fn collect(&mut self, cluster: &Cluster, answers: Vec<Result<Answer>>, now: Now) -> Result<Reports> {
+    fn collect(
+        &mut self,
+        cluster: &Cluster,
+        places: Vec<Placement>,
+        answers: Vec<Result<Answer>>,
+        now: Now,
+    ) -> Result<Reports> {
         let (mut statuses, mut own_fault) = (BTreeMap::new(), None);
-        for (Placement { host, .. }, answer) in cluster.places.iter().zip(answers) {
+        for (Placement { host, .. }, answer) in places.iter().zip(answers) {
             // Hosts without nodes, or with parked ones, may be rebooting.
             let may_be_silent = !cluster.is_on(host) || cluster.record().parked.is_some();
             if answer.is_ok() || may_be_silent || matches!(answer, Err(Error::NoRelay(_))) {
@@ -106,7 +127,7 @@ impl Polling {
         // By then the other hosts have removed their nodes.
         let is_over =
             self.cut_off.has_lasted(now, own_fault.is_some(), Duration::from_secs(LEASE_S) + HOST_TIMEOUT);
-        own_fault.filter(|_| is_over).map_or(Ok(Reports { places: cluster.places.clone(), statuses }), Err)
+        own_fault.filter(|_| is_over).map_or(Ok(Reports { places, statuses }), Err)
     }
 }
 
@@ -121,9 +142,10 @@ fn apply_statuses(record: &mut Record, reports: &Reports) {
     for node in record.nodes.iter_mut().filter(|node| node.moving_to.is_none()) {
         if let Some((state, last_line)) = reported.get(&(&node.host, &node.name)) {
             (node.state, node.last_line) = match (node.state, *state) {
-                // Its host has rebooted, and knows the cluster again only from the next node that was to move there.
-                (NodeState::Up | NodeState::Down, NodeState::Away) => {
-                    (NodeState::Down, "its host has lost it".to_owned())
+                // Its host has ended it for want of a coordinator. Or it has rebooted, and knows the cluster again only from the next
+                // node that was to move there.
+                (NodeState::Up | NodeState::Down | NodeState::Paused | NodeState::Saved, NodeState::Away) => {
+                    (NodeState::Down, LOST.to_owned())
                 }
                 _ => (*state, last_line.clone()),
             };
@@ -169,7 +191,8 @@ mod tests {
         let mut polling = Polling::default();
         (0..4000).find_map(|second| {
             let now = Now { uptime: Duration::from_secs(second), unix_s: second };
-            Some((second, polling.observe(&mut cluster, answers(second).into(), 100, now).err()?.to_string()))
+            let answers = (cluster.places_in_use(), answers(second).into());
+            Some((second, polling.observe(&mut cluster, answers, 100, now).err()?.to_string()))
         })
     }
 

@@ -3,6 +3,7 @@
 use super::cluster::Cluster;
 use crate::config::Quota;
 use crate::error::{Error, Result};
+use crate::order::Call;
 use crate::record::Stage;
 use crate::usage::Usage;
 
@@ -19,6 +20,7 @@ impl Quota {
             ("vCPUs", used.vcpus, more.vcpus, self.vcpus.into()),
             ("MiB of memory", used.memory_mib, more.memory_mib, mib(self.memory_gib)),
             ("MiB of parked memory", used.parked_mib, more.parked_mib, mib(self.parked_gib)),
+            ("MiB of scratch disks", used.scratch_mib, more.scratch_mib, mib(self.scratch_gib)),
         ] {
             let total = used.saturating_add(more);
             if more > 0 && total > limit {
@@ -41,16 +43,22 @@ impl Quota {
 impl Cluster {
     /// What it takes of its owner's quota.
     pub(crate) fn usage(&self) -> Usage {
+        self.usage_with(false, false)
+    }
+
+    fn usage_with(&self, parks: bool, checkpoints: bool) -> Usage {
         if self.request.slurm || self.is(Stage::Gone) {
             return Usage::default();
         }
-        Usage::of(&self.request, self.intent.park.is_some() || self.record().parked.is_some())
+        let (record, is_parked) = (self.record(), parks || self.intent.park.is_some());
+        let has_checkpoints = checkpoints || self.outlives_coordinator() || record.checkpoints.is_wanted;
+        Usage::with(&self.request, is_parked || record.parked.is_some(), has_checkpoints)
     }
 
-    /// What it would take more if it were parked.
-    pub(crate) fn usage_by_parking(&self) -> Usage {
-        let now = self.usage();
-        Usage { parked_mib: now.memory_mib - now.parked_mib, ..Usage::default() }
+    /// What it would take more after this call.
+    pub(crate) fn usage_by(&self, call: &Call) -> Usage {
+        let then = self.usage_with(*call == Call::Park, *call == Call::Checkpoint);
+        Usage { parked_mib: then.parked_mib - self.usage().parked_mib, ..Usage::default() }
     }
 }
 

@@ -13,7 +13,7 @@ use crate::config::{Config, Park};
 use crate::error::{Error, Result};
 use crate::image::{Blob, Digest, Image};
 use crate::order::{Answer, Call, Directive, Goal, HostState, Leave, Order, Piece, Status};
-use crate::place::{Capacity, Room};
+use crate::place::{Capacity, Extras, Room};
 use crate::record::{NodeState, Record, Request, Shape, Stage};
 use proptest::prelude::*;
 use proptest::test_runner::TestRunner;
@@ -49,6 +49,11 @@ pub(super) fn cluster() -> Cluster {
 
 pub(super) fn record(stage: Stage) -> Record {
     Record { stage, ..cluster().record().clone() }
+}
+
+pub(super) fn room((host, vcpus): (&str, u32)) -> Room {
+    let free = Capacity { vcpus, memory_mib: 999, addresses: 9 };
+    Room { host: host.to_owned(), free, total: free, lendable: 0, extras: Extras::default() }
 }
 
 /// Reports about [`cluster`].
@@ -177,7 +182,8 @@ impl Model {
                 ..hosts[at(host)].clone()
             })),
         };
-        let reports = polling.observe(cluster, places.iter().map(answer).collect(), 180, *now)?;
+        let reports =
+            polling.observe(cluster, (places.clone(), places.iter().map(answer).collect()), 180, *now)?;
         if !cluster.is_up() {
             return Ok(());
         }
@@ -193,11 +199,7 @@ impl Model {
         }
         let open = HOSTS.into_iter().filter(|host| hosts[at(host)].host == HostState::Open);
         if let Some(attempt) = parking.advance(cluster, &reports, HostState::Open, *now) {
-            let free = Capacity { vcpus: 2, memory_mib: 999, addresses: 9 };
-            let rooms = open
-                .clone()
-                .map(|host| Room { host: host.to_owned(), free, total: free, lendable: 0 })
-                .collect();
+            let rooms = open.clone().map(|host| room((host, 2))).collect();
             let refusal =
                 cluster.hosts().into_iter().find_map(|host| obey(&host).err().map(|why| (host, why)));
             let done = match (&attempt, refusal) {

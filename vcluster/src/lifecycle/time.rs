@@ -6,6 +6,8 @@ use std::time::Duration;
 pub(crate) const HOST_TIMEOUT: Duration = Duration::from_secs(15);
 /// Hosts drop an allocation that has not been polled for this long.
 pub(super) const LEASE_S: u64 = 60;
+/// They end the nodes of a cluster with checkpoints after this time already, so that it can be restarted elsewhere.
+pub(crate) const NODE_LEASE: Duration = Duration::from_secs(25);
 
 /// One moment on both of a host's clocks.
 #[derive(Clone, Copy, Debug, Default)]

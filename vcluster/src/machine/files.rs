@@ -27,6 +27,8 @@ pub struct Metadata {
     pub is_dir: bool,
     /// Unix time of its last change.
     pub modified_s: u64,
+    /// Its size.
+    pub bytes: u64,
 }
 
 /// A file system.
@@ -35,6 +37,8 @@ pub trait Files: Send + Sync {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
     /// Writes a file into a directory that exists.
     fn write(&self, path: &Path, bytes: &[u8], how: Write) -> io::Result<()>;
+    /// Creates a file of zeros that only its owner can read, and reserves its space.
+    fn allocate(&self, path: &Path, mib: u64) -> io::Result<()>;
     /// Renames a file.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Removes a file, which a power cut does not bring back.
@@ -49,6 +53,8 @@ pub trait Files: Send + Sync {
     fn metadata(&self, path: &Path) -> Option<Metadata>;
     /// The free space of a directory's file system.
     fn free_mib(&self, dir: &Path) -> io::Result<u64>;
+    /// Its size.
+    fn size_mib(&self, dir: &Path) -> io::Result<u64>;
 }
 
 impl dyn Files {
@@ -133,6 +139,11 @@ impl Files for Disk {
         }
     }
 
+    fn allocate(&self, path: &Path, mib: u64) -> io::Result<()> {
+        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
+        Ok(rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, mib.saturating_mul(1 << 20))?)
+    }
+
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         fs::rename(from, to)
     }
@@ -157,12 +168,21 @@ impl Files for Disk {
 
     fn metadata(&self, path: &Path) -> Option<Metadata> {
         let found = fs::metadata(path).ok()?;
-        Some(Metadata { is_dir: found.is_dir(), modified_s: found.mtime().try_into().unwrap_or_default() })
+        Some(Metadata {
+            is_dir: found.is_dir(),
+            modified_s: found.mtime().try_into().unwrap_or_default(),
+            bytes: found.len(),
+        })
     }
 
     fn free_mib(&self, dir: &Path) -> io::Result<u64> {
         let disk = rustix::fs::statvfs(dir)?;
         Ok(disk.f_bavail.saturating_mul(disk.f_frsize) >> 20)
+    }
+
+    fn size_mib(&self, dir: &Path) -> io::Result<u64> {
+        let disk = rustix::fs::statvfs(dir)?;
+        Ok(disk.f_blocks.saturating_mul(disk.f_frsize) >> 20)
     }
 }
 

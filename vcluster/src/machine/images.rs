@@ -6,7 +6,7 @@ use crate::transfer::{Access, Source, Transfers};
 use async_trait::async_trait;
 use std::fs::File;
 use std::net::Ipv4Addr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::net::TcpListener;
 
@@ -26,6 +26,10 @@ pub trait Images: Send + Sync {
     async fn hold(&self, blob: Blob) -> Result<Held>;
     /// See [`Transfers::get`].
     async fn download(&self, blob: Blob, sources: &[Source], progress: &(dyn Fn(u64) + Sync)) -> Result<()>;
+    /// Copies a blob out of the store, to a file that is whole or missing.
+    fn export(&self, blob: &Blob, to: &Path) -> Result<()>;
+    /// Copies such a file back.
+    fn import(&self, from: &Path) -> Result<Blob>;
     /// Begins to serve blobs to other hosts.
     async fn serve(&self, port: u16, access: Access);
     /// See [`Transfers::limit`].
@@ -79,6 +83,20 @@ impl Images for Cache {
 
     async fn download(&self, blob: Blob, sources: &[Source], progress: &(dyn Fn(u64) + Sync)) -> Result<()> {
         self.transfers.get(&blob, sources, progress).await
+    }
+
+    fn export(&self, blob: &Blob, to: &Path) -> Result<()> {
+        let part = to.with_extension("part");
+        let copy = || {
+            let mut file = File::create(&part)?;
+            std::io::copy(&mut File::open(self.store.path(blob))?, &mut file)?;
+            file.sync_all().and_then(|()| std::fs::rename(&part, to))
+        };
+        copy().inspect_err(|_| drop(std::fs::remove_file(&part))).context(to.display())
+    }
+
+    fn import(&self, from: &Path) -> Result<Blob> {
+        self.store.add(from)
     }
 
     async fn serve(&self, port: u16, access: Access) {

@@ -22,6 +22,12 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use zbus::Connection;
 
+/// The real file systems, for tests that have a directory.
+#[cfg(test)]
+pub(crate) fn disk(dir: &std::path::Path) -> Box<dyn Files> {
+    Box::new(files::Disk::open(dir).unwrap())
+}
+
 /// Where the service keeps its files.
 #[derive(Clone, Debug)]
 pub struct Dirs {

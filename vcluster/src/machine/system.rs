@@ -10,13 +10,17 @@ use futures_util::stream::{BoxStream, unfold};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::path::Path;
+use std::time::Duration;
 use tokio::io::AsyncRead;
-use tokio::net::UnixListener;
+use tokio::net::{TcpStream, UnixListener};
 use tokio::process::Command;
 use tokio::task::JoinHandle;
 use trimtab_client::host::{Cpu, host_cpu, random};
 use zbus::Connection;
 use zbus::fdo::DBusProxy;
+
+/// Enough for TCP to ask twice.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(2500);
 
 /// What one qemu writes to its console. It ends when that qemu exits.
 pub type ConsoleOutput = Box<dyn AsyncRead + Send + Unpin>;
@@ -38,6 +42,8 @@ pub trait System: Send + Sync {
     fn cpu(&self) -> Cpu;
     /// The address from which this host would talk to another one; `None` if it has no route.
     fn address_towards(&self, other: Ipv4Addr) -> Option<Ipv4Addr>;
+    /// Whether a node at this address accepts a connection to its ssh port.
+    async fn answers(&self, node: Ipv4Addr) -> bool;
     /// The account and groups of a user of this host.
     fn user(&self, uid: u32) -> Result<User>;
     /// What slurmd needs to join the site's Slurm.
@@ -78,6 +84,10 @@ impl System for Linux {
         // This only looks up the route, and sends nothing.
         socket.connect((other, 22)).ok()?;
         if let IpAddr::V4(own) = socket.local_addr().ok()?.ip() { Some(own) } else { None }
+    }
+
+    async fn answers(&self, node: Ipv4Addr) -> bool {
+        matches!(tokio::time::timeout(PROBE_TIMEOUT, TcpStream::connect((node, 22))).await, Ok(Ok(_)))
     }
 
     fn user(&self, uid: u32) -> Result<User> {

@@ -56,6 +56,8 @@ pub trait Trimtabd: Send + Sync {
     async fn host_state(&self) -> Option<HostState>;
     /// The bytes per second that copies may use, while a job on this host needs its link.
     async fn copy_limit(&self) -> Option<u64>;
+    /// When this host's latest sign of failing hardware began, in ms since the Unix epoch.
+    async fn latest_sign(&self) -> Option<i64>;
     /// `None` if trimtabd is not running.
     async fn members(&self) -> Option<Members>;
     /// Gives an order to the service on the peer with this id, and returns its answer. A failure on this host is an
@@ -142,6 +144,10 @@ impl Trimtabd for TrimtabdClient {
     async fn copy_limit(&self) -> Option<u64> {
         let mib_per_s = self.cluster().await.ok()?.copy_limit().await.ok()?;
         (mib_per_s > 0).then(|| u64::from(mib_per_s) << 20)
+    }
+
+    async fn latest_sign(&self) -> Option<i64> {
+        self.cluster().await.ok()?.latest_sign().await.ok().filter(|since| *since != 0)
     }
 
     async fn members(&self) -> Option<Members> {

@@ -7,7 +7,7 @@ use super::persist::Saved;
 use super::registry::{Handle, Registry};
 use crate::config::Config;
 use crate::error::{Error, Result};
-use crate::lifecycle::cluster::Applied;
+use crate::lifecycle::cluster::{Applied, Cluster};
 use crate::lifecycle::time::Now;
 use crate::lifecycle::{handover, orders};
 use crate::machine::Machine;
@@ -26,6 +26,8 @@ pub(super) struct Coordinator {
     pub clusters: Registry,
     pub claims: Claims,
     pub saved: Saved,
+    /// Held while a cluster is read from its directory of checkpoints, so that a file server that hangs holds up one thread.
+    pub joining: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Coordinator {
@@ -61,6 +63,15 @@ impl Coordinator {
         Ok(handle.read(|cluster| orders::boot(cluster, slurm, user)))
     }
 
+    /// Checks that a host can take a node of the cluster as far as checkpoints are concerned.
+    pub(super) async fn protect(&self, handle: &Handle, host: &str) -> Result<()> {
+        if handle.read(|cluster| cluster.is_stale(host)) {
+            return Err(Error::BadRequest("has yet to end old nodes of the cluster").on(host));
+        }
+        let Some(epoch) = handle.read(Cluster::epoch) else { return Ok(()) };
+        self.hosts.order(host, Order::Protect(handle.id(), epoch)).await
+    }
+
     /// Asks a coordinator, which may be this one.
     pub(super) async fn ask(&self, host: &str, order: CoordinatorOrder) -> Result<Answer> {
         if host == self.name() {
@@ -70,12 +81,14 @@ impl Coordinator {
         answer.map_err(|why| why.unanswered_by(host))
     }
 
-    /// Answers any order but a handover.
+    /// Answers any order that concerns no succession.
     pub(super) fn answer(&self, order: CoordinatorOrder) -> Answer {
         let (id, call) = match order {
             CoordinatorOrder::Call(id, call) => (id, call),
             CoordinatorOrder::Usage(owner) => return Answer::Usage(self.usage(owner, u64::MAX)),
-            CoordinatorOrder::ListParkable | CoordinatorOrder::TakeOver(_) => {
+            CoordinatorOrder::ListParkable
+            | CoordinatorOrder::TakeOver(_)
+            | CoordinatorOrder::Deputize { .. } => {
                 return Answer::Parkable(self.parkable());
             }
         };

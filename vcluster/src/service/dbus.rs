@@ -56,26 +56,47 @@ fn refuse(header: &Header<'_>, uid: u32, error: impl Into<Error>) -> Error {
 }
 
 impl VCluster {
-    /// Looks up a cluster that the caller owns. Root may access all.
+    /// Looks up a cluster that the caller owns, and returns it with the caller's uid. Root may access all.
+    async fn find_owned(
+        &self,
+        name: &str,
+        bus: &Connection,
+        header: &Header<'_>,
+    ) -> Result<(Handle, u32), Error> {
+        let (cluster, uid) = (self.service.cluster(name)?, uid(bus, header).await?);
+        if uid == 0 || uid == cluster.record().owner {
+            return Ok((cluster, uid));
+        }
+        Err(refuse(header, uid, Error::NotAuthorized(format!("{name} belongs to another user"))))
+    }
+
+    /// [`Self::find_owned`], for a call that is logged.
     async fn owned_cluster(
         &self,
         name: &str,
         bus: &Connection,
         header: &Header<'_>,
     ) -> Result<Handle, Error> {
-        let (cluster, uid) = (self.service.cluster(name)?, uid(bus, header).await?);
-        if uid == 0 || uid == cluster.record().owner {
-            tracing::info!(call = header.member().map(MemberName::as_str), cluster = name, uid, "allowed");
-            return Ok(cluster);
-        }
-        Err(refuse(header, uid, Error::NotAuthorized(format!("{name} belongs to another user"))))
+        let (cluster, uid) = self.find_owned(name, bus, header).await?;
+        tracing::info!(call = header.member().map(MemberName::as_str), cluster = name, uid, "allowed");
+        Ok(cluster)
+    }
+
+    /// Makes a call that saves memory. An admin who needs that is not held to the user's quota.
+    async fn save(&self, name: &str, call: Call, bus: &Connection, header: &Header<'_>) -> Result<(), Error> {
+        let (cluster, uid) = (self.owned_cluster(name, bus, header).await?, uid(bus, header).await?);
+        let saved = match uid {
+            0 => self.service.call(&cluster, call).await,
+            _ => self.service.call_within_quota(&cluster, call).await,
+        };
+        saved.map_err(|error| refuse(header, uid, error))
     }
 }
 
 #[interface(name = "org.trimtab1.VCluster")]
 impl VCluster {
     /// Start a virtual cluster. request: JSON with nodes, shape {vcpus, memory_mib}, image, and optionally name, pack, dir, lifetime_s, may_park,
-    /// urgent. Without a lifetime it ends with the caller's connection to the bus. Returns its name at once; Watch reports progress.
+    /// urgent, checkpoint_every_s, devices, scratch_mib. Without a lifetime it ends with the caller's connection to the bus. Returns its name at once; Watch reports progress.
     /// Errors: InvalidArgs, NotFound, Conflict, Failed, NotAuthorized.
     #[zbus(out_args("name"))]
     async fn start(
@@ -157,14 +178,7 @@ impl VCluster {
         #[zbus(connection)] bus: &Connection,
         #[zbus(header)] header: Header<'_>,
     ) -> Result<(), Error> {
-        let cluster = self.owned_cluster(name, bus, &header).await?;
-        let uid = uid(bus, &header).await?;
-        // An admin who needs the room is not held to the user's quota.
-        let parked = match uid {
-            0 => self.service.call(&cluster, Call::Park).await,
-            _ => self.service.park(&cluster).await,
-        };
-        parked.map_err(|error| refuse(&header, uid, error))
+        self.save(name, Call::Park, bus, &header).await
     }
 
     /// Let a parked cluster go on. Returns at once; Watch reports the stage ready, or a failure.
@@ -177,6 +191,45 @@ impl VCluster {
     ) -> Result<(), Error> {
         let cluster = self.owned_cluster(name, bus, &header).await?;
         Ok(self.service.call(&cluster, Call::Unpark).await?)
+    }
+
+    /// Stop one of the caller's clusters, copy its memory to files, and let it go on. From then on it is restarted after a loss. Returns at
+    /// once; Watch reports when checkpoints.wanted is false again.
+    /// Errors: InvalidArgs (it can have none), NotFound, Conflict (over the quota), Failed, NotAuthorized.
+    async fn checkpoint(
+        &self,
+        name: &str,
+        #[zbus(connection)] bus: &Connection,
+        #[zbus(header)] header: Header<'_>,
+    ) -> Result<(), Error> {
+        self.save(name, Call::Checkpoint, bus, &header).await
+    }
+
+    /// End the nodes of one of the caller's clusters, and restore them from its last checkpoint. Returns at once; Watch reports progress.
+    /// Errors: InvalidArgs (it has no checkpoint), NotFound, Failed, NotAuthorized.
+    async fn restart(
+        &self,
+        name: &str,
+        #[zbus(connection)] bus: &Connection,
+        #[zbus(header)] header: Header<'_>,
+    ) -> Result<(), Error> {
+        let cluster = self.owned_cluster(name, bus, &header).await?;
+        Ok(self.service.call(&cluster, Call::Restart).await?)
+    }
+
+    /// Note how many lines of a job's standard output and standard error the caller has shown, for whoever attaches after a restart.
+    /// Errors: NotFound, Failed, NotAuthorized.
+    async fn shown(
+        &self,
+        name: &str,
+        out: u64,
+        err: u64,
+        #[zbus(connection)] bus: &Connection,
+        #[zbus(header)] header: Header<'_>,
+    ) -> Result<(), Error> {
+        // Called too often to be logged.
+        let (cluster, _) = self.find_owned(name, bus, &header).await?;
+        Ok(self.service.call(&cluster, Call::Shown([out, err])).await?)
     }
 
     /// Declare that the caller follows a job on one of its clusters. From then on the cluster ends with its first lost node, and without a

@@ -2,6 +2,7 @@
 
 use super::coordinator::Coordinator;
 use super::registry::Handle;
+use super::succession;
 use crate::error::{Error, Result};
 use crate::lifecycle::cluster::Cluster;
 use crate::lifecycle::handover::{self, Mirror};
@@ -10,6 +11,7 @@ use crate::lifecycle::time::{HOST_TIMEOUT, Timer};
 use crate::order::{Call, CoordinatorOrder, Order, Piece};
 use crate::place::Room;
 use futures_util::future::join_all;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -30,6 +32,7 @@ pub(super) async fn begin(own: &Coordinator, handle: &Handle, attempts: &mut Tim
         (handle.read(|cluster| (is_shut_out(cluster), !cluster.is_on(&room.host))), room.host)
     };
     let mut hosts = join_all(own.hosts.rooms(&own.config).await.into_iter().map(rank)).await;
+    hosts.retain(|(_, host)| handle.read(|cluster| handover::may_take(cluster, host)));
     hosts.sort_by_key(|(rank, _)| *rank);
     for (_, host) in hosts {
         if send_piece(own, &host, handle.read(handover::probe)).await.is_ok() && is_wanted() {
@@ -63,6 +66,15 @@ async fn send_state(own: &Coordinator, handle: &Handle, host: &str) -> Result<()
 
 /// Completes a handover, then keeps the record up to date. Returns why the cluster has ended; `None` if it is back here.
 pub(super) async fn mirror(own: &Coordinator, handle: &Handle) -> Option<Cause> {
+    let is_answered = AtomicBool::new(true);
+    tokio::select! {
+        biased;
+        ended = follow(own, handle, &is_answered) => ended,
+        ended = succession::watch(own, handle, &is_answered) => ended,
+    }
+}
+
+async fn follow(own: &Coordinator, handle: &Handle, is_answered: &AtomicBool) -> Option<Cause> {
     let mut mirror = Mirror::new(own.now());
     while own.clusters.contains(handle) {
         let asked = if handle.read(|cluster| cluster.intent().is_handing_over) {
@@ -72,6 +84,7 @@ pub(super) async fn mirror(own: &Coordinator, handle: &Handle) -> Option<Cause> 
             let alive = if own.has_client(handle).await { Call::KeepAlive } else { Call::Show };
             own.forward(handle, end.unwrap_or(alive)).await
         };
+        is_answered.store(asked.is_ok(), Ordering::Relaxed);
         if asked.is_ok() && own.coordinates(handle) {
             break;
         }
@@ -93,6 +106,8 @@ async fn complete(own: &Coordinator, handle: &Handle) -> Result<()> {
             handle.change(|cluster| handover::point_to(cluster, own.name()));
             sleep(RETRY).await;
         }
+        // A deputy counts on the leases to expire.
+        Err(why) if handle.read(Cluster::is_protected) => return Err(why),
         Err(why) => {
             own.hosts.poll(&handle.id(), &handle.read(|cluster| cluster.places().to_vec())).await;
             return Err(why);

@@ -115,8 +115,21 @@ impl Hosts {
         for room in rooms.iter_mut().filter(|_| request.urgent) {
             room.free.addresses = room.free.addresses.saturating_add(room.lendable);
         }
+        let mut lacks = String::new();
+        for room in &mut rooms {
+            let listed =
+                request.devices.iter().map(|kind| config.devices.listed(*kind, &room.host).len() as u32);
+            room.total.addresses = listed.fold(room.total.addresses, u32::min);
+            let most = room.extras.fit(request);
+            if most < room.free.fits(request.shape) {
+                lacks += &format!("; {} has {}", room.host, room.extras.describe(request));
+                // A node takes a card as it takes an address.
+                room.free.addresses = most;
+            }
+        }
         let mut counts = place(&rooms, request.nodes, request.shape, request.pack);
-        if let Err(Error::NoRoom { is_final, .. }) = &mut counts {
+        if let Err(Error::NoRoom { is_final, details }) = &mut counts {
+            *details += &lacks;
             // A host that is missing now may have room later.
             let is_listed = |name: &String| rooms.iter().any(|room| room.host == *name);
             *is_final &= full.is_empty() && config.hosts.iter().chain([&self.own.name]).all(is_listed);

@@ -2,9 +2,11 @@
 //!
 //! What to do is decided in `lifecycle`. This module waits, sends the orders and writes the files.
 
+mod checkpoints;
 mod claims;
 mod coordinator;
 mod dbus;
+mod deputy;
 mod handover;
 mod hosts;
 mod monitor;
@@ -12,7 +14,10 @@ mod persist;
 mod preempt;
 mod quota;
 mod registry;
+mod restart;
 mod start;
+mod store;
+mod succession;
 mod survey;
 mod task;
 
@@ -67,13 +72,22 @@ impl Service {
         host.adopt();
         machine.spawn(host.clone().maintain());
         let (hosts, saved) = (Hosts { own: host, peers: peers.clone() }, Saved(machine.clone()));
-        let (clusters, claims) = Default::default();
-        let own = Arc::new(Coordinator { config, machine: machine.clone(), hosts, clusters, claims, saved });
+        let (clusters, claims, joining) = Default::default();
+        let own = Arc::new(Coordinator {
+            config,
+            machine: machine.clone(),
+            hosts,
+            clusters,
+            claims,
+            saved,
+            joining,
+        });
         for cluster in own.saved.load() {
             if own.clusters.get(&cluster.record().name).is_err() {
                 task::spawn(&own, cluster);
             }
         }
+        machine.spawn(deputy::scan(own.clone()));
         let service =
             Arc::new(Self { own: own.clone(), pieces: Mutex::default(), survey: Survey::default() });
         machine.spawn(async move { own.saved.remind(&own.hosts, 2 * own.config.park.limit_s()).await });
@@ -90,6 +104,7 @@ impl Service {
         let (own, Machine { images, system, .. }) = (&self.own, &*self.own.machine);
         admission::check(&request)?;
         let (tag, image) = images.find(&request.image)?;
+        admission::check_extras(&request, &own.config, &tag, &image)?;
         if !own.config.slurm.slurmctld.is_empty() {
             admission::check_slurm_names(&request, &images.names()?)?;
         }
@@ -107,7 +122,7 @@ impl Service {
         let name = record.name.clone();
         tracing::info!(cluster = name, uid = owner, nodes = request.nodes, shape = %request.shape, "starts");
         let mut cluster = Cluster::new(admission::id(&name, system.random()?), request, record, image, key);
-        cluster.caller = Some(caller);
+        (cluster.caller, cluster.mtus) = (Some(caller), own.hosts.own.mtus());
         task::spawn(own, cluster);
         Ok(name)
     }
@@ -119,7 +134,8 @@ impl Service {
     pub async fn plan(&self, request: &Request) -> Result<Vec<(String, u32)>> {
         admission::check(request)?;
         let Coordinator { config, machine, hosts, .. } = &*self.own;
-        machine.images.find(&request.image)?;
+        let (tag, image) = machine.images.find(&request.image)?;
+        admission::check_extras(request, config, &tag, &image)?;
         hosts.distribute(self.survey.rooms(hosts.rooms(config)).await, config, request, &[])
     }
 
@@ -149,9 +165,17 @@ impl Service {
     /// # Errors
     /// Its saved memory would exceed her quota; or as [`Self::call`].
     pub async fn park(&self, handle: &Handle) -> Result<()> {
-        let (owner, more) = handle.read(|cluster| (cluster.record().owner, cluster.usage_by_parking()));
+        self.call_within_quota(handle, Call::Park).await
+    }
+
+    /// [`Self::call`], unless the memory that it saves would exceed the user's quota.
+    ///
+    /// # Errors
+    /// As [`Self::park`].
+    pub async fn call_within_quota(&self, handle: &Handle, call: Call) -> Result<()> {
+        let (owner, more) = handle.read(|cluster| (cluster.record().owner, cluster.usage_by(&call)));
         let _claim = self.own.claim(owner, more).await?;
-        self.call(handle, Call::Park).await
+        self.call(handle, call).await
     }
 
     /// Makes `caller` the client that follows the cluster's job.
@@ -180,6 +204,9 @@ impl Service {
     pub async fn execute(self: Arc<Self>, order: Order) -> Answer {
         match order {
             Order::Coordinator(CoordinatorOrder::TakeOver(piece)) => self.take_over(&piece).into(),
+            Order::Coordinator(CoordinatorOrder::Deputize { cluster, coordinator, term }) => {
+                deputy::deputize(&self.own, &cluster, (&coordinator, term)).await.into()
+            }
             Order::Coordinator(order) => self.own.answer(order),
             order => self.own.hosts.own.execute(order).await,
         }

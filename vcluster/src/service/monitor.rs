@@ -1,17 +1,20 @@
-//! Polls a cluster's hosts, has `lifecycle` decide the next step of parking or moving, and sends each host what it lacks.
+//! Polls a cluster's hosts, has `lifecycle` decide the next step, and sends each host what it lacks.
 //!
 //! Each round starts from the hosts' reports and the saved intent, so a restart or a lost order only delays things.
 
 use super::coordinator::Coordinator;
-use super::handover;
 use super::registry::Handle;
+use super::store::Store;
+use super::{handover, restart};
 use crate::error::{Error, Result};
+use crate::lifecycle::checkpoint::{self, Schedule};
 use crate::lifecycle::cluster::{Cluster, check_parkable};
 use crate::lifecycle::intent::{Intent, Move, Reason};
 use crate::lifecycle::moves::{self, Moves};
 use crate::lifecycle::orders::{self, Directions};
 use crate::lifecycle::parking::{self, Attempt, Parking};
 use crate::lifecycle::polling::{Polling, Reports};
+use crate::lifecycle::restart::{Restarting, after_loss, on_request};
 use crate::lifecycle::time::Timer;
 use crate::order::{Directive, Goal, Order};
 use crate::record::{Request, Stage};
@@ -27,7 +30,10 @@ const IDLE_POLL: Duration = Duration::from_secs(1);
 pub(super) struct Monitor<'a> {
     own: &'a Coordinator,
     handle: &'a Handle,
+    store: &'a Store<'a>,
     id: String,
+    schedule: Schedule,
+    restarting: Restarting,
     polling: Polling,
     moves: Moves,
     parking: Parking,
@@ -37,33 +43,102 @@ pub(super) struct Monitor<'a> {
 }
 
 impl<'a> Monitor<'a> {
-    pub(super) fn new(own: &'a Coordinator, handle: &'a Handle) -> Self {
-        let (polling, moves, parking, handover) = Default::default();
-        Self { own, handle, id: handle.id(), polling, moves, parking, handover, saved: None }
+    pub(super) fn new(own: &'a Coordinator, handle: &'a Handle, store: &'a Store<'a>) -> Self {
+        let (schedule, restarting, polling, moves, parking, handover) = Default::default();
+        Self {
+            own,
+            handle,
+            store,
+            id: handle.id(),
+            schedule,
+            restarting,
+            polling,
+            moves,
+            parking,
+            handover,
+            saved: None,
+        }
     }
 
-    /// Looks after the cluster until something fails or it is handed over.
+    /// Looks after the cluster until it has to end or is handed over.
     pub(super) async fn run(mut self) -> Result<()> {
-        let Self { own, handle, .. } = self;
+        let Self { own, handle, store, .. } = self;
         loop {
-            let places = handle.read(|cluster| cluster.places().to_vec());
+            let (places, epoch) = handle.read(|cluster| (cluster.places_in_use(), cluster.epoch()));
             let answers = own.hosts.poll(&self.id, &places).await;
-            let reports = handle
-                .change(|cluster| self.polling.observe(cluster, answers, own.config.boot_s, own.now()))?;
-            let mut has_ordered = false;
-            if handle.read(Cluster::is_up) {
-                self.advance_move(&reports).await;
-                self.advance_parking(&reports).await;
-                if handover::begin(own, handle, &mut self.handover).await {
+            let reports = if handle.read(|cluster| cluster.is(Stage::Restarting)) {
+                let reports = Reports::of(places, answers);
+                handle.change(|cluster| self.schedule.advance(cluster, &reports, own.now()));
+                restart::advance((own, handle, store), &mut self.restarting, &reports).await?;
+                reports
+            } else {
+                let observe = |it: &mut Cluster| {
+                    self.polling.observe(it, (places, answers), own.config.boot_s, own.now())
+                };
+                let reports = match handle.change(observe) {
+                    Ok(reports) => reports,
+                    Err(why) => {
+                        self.survive(why).await?;
+                        continue;
+                    }
+                };
+                if self.advance(&reports).await {
                     return Ok(());
                 }
-                self.begin_move(&reports).await;
+                reports
+            };
+            let mut has_ordered = false;
+            // Reports of an earlier epoch call for no orders.
+            if handle.read(|it| it.is_up() && (epoch.is_none() || it.epoch() == epoch)) {
                 self.save();
                 has_ordered = self.direct(&reports).await;
             }
             let is_idle = !has_ordered && handle.read(|it| it.is(Stage::Ready) || it.is(Stage::Parked));
             handle.rest(if is_idle { IDLE_POLL } else { BUSY_POLL }).await;
         }
+    }
+
+    /// Takes the steps that a round's reports allow. Returns whether the cluster is being handed over.
+    async fn advance(&mut self, reports: &Reports) -> bool {
+        let Self { own, handle, .. } = *self;
+        if !handle.read(Cluster::is_up) {
+            return false;
+        }
+        if handle.read(|it| it.intent().protection.as_ref().is_some_and(|it| it.is_restart_wanted)) {
+            let verified = self.store.verify().await;
+            handle.change(|cluster| on_request(cluster, verified, own.now()));
+            self.forget();
+            return false;
+        }
+        handle.change(|cluster| {
+            self.schedule.advance(cluster, reports, own.now());
+            checkpoint::step(cluster, reports, own.now());
+        });
+        self.advance_move(reports).await;
+        self.advance_parking(reports).await;
+        if handover::begin(own, handle, &mut self.handover).await {
+            return true;
+        }
+        self.begin_move(reports).await;
+        false
+    }
+
+    /// Restarts the cluster after a loss, if it has a checkpoint that is whole.
+    async fn survive(&mut self, why: Error) -> Result<()> {
+        let text = why.to_string();
+        if self.handle.read(Cluster::is_protected) {
+            // If none is, the nodes that are left must stay for their files. Otherwise the restart looks again.
+            drop(self.store.verify().await);
+        }
+        self.handle.change(|cluster| after_loss(cluster, why, self.own.now()))?;
+        tracing::warn!(cluster = self.id, why = text, "is restarted");
+        self.forget();
+        Ok(())
+    }
+
+    /// Drops what was known of the nodes that a restart ends.
+    fn forget(&mut self) {
+        (self.polling, self.moves, self.parking) = Default::default();
     }
 
     fn save(&mut self) {
@@ -128,6 +203,7 @@ impl<'a> Monitor<'a> {
     /// Has the target make room for a node.
     async fn announce(&self, it: &Move) -> Result<()> {
         let own = self.own;
+        own.protect(self.handle, &it.to).await?;
         let sources = own.hosts.peers.sources(std::slice::from_ref(&it.from), own.config.port);
         let order = self.handle.read(|cluster| orders::receive(cluster, it, sources, own.now()))?;
         own.hosts.order(&it.to, order).await
@@ -211,6 +287,7 @@ impl<'a> Monitor<'a> {
         let set = own.hosts.order(&host, Order::Set(self.id.clone(), directive)).await;
         if let Err(why @ Error::OnHost(..)) = &set {
             handle.change(|cluster| parking::refused(cluster, why));
+            handle.change(|cluster| checkpoint::abort(cluster, why.to_string()));
         }
         set.map(|()| true)
     }

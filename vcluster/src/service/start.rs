@@ -101,8 +101,9 @@ async fn prepare(own: &Coordinator, handle: &Handle, places: &[Placement]) -> Re
     // All sizes are checked before any host starts downloading the image.
     for (at, place) in places.iter().enumerate() {
         let sources = own.hosts.peers.sources(&hosts[..at], own.config.port);
-        let order =
-            Order::Prepare(handle.read(|cluster| orders::allocation(cluster, place, sources, own.now()))?);
+        let order = Order::Prepare(
+            handle.read(|cluster| orders::allocation(cluster, place.nodes.clone(), sources, own.now()))?,
+        );
         if place.host != own.name() && !order.fits() {
             return Err(Error::OrderTooLarge { host: place.host.clone(), count: place.nodes.len() });
         }

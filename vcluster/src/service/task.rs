@@ -5,11 +5,16 @@
 use super::coordinator::Coordinator;
 use super::monitor::Monitor;
 use super::registry::Handle;
-use super::{handover, start};
+use super::store::{self, Store};
+use super::{checkpoints, handover, restart, start, succession};
+use crate::checkpoint::CheckpointDir;
 use crate::error::Error;
 use crate::lifecycle::cluster::{Cluster, RECORD_RETENTION};
 use crate::lifecycle::intent::Cause;
+use crate::lifecycle::time::HOST_TIMEOUT;
+use crate::order::{Directive, Order};
 use crate::record::Stage;
+use futures_util::future::join_all;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -45,6 +50,7 @@ async fn manage(own: Arc<Coordinator>, handle: Handle) {
         retention = RECORD_RETENTION;
     }
     if own.coordinates(&handle) {
+        remove_checkpoints(&own, &handle).await;
         wait_for_fetch(&own, &handle).await;
         tear_down(&own, &handle).await;
     }
@@ -54,8 +60,29 @@ async fn manage(own: Arc<Coordinator>, handle: Handle) {
     own.clusters.remove(&handle);
 }
 
-/// Runs a cluster until it has to end, and returns the reason; `None` if it has been handed over.
+/// Runs a cluster until it has to end, and returns the reason; `None` if another host coordinates it now.
 async fn coordinate(own: &Coordinator, handle: &Handle) -> Option<Cause> {
+    let store = Store::new(own, handle);
+    let while_held = async {
+        loop {
+            succession::until_held(own, handle).await;
+            tokio::select! {
+                biased;
+                () = succession::until_lapsed(own, handle) => {}
+                ended = give_orders(own, handle, &store) => return ended,
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        cause = handle.until(|cluster| cluster.stop.clone()) => Some(cause),
+        () = succession::hold(own, handle, &store) => None,
+        ended = while_held => ended,
+    }
+}
+
+/// [`coordinate`], for a host that is sure to be the only coordinator.
+async fn give_orders(own: &Coordinator, handle: &Handle, store: &Store<'_>) -> Option<Cause> {
     let run = async {
         // An adopted cluster is already up.
         if handle.read(|cluster| cluster.record().stage < Stage::Ready) {
@@ -64,13 +91,14 @@ async fn coordinate(own: &Coordinator, handle: &Handle) -> Option<Cause> {
                 .await
                 .map_err(late)??;
         }
-        Monitor::new(own, handle).run().await
+        Monitor::new(own, handle, store).run().await
     };
     tokio::select! {
         biased;
-        cause = handle.until(|cluster| cluster.stop.clone()) => Some(cause),
         cause = wait_until_abandoned(own, handle) => Some(cause),
         handed_over = run => handed_over.err().map(|error| Cause::Other(error.to_string())),
+        error = restart::discard_all(own, handle) => Some(Cause::Other(error.to_string())),
+        never = checkpoints::take_all(own, handle, store) => never,
     }
 }
 
@@ -91,11 +119,24 @@ async fn wait_until_abandoned(own: &Coordinator, handle: &Handle) -> Cause {
     }
 }
 
+/// Removes a cluster's checkpoints before its nodes, so that no deputy takes their end for a loss. A file server is not waited for long.
+async fn remove_checkpoints(own: &Coordinator, handle: &Handle) {
+    let dir = CheckpointDir::new(&own.config.park, &handle.id());
+    if let Some(dir) = dir.ok().filter(|_| handle.read(Cluster::is_protected)) {
+        drop(timeout(HOST_TIMEOUT / 3, own.machine.spawn(store::remove(own.machine.clone(), dir))).await);
+    }
+}
+
 /// Leaves the nodes that hold a job's results for `grace_s`, or until somebody asks for the end, as `trimtab-vc` does once it has them.
 async fn wait_for_fetch(own: &Coordinator, handle: &Handle) {
-    let (id, places) = (handle.id(), handle.read(|cluster| cluster.places().to_vec()));
+    let (id, places) = (handle.id(), handle.read(Cluster::places_in_use));
+    let resume = Order::Set(id.clone(), Directive::default());
     let renew_leases = async {
         loop {
+            // They may stand still for a checkpoint or a restart.
+            if handle.read(Cluster::is_protected) {
+                join_all(places.iter().map(|place| own.hosts.send(&place.host, resume.clone()))).await;
+            }
             own.hosts.poll(&id, &places).await;
             sleep(Duration::from_secs(1)).await;
         }

@@ -2,10 +2,12 @@
 
 use crate::output::Failure;
 use crate::slurm::conf::HOOKS;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Parser, Subcommand};
 use std::ffi::OsString;
 use std::path::PathBuf;
 use trimtab_client::bus::Bus;
+use trimtab_vc::device::Device;
 use trimtab_vc::error::ParseError;
 use trimtab_vc::image::{self, Selector};
 use trimtab_vc::record::{Request, Shape};
@@ -19,6 +21,7 @@ Examples:
   trimtab-vc run -n 4 --vcpus 2 --mem 1G --in input.txt -- ./app input.txt
   trimtab-vc run -n 4 --name long --detach --for 14d --may-park --out results -- ./app
   trimtab-vc attach long --out results
+  trimtab-vc run -n 16 --checkpoint-every 1h --out results -- ./app
   trimtab-vc up test -n 2 --for 2h && trimtab-vc ssh test";
 
 /// Run an MPI program on machines that exist only for it
@@ -73,6 +76,16 @@ pub(crate) enum Command {
     },
     /// Let a parked cluster go on where it stopped
     Unpark {
+        /// Name of the cluster
+        name: String,
+    },
+    /// Stop all nodes of a cluster at one moment, copy their memory, and let them go on; from then on its job outlives a lost host
+    Checkpoint {
+        /// Name of the cluster
+        name: String,
+    },
+    /// End the nodes of a cluster, and restore them from its last checkpoint; what they have done since is lost
+    Restart {
         /// Name of the cluster
         name: String,
     },
@@ -131,6 +144,12 @@ pub(crate) struct ClusterArgs {
     /// If there is no room, have clusters parked that were started with --may-park, the youngest first
     #[arg(long, conflicts_with = "may_park")]
     urgent: bool,
+    /// Give each node a card of its own; may be repeated. Such nodes cannot move, be parked or take checkpoints
+    #[arg(long = "device", value_name = "KIND", value_parser = device())]
+    devices: Vec<Device>,
+    /// Keep /tmp on a disk of this size, such as 100G, instead of in memory. Such nodes stay on their hosts, too
+    #[arg(long = "scratch", value_name = "SIZE", value_parser = mebibytes)]
+    scratch_mib: Option<u64>,
     /// Only show where the nodes would be placed, or why they do not fit
     #[arg(long)]
     pub(crate) dry_run: bool,
@@ -142,7 +161,17 @@ impl ClusterArgs {
         let shape = Shape { vcpus: self.vcpus, memory_mib: self.memory_mib };
         let image = self.needs.as_ref().unwrap_or(&self.image).clone();
         let Self { pack, may_park, urgent, .. } = *self;
-        Request { name, pack, lifetime_s, may_park, urgent, ..Request::new(self.nodes, shape, image) }
+        let (devices, scratch_mib) = (self.devices.iter().copied().collect(), self.scratch_mib.unwrap_or(0));
+        Request {
+            name,
+            pack,
+            lifetime_s,
+            may_park,
+            urgent,
+            devices,
+            scratch_mib,
+            ..Request::new(self.nodes, shape, image)
+        }
     }
 }
 
@@ -160,6 +189,12 @@ pub(crate) struct SlurmArgs {
     /// Image, also used as node name prefix and feature (sbatch -C mpi); may be repeated
     #[arg(long, value_name = "NAME", default_value = "mpi")]
     pub(crate) image: Vec<String>,
+    /// Also define nodes that have a card of this kind, with it as a feature (sbatch -C gpu); may be repeated, for nodes that have all
+    #[arg(long = "device", value_name = "KIND", value_parser = device(), requires = "device_nodes")]
+    pub(crate) devices: Vec<Device>,
+    /// Number of those nodes for each image and shape; no more in all than the hosts have cards
+    #[arg(long, value_name = "N", requires = "devices", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) device_nodes: Option<u32>,
     /// For a Slurm with no other nodes: also print global settings and make the partition the default
     #[arg(long)]
     pub(crate) alone: bool,
@@ -214,6 +249,9 @@ pub(crate) struct RunArgs {
     /// Time limit, such as 30m, 8h or 2d; until then the job also outlives this command [default with --detach: 8h]
     #[arg(long = "for", value_name = "TIME", value_parser = seconds)]
     pub(crate) lifetime_s: Option<u64>,
+    /// Take a checkpoint at the start and then this often, such as 30m or 2h, and restart the job from it if a node or host is lost
+    #[arg(long = "checkpoint-every", value_name = "TIME", value_parser = seconds)]
+    pub(crate) checkpoint_every_s: Option<u64>,
     /// Signal that the ranks get before the time limit, and at Ctrl-C
     #[arg(long, default_value = "TERM", value_parser = ["TERM", "INT", "HUP", "USR1", "USR2"])]
     pub(crate) signal: String,
@@ -232,6 +270,13 @@ pub(crate) struct RunArgs {
     /// Program and arguments. A path is copied to every node; a bare name is looked up in the image, then in your PATH
     #[arg(last = true, required = true, value_name = "PROGRAM")]
     pub(crate) program: Vec<OsString>,
+}
+
+impl RunArgs {
+    /// Whether the job gets our standard input. That would not go back to a checkpoint.
+    pub(crate) fn takes_input(&self) -> bool {
+        !self.detach && self.checkpoint_every_s.is_none()
+    }
 }
 
 #[derive(Debug, Args)]
@@ -258,6 +303,9 @@ pub(crate) enum ImageCommand {
         /// Add a program to /usr/bin, with its libraries; may be repeated
         #[arg(long, value_name = "FILE")]
         add: Vec<PathBuf>,
+        /// For nodes with cards (--device): use the distribution's full kernel, and add its drivers, rdma-core and UCX
+        #[arg(long)]
+        drivers: bool,
     },
     /// Build an image from an existing root file system
     Import {
@@ -281,6 +329,10 @@ pub(crate) enum ImageCommand {
         /// NAME or NAME@VERSION
         image: Selector,
     },
+}
+
+fn device() -> impl TypedValueParser<Value = Device> {
+    PossibleValuesParser::new(Device::ALL.map(Device::name)).try_map(|name| name.parse())
 }
 
 /// Parses a positive number followed by a one-letter unit.

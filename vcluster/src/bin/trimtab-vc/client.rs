@@ -1,7 +1,7 @@
 //! Typed D-Bus client for trimtab-vcd.
 
 use crate::output::{Failure, Output, is_away};
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::net::Ipv4Addr;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -22,6 +22,11 @@ pub(crate) struct Client {
     /// Whether the service has ever answered. If not, it is probably not running, and retrying is pointless.
     has_answered: Cell<bool>,
     is_attached: Cell<bool>,
+    /// Whether the last record had a checkpoint, and the number of restarts in it.
+    has_checkpoints: Cell<bool>,
+    restarts: Cell<u32>,
+    /// The last failure of a checkpoint that the user has been told of.
+    told: RefCell<Option<String>>,
 }
 
 impl Client {
@@ -31,7 +36,8 @@ impl Client {
             VClusterProxy::builder(&connection).cache_properties(CacheProperties::No).build().await
         };
         let vcd = connect.await.map_err(|error| format!("{} cannot be reached: {error}", bus.described()))?;
-        Ok(Self { vcd, has_answered: Cell::default(), is_attached: Cell::default() })
+        let (has_answered, is_attached, has_checkpoints, restarts, told) = Default::default();
+        Ok(Self { vcd, has_answered, is_attached, has_checkpoints, restarts, told })
     }
 
     /// Makes a call, retrying while the service restarts, which running clusters survive, or the user makes too many calls.
@@ -77,7 +83,11 @@ impl Client {
     }
 
     async fn watch(&self, name: &str, seen: u64) -> Result<Record, Failure> {
-        from_json(&self.retry_on_restart(async || self.vcd.watch(name, seen).await).await?)
+        let record: Record =
+            from_json(&self.retry_on_restart(async || self.vcd.watch(name, seen).await).await?)?;
+        self.has_checkpoints.set(!record.checkpoints.whole.is_empty());
+        self.restarts.set(record.checkpoints.restarts);
+        Ok(record)
     }
 
     /// Returns a cluster's private and public ssh key.
@@ -134,7 +144,7 @@ impl Client {
         }
     }
 
-    /// Does `work` on a cluster's nodes. If they are parked meanwhile, it says so, and starts over when they are back.
+    /// Does `work` on a cluster's nodes. If they are parked or restarted meanwhile, it says so, and starts over when they are back.
     pub(crate) async fn despite_parking<T>(
         &self,
         output: &Output,
@@ -142,24 +152,95 @@ impl Client {
         mut work: impl AsyncFnMut() -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         loop {
-            let was_parked = Cell::new(false);
+            let (was_parked, was_restarted) = (Cell::new(false), Cell::new(false));
             let is_ready = |record: Record| {
                 if record.stage == Stage::Parked {
                     was_parked.set(true);
                     output.note(&parked_text(&record));
+                } else if record.stage == Stage::Restarting {
+                    let why = record.checkpoints.last_restart.as_ref().map_or("", |it| &it.why);
+                    if !was_restarted.replace(true) {
+                        output.note(&format!("{name} is being restarted: {why}"));
+                    }
+                    output.progress(&record, &format!("{name}: {record}"));
                 }
-                (record.stage == Stage::Ready).then_some(())
+                (record.stage == Stage::Ready).then_some(record)
             };
-            self.wait_for(name, is_ready).await?;
-            if was_parked.get() {
+            let record = self.wait_for(name, is_ready).await?;
+            if was_restarted.get() {
+                output.note(&format!("{}; output that it repeats is left out", restarted_text(&record)));
+            } else if was_parked.get() {
                 output.note(&format!("{name} goes on"));
             }
+            let is_away = |record: Record| {
+                let failure = &record.checkpoints.failure;
+                if let Some(why) = failure.as_ref().filter(|_| self.told.replace(failure.clone()) != *failure)
+                {
+                    output.note(&format!("{name} has no new checkpoint, and goes on: {why}"));
+                }
+                (record.parked.is_some() || record.stage == Stage::Restarting).then_some(())
+            };
             tokio::select! {
                 done = work() => return done,
                 // The nodes of a cluster that is ending may stay for this work.
-                Ok(_) = self.wait_for(name, |record| record.parked) => {}
+                Ok(()) = self.wait_for(name, is_away) => {}
             }
         }
+    }
+
+    /// Whether the cluster had a checkpoint when it was last looked at.
+    pub(crate) fn has_checkpoints(&self) -> bool {
+        self.has_checkpoints.get()
+    }
+
+    /// Waits until a cluster has had more restarts than `seen`, or than at the last look, and returns their number.
+    pub(crate) async fn restart_after(&self, name: &str, seen: Option<u32>) -> u32 {
+        let seen = seen.unwrap_or(self.restarts.get());
+        match self.wait_for(name, |record| Some(record.checkpoints.restarts).filter(|now| *now > seen)).await
+        {
+            Ok(restarts) => restarts,
+            Err(_) => std::future::pending().await,
+        }
+    }
+
+    /// Says how many lines of a job's output have been shown. Returns whether that was heard.
+    pub(crate) async fn shown(&self, name: &str, [out, err]: [u64; 2]) -> bool {
+        self.vcd.shown(name, out, err).await.is_ok()
+    }
+
+    /// Takes a checkpoint, and waits until it is whole or has failed.
+    pub(crate) async fn checkpoint(&self, output: &Output, name: &str) -> Result<Record, Failure> {
+        let before = self.status(name).await?.checkpoints.whole.pop();
+        self.vcd.checkpoint(name).await?;
+        let check = |record: Record| {
+            output.progress(&record, &format!("{name}: {record}"));
+            match &record.checkpoints.failure {
+                _ if record.checkpoints.is_wanted => None,
+                Some(why) => Some(Err(format!("{name} has no new checkpoint, and goes on: {why}"))),
+                None if record.parked.is_some() => Some(Err(parked_text(&record))),
+                None => (record.checkpoints.whole.last() != before.as_ref()).then_some(Ok(record)),
+            }
+        };
+        Ok(self.wait_for(name, check).await??)
+    }
+
+    /// Restarts a cluster from its last checkpoint, and waits until it runs.
+    pub(crate) async fn restart(&self, output: &Output, name: &str) -> Result<Record, Failure> {
+        let before = self.status(name).await?.checkpoints.restarts;
+        self.vcd.restart(name).await?;
+        let check = |record: Record| {
+            output.progress(&record, &format!("{name}: {record}"));
+            match &record.checkpoints.failure {
+                _ if record.checkpoints.restarts > before => {
+                    (record.stage == Stage::Ready).then_some(Ok(record))
+                }
+                Some(why) if !record.checkpoints.is_wanted => {
+                    Some(Err(format!("{name} is not restarted: {why}")))
+                }
+                _ => None,
+            }
+        };
+        Ok(self.wait_for(name, check).await??)
     }
 
     /// Parks a cluster, and waits until it is parked or runs again.
@@ -231,6 +312,26 @@ pub(crate) fn parked_text(record: &Record) -> String {
         _ => format!("after 'trimtab-vc unpark {name}'"),
     };
     format!("{name} is {record}. It goes on {how}, and ends if it is still parked in {left}.")
+}
+
+/// Says from where a cluster has been restarted.
+pub(crate) fn restarted_text(record: &Record) -> String {
+    let from = record.checkpoints.last_restart.as_ref().and_then(|it| it.from).unwrap_or_else(now_s);
+    format!(
+        "{} goes on from its checkpoint of {} ago (restart {})",
+        record.name,
+        age(from),
+        record.checkpoints.restarts
+    )
+}
+
+/// How long ago a Unix time is.
+pub(crate) fn age(at: u64) -> String {
+    match now_s().saturating_sub(at) {
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds @ ..7200 => format!("{} min", seconds / 60),
+        seconds => format!("{} h", seconds / 3600),
+    }
 }
 
 /// The time until a cluster ends, if it has a deadline.

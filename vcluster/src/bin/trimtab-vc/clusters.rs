@@ -1,7 +1,7 @@
-//! The commands for long-lived clusters: `up`, `ls`, `ssh`, `park`, `unpark` and `down`.
+//! The commands for long-lived clusters: `up`, `ls`, `ssh`, `park`, `unpark`, `checkpoint`, `restart` and `down`.
 
 use crate::cli::UpArgs;
-use crate::client::{Client, parked_text, time_left};
+use crate::client::{Client, age, parked_text, restarted_text, time_left};
 use crate::job;
 use crate::output::{Failure, Output};
 use crate::ssh::{AS_ROOT, Ssh, quoted};
@@ -17,6 +17,7 @@ pub(crate) async fn up(bus: &Bus, output: &Output, args: &UpArgs) -> Result<u8, 
     let client = Client::connect(bus).await?;
     let mut request = args.cluster.request(Some(args.name.clone()), Some(args.lifetime_s));
     request.dir = std::env::current_dir().ok();
+    job::note_limits(output, &request);
     if args.cluster.dry_run {
         return job::plan(&client, output, &request).await;
     }
@@ -59,6 +60,8 @@ pub(crate) async fn list(bus: &Bus, output: &Output) -> Result<u8, Failure> {
             Some(_) if record.slurm => "until idle".to_owned(),
             Some(left) => left,
         };
+        let checkpoint = record.checkpoints.whole.last().filter(|_| record.stage == Stage::Ready);
+        let checkpoint = checkpoint.map(|it| format!(", checkpoint {} ago", age(it.at)));
         let Record { name, nodes, shape, image, .. } = record;
         let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
         nodes.iter().for_each(|node| *counts.entry(&node.host).or_default() += 1);
@@ -69,7 +72,7 @@ pub(crate) async fn list(bus: &Bus, output: &Output) -> Result<u8, Failure> {
             nodes.len().to_string(),
             shape.to_string(),
             image.clone(),
-            record.to_string(),
+            record.to_string() + &checkpoint.unwrap_or_default(),
             left,
             hosts.join(" "),
         ]
@@ -124,6 +127,18 @@ pub(crate) async fn park(bus: &Bus, output: &Output, name: &str) -> Result<u8, F
 pub(crate) async fn unpark(bus: &Bus, output: &Output, name: &str) -> Result<u8, Failure> {
     let record = Client::connect(bus).await?.unpark(output, name).await?;
     output.print(&record, || nodes(&record)).map(|()| 0)
+}
+
+pub(crate) async fn checkpoint(bus: &Bus, output: &Output, name: &str) -> Result<u8, Failure> {
+    let record = Client::connect(bus).await?.checkpoint(output, name).await?;
+    let text =
+        || format!("{name} has a checkpoint, and goes on. To go back to it: trimtab-vc restart {name}");
+    output.print(&record, text).map(|()| 0)
+}
+
+pub(crate) async fn restart(bus: &Bus, output: &Output, name: &str) -> Result<u8, Failure> {
+    let record = Client::connect(bus).await?.restart(output, name).await?;
+    output.print(&record, || format!("{}\n{}", restarted_text(&record), nodes(&record))).map(|()| 0)
 }
 
 pub(crate) async fn down(bus: &Bus, output: &Output, name: &str) -> Result<u8, Failure> {

@@ -10,7 +10,7 @@ use std::process::Stdio;
 use trimtab_cli::table::table;
 use trimtab_client::bus::Bus;
 use trimtab_vc::error::Context as _;
-use trimtab_vc::image::build::{Private, Source, build};
+use trimtab_vc::image::build::{Private, Source, build, build_with};
 use trimtab_vc::image::{Image, Store, Tag};
 use trimtab_vc::record::{Record, Request, Shape};
 
@@ -22,9 +22,9 @@ pub(crate) async fn run(
 ) -> Result<u8, Failure> {
     let open = || Store::open(store);
     match command {
-        ImageCommand::Build { name, packages, add } => {
+        ImageCommand::Build { name, packages, add, drivers } => {
             let source = if packages.is_empty() { Source::Small } else { Source::Packages(packages.clone()) };
-            print_built(output, &open()?, &build(&open()?, name, &source, add)?)?;
+            print_built(output, &open()?, &build_with(&open()?, name, &source, add, *drivers)?)?;
         }
         ImageCommand::Import { name, root, publish_private } => {
             let root = std::path::absolute(root).map_err(|error| error.to_string())?;

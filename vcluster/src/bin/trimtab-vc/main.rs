@@ -53,6 +53,8 @@ async fn run(cli: &Cli, output: &Output) -> Result<u8, Failure> {
         Command::Keep { name, started, out } => job::keeper::run(&cli.bus, output, name, *started, out).await,
         Command::Park { name } => clusters::park(&cli.bus, output, name).await,
         Command::Unpark { name } => clusters::unpark(&cli.bus, output, name).await,
+        Command::Checkpoint { name } => clusters::checkpoint(&cli.bus, output, name).await,
+        Command::Restart { name } => clusters::restart(&cli.bus, output, name).await,
         Command::Down { name } => clusters::down(&cli.bus, output, name).await,
         Command::Image { store, command } => images::run(&cli.bus, output, store, command).await,
         Command::SlurmConf(args) => site::print(output, args).await,

@@ -146,9 +146,10 @@ async fn place(client: &Client, names: &[String]) -> Result<Vec<String>, Failure
             name: Some(node.name.clone()),
             lifetime_s: Some(FOREVER_S),
             slurm: true,
+            devices: node.devices.clone(),
             ..Request::new(1, node.shape, node.image.parse()?)
         };
-        kinds.entry(format!("{} {}", node.image, node.shape)).or_default().push(request);
+        kinds.entry(format!("{} {} {:?}", node.image, node.shape, node.devices)).or_default().push(request);
     }
     for requests in kinds.values() {
         let Some(one) = requests.first() else { continue };

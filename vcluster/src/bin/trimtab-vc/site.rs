@@ -11,7 +11,12 @@ use trimtab_cli::table::table;
 
 /// Prints the lines for slurm.conf.
 pub(crate) async fn print(output: &Output, args: &SlurmArgs) -> Result<u8, Failure> {
-    let sets = conf::sets(&args.image, &args.shapes()?, args.nodes)?;
+    let sets = conf::sets(
+        &args.image,
+        &args.shapes()?,
+        (&args.devices, args.device_nodes.unwrap_or(0)),
+        args.nodes,
+    )?;
     let text = match (output.is_json(), args.alone) {
         (true, _) => String::new(),
         (false, true) => conf::alone(&sets, installed_version().await),

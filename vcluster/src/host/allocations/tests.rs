@@ -18,6 +18,10 @@ fn allocation(cluster: u8, nodes: usize) -> Allocation {
         is_urgent: false,
         may_lend: true,
         is_gang: false,
+        epoch: None,
+        devices: BTreeSet::new(),
+        scratch_mib: 0,
+        mtus: BTreeMap::new(),
     }
 }
 
@@ -96,7 +100,7 @@ fn a_node_that_moves_keeps_its_uuid_and_its_address_stays_taken() {
     let (mut source, mut target) = (allocations(), allocations());
     target.range = Range::new("10.0.0.50/24", 12).unwrap();
     let (addresses, _) = source.prepare(0, &allocation(1, 2)).unwrap();
-    let arrival = Arrival { index: 1, addresses, saved_by: None };
+    let arrival = Arrival { index: 1, addresses, saved_by: None, checkpoint: None };
     for _ in 0..2 {
         target.receive(0, &allocation(1, 2), &arrival, |_| unreachable!()).unwrap();
     }

@@ -9,7 +9,7 @@ installed=(linux-image-amd64 systemd-sysv udev dbus libpam-systemd polkitd appar
   iptables libvirt-daemon-system libvirt-clients dnsmasq-base dmidecode qemu-system-x86 qemu-utils virtinst)
 # The host has no network. Its apt source offers what the packages depend on or recommend, and what a node's image is made of.
 offered=(libvirt-dbus udisks2 squashfs-tools virtiofsd xz-utils zstd)
-of_nodes=(slurmd slurm-client openmpi-bin dropbear-bin busybox-static bash kmod linux-image-cloud-amd64)
+of_nodes=(slurmd slurm-client openmpi-bin dropbear-bin busybox-static bash kmod linux-image-cloud-amd64 linux-image-amd64 ibverbs-utils)
 
 inside() {
   # shellcheck disable=SC2016 # for the inner shell
@@ -72,7 +72,7 @@ guest() {
     cd /tmp/guest
     apt-get install --simulate --no-install-recommends qemu-guest-agent | awk '$1 == "Inst" { print $2 }' |
       xargs apt-get download -qq -o APT::Sandbox::User=root
-    for deb in ./*.deb /srv/packages/{linux-image-*,busybox-static_*}.deb; do dpkg-deb -x "$deb" unpacked; done
+    for deb in ./*.deb /srv/packages/{linux-image-*cloud*,busybox-static_*}.deb; do dpkg-deb -x "$deb" unpacked; done
     cp unpacked/boot/vmlinuz-* /var/lib/libvirt/boot/vmlinuz
     cp unpacked/usr/bin/busybox unpacked/usr/sbin/qemu-ga tree/bin/
     for module in virtio_blk virtio_balloon virtio_console failover net_failover virtio_net; do

@@ -9,6 +9,7 @@ use crate::output::{FAILED, Failure, Output};
 use futures_util::future::{join_all, try_join_all};
 use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::process::Signal;
+use std::cell::Cell;
 use std::future::pending;
 use std::io;
 use std::path::Path;
@@ -24,6 +25,12 @@ use trimtab_vc::record::Stage;
 pub(super) const LAST_GRACE_S: u64 = 10;
 /// How long mpirun may take to end after its ranks.
 const MPIRUN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long trimtab-vcd may take to notice that a node has ended, and that a host or the coordinator is lost.
+const NOTICE_NODE: Duration = Duration::from_secs(3);
+const NOTICE_HOST: Duration = Duration::from_secs(30);
+/// How often trimtab-vcd is told how far the output has been shown.
+const REPORT_INTERVAL: Duration = Duration::from_millis(300);
 
 /// A job on a cluster.
 #[derive(Clone, Copy)]
@@ -59,9 +66,31 @@ impl Job<'_> {
 
     /// Follows the job, and returns its exit status. Only the job's end and Ctrl-C remove the cluster; after other signals and errors
     /// its user can attach again.
-    pub(super) async fn attend(self, signals: &mut Signals, role: Role) -> Result<u8, Failure> {
-        let Self { client, output, .. } = self;
-        match self.conclude(signals, role).await {
+    pub(super) async fn attend(
+        self,
+        signals: &mut Signals,
+        role: Role,
+        mut takes_input: bool,
+    ) -> Result<u8, Failure> {
+        let Self { client, output, nodes, .. } = self;
+        let (mut shown, mut restarts) =
+            (Shown::after(nodes.record.checkpoints.shown), nodes.record.checkpoints.restarts);
+        let counts = shown.counts.clone();
+        // A restart takes back whatever the job has done since its checkpoint, even its end.
+        let verdict = loop {
+            restarts = tokio::select! {
+                biased;
+                restarts = client.restart_after(self.name(), Some(restarts)) => restarts,
+                verdict = self.conclude(signals, &mut shown, role, takes_input) => break verdict,
+                never = self.report(&counts) => never,
+            };
+            // Files that have been fetched are wanted again. The final fetch says if that cannot be.
+            drop(self.out.map(|dir| Results { nodes, dir }.prepare()));
+            if std::mem::take(&mut takes_input) {
+                output.note("the job gets no more standard input");
+            }
+        };
+        match verdict {
             Verdict::Remove(done) => super::remove(client, output, self.name(), done).await,
             Verdict::Leave(done) => {
                 if done.is_err() && client.is_attached() && client.is_alive(self.name()).await {
@@ -75,14 +104,32 @@ impl Job<'_> {
         }
     }
 
-    async fn conclude(self, signals: &mut Signals, role: Role) -> Verdict {
-        let (Self { client, output, .. }, mut shown) = (self, Shown::default());
+    /// Runs forever, telling trimtab-vcd how far the output of a job with checkpoints has been shown.
+    async fn report<T>(self, counts: &Cell<[u64; 2]>) -> T {
+        let mut reported = [0; 2];
+        loop {
+            sleep(REPORT_INTERVAL).await;
+            let now = counts.get();
+            if now != reported && self.client.has_checkpoints() && self.client.shown(self.name(), now).await {
+                reported = now;
+            }
+        }
+    }
+
+    async fn conclude(
+        self,
+        signals: &mut Signals,
+        shown: &mut Shown,
+        role: Role,
+        takes_input: bool,
+    ) -> Verdict {
+        let Self { client, output, .. } = self;
         let end = tokio::select! {
             biased;
             signal = signals.next() => Ok(End::Signal(signal)),
             why = client.wait_for_end(self.name()) => Err(why),
-            end = self.follow_to_end(&mut shown) => end,
-            Err(why) = self.pass_input(), if role != Role::Attached => Err(why),
+            end = self.follow_to_end(shown) => end,
+            Err(why) = self.pass_input(), if takes_input => Err(why),
             never = self.copy_files(), if role != Role::Attached => never,
         };
         let unread = Ok(128 + Signal::PIPE.as_raw() as u8);
@@ -96,16 +143,16 @@ impl Job<'_> {
             }
             Ok(End::Signal(signal)) if self.out.is_some() && self.is_parked().await => {
                 output.note(&format!(
-                    "its files cannot be fetched while it is parked; to give them up: trimtab-vc down {}",
+                    "its files cannot be fetched while it is parked or restarted; to give them up: trimtab-vc down {}",
                     self.name()
                 ));
                 return Verdict::Leave(Err(Failure::interrupted(signal)));
             }
             Ok(End::Signal(signal)) => {
-                (Err(Failure::interrupted(signal)), self.wind_down(&mut shown, signals, None).await)
+                (Err(Failure::interrupted(signal)), self.wind_down(shown, signals, None).await)
             }
             Ok(End::Unread) if role == Role::Tied => {
-                (unread, self.wind_down(&mut shown, signals, Some(LAST_GRACE_S)).await)
+                (unread, self.wind_down(shown, signals, Some(LAST_GRACE_S)).await)
             }
             Ok(End::Unread) => return Verdict::Leave(unread),
             Ok(End::Replaced | End::Lost) => {
@@ -113,9 +160,13 @@ impl Job<'_> {
                 return Verdict::Leave(Ok(FAILED));
             }
             Err(why) if self.out.is_some() && self.is_ending().await => {
-                (Err(why), self.wind_down(&mut shown, signals, Some(LAST_GRACE_S)).await)
+                (Err(why), self.wind_down(shown, signals, Some(LAST_GRACE_S)).await)
             }
-            Err(why) => return Verdict::Leave(Err(why)),
+            Err(why) => {
+                // The first node may have rebooted.
+                self.await_restart(NOTICE_NODE).await;
+                return Verdict::Leave(Err(why));
+            }
         };
         if self.out.is_none() && exit.is_some_and(|exit| exit.has_files) {
             output.note(&format!(
@@ -130,9 +181,29 @@ impl Job<'_> {
         }
     }
 
+    /// Gives trimtab-vcd this time to restart a job that has checkpoints, which ends whatever the caller is doing.
+    async fn await_restart(self, time: Duration) {
+        if self.client.has_checkpoints() && !self.is_ending().await {
+            sleep(time).await;
+        }
+    }
+
+    /// mpirun also fails when a node is lost, and the files of such a run are no results if a restart follows.
+    pub(super) async fn doubt_end(self) {
+        if self.client.has_checkpoints() {
+            let probes =
+                join_all(self.nodes.record.nodes.iter().map(|node| self.nodes.tell(node, "true"))).await;
+            self.await_restart(if probes.iter().all(Result::is_ok) { NOTICE_NODE } else { NOTICE_HOST })
+                .await;
+        }
+    }
+
     /// Fetches the files of a job that has ended with `done`.
     async fn collect(self, done: Result<u8, Failure>) -> Verdict {
         let Self { client, output, nodes, out } = self;
+        if done.as_ref().is_ok_and(|status| *status != 0) {
+            self.doubt_end().await;
+        }
         let collect = async || match out {
             Some(dir) => {
                 output.progress(nodes.record, &format!("{}: fetching files", self.name()));
@@ -151,6 +222,9 @@ impl Job<'_> {
                 // The nodes of a cluster that is ending stay for this.
                 Err(_) => collect().await,
             };
+        if done.is_ok() && errors.iter().any(|error| error.is_lost) {
+            self.await_restart(NOTICE_HOST).await;
+        }
         let Some(first) = errors.first() else { return Verdict::Remove(done) };
         let more =
             if errors.len() > 1 { format!(" (and {} more nodes)", errors.len() - 1) } else { String::new() };
@@ -208,7 +282,9 @@ impl Job<'_> {
     }
 
     async fn is_parked(self) -> bool {
-        self.stage().await.is_some_and(|stage| (Stage::Parking..Stage::Ending).contains(&stage))
+        self.stage().await.is_some_and(|stage| {
+            (Stage::Parking..Stage::Ending).contains(&stage) && stage != Stage::Checkpointing
+        })
     }
 
     pub(super) async fn is_ending(self) -> bool {

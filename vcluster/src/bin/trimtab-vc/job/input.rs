@@ -75,11 +75,13 @@ impl Input {
         Ok(())
     }
 
-    /// Fails if the files cannot fit into a node, whose file system takes half of its memory.
-    pub(super) fn check_size(&self, memory_mib: u64) -> Result<(), Failure> {
+    /// Fails if the files cannot fit into a node, whose file system takes half of its memory, or its scratch disk.
+    pub(super) fn check_size(&self, memory_mib: u64, scratch_mib: u64) -> Result<(), Failure> {
         let files = self.0.values().filter(|item| item.metadata.is_file());
         let mib = files.map(|item| item.metadata.len()).sum::<u64>().div_ceil(1 << 20);
-        if mib > memory_mib / 2 {
+        if scratch_mib > 0 && mib > scratch_mib {
+            return Err(format!("{mib} MiB of input do not fit on a node's disk; raise --scratch").into());
+        } else if scratch_mib == 0 && mib > memory_mib / 2 {
             return Err(
                 format!("{mib} MiB of input do not fit into half of a node's memory; raise --mem").into()
             );
@@ -150,7 +152,7 @@ mod tests {
         );
         let added = sources.iter().try_for_each(|source| input.add(&dir.path().join(source)));
         let why = |why: Failure| why.text().replace(&format!("{}/", dir.path().display()), "");
-        added.and_then(|()| input.check_size(128)).map_err(why)?;
+        added.and_then(|()| input.check_size(128, 0)).map_err(why)?;
         let mut archive = Builder::new(Vec::new());
         input.write(&mut archive, Path::new("")).unwrap();
         let line = |entry: tar::Entry<'_, &[u8]>| {

@@ -2,7 +2,8 @@
 # Keeps a job on its nodes, so that it does not depend on any connection. Runs in busybox's shell, in its own directory. On the first node:
 #   start DIR FETCH WAIT   runs mpirun in DIR. FETCH is 1 if the job's files are to be fetched; its input ends unless `input` comes within WAIT s
 #   input                  passes standard input to the job
-#   follow                 sends its output, as `STREAM CHUNK OFFSET LENGTH` and these bytes; each must be answered with a line. Ends with
+#   follow [marks]         sends its output, as `STREAM CHUNK OFFSET LENGTH` and these bytes; each must be answered with a line. With `marks`,
+#                          the last answer follows LENGTH, so that the follower sees when the node has gone back to a checkpoint. Ends with
 #                          `exit STATUS FETCH`, and `late` if the time limit has ended it, or with `replaced` if another follower has come
 # On every node:
 #   stop MOST              signals the ranks as the file `ending` says (SIGNAL GRACE), and kills them after GRACE or MOST seconds
@@ -39,15 +40,15 @@ spool() {
 
 # Sends the next part of a stream, or fails if there is none.
 send() {
-  read -r n at < "$1.sent"; is_full=
+  read -r n at mark < "$1.sent"; is_full=
   [ ! -e "$1.$((n + 1))" ] || is_full=1
   [ -s "$1.$n" ] && size=$(stat -c %s "$1.$n") || return
   if [ "$size" -gt "$at" ]; then
-    echo "$1 $n $at $((size - at))"; tail -c "+$((at + 1))" "$1.$n" | head -c "$((size - at))"
-    read -r _ || exit
-    is_follower; echo "$n $size" > "$1.sent"
+    echo "$1 $n $at $((size - at))${marks:+${mark:+ $mark}}"; tail -c "+$((at + 1))" "$1.$n" | head -c "$((size - at))"
+    read -r mark || exit
+    is_follower; echo "$n $size $mark" > "$1.sent"
   else
-    [ "$is_full" ] && echo "$((n + 1)) 0" > "$1.sent" && rm "$1.$n"
+    [ "$is_full" ] && echo "$((n + 1)) 0 $mark" > "$1.sent" && rm "$1.$n"
   fi
 }
 
@@ -78,7 +79,7 @@ case $1 in
     # The order is repeated if the cluster was parked meanwhile.
     mkdir started 2>/dev/null || exit 0
     shift; echo "$2" > fetch; mkfifo in.pipe out.pipe err.pipe
-    for stream in out err; do echo 0 0 > $stream.sent; done
+    for stream in out err; do echo 0 0 0:0:0 > $stream.sent; done
     # Holds the job's input open until `input` takes over.
     setsid sleep "$3" < /dev/null > in.pipe 2>/dev/null & echo $! > holder
     setsid busybox sh "$0" run "$1" < /dev/null > /dev/null 2>&1 &;;
@@ -93,7 +94,7 @@ case $1 in
   input)
     exec > in.pipe; kill "$(cat holder)" 2>/dev/null; exec cat;;
   follow)
-    echo $$ > follower; idle=0
+    echo $$ > follower; idle=0 marks=${2:-}
     while is_follower; do
       status=; [ ! -L status ] || status=$(readlink status)
       if send out; then send err; idle=0; elif send err; then idle=0; elif [ "$status" ]; then break

@@ -71,22 +71,37 @@ pub(crate) async fn run(
     }
 }
 
+/// Copies the job's files while it runs, fetches them when it has ended, and then does nothing.
+async fn copy_until_fetched<T>(job: Job<'_>, results: Results<'_>) -> T {
+    let mut copies = Copies::new(results);
+    while results.is_pending() {
+        copies.rest().await;
+        if !job.is_ready().await {
+            continue;
+        }
+        let Ok(first) = job.nodes.first() else { break };
+        let has_ended = job.nodes.tell(first, &spool::has_ended()).await.is_ok();
+        if has_ended {
+            job.doubt_end().await;
+        }
+        if !has_ended || !results.fetch(job.output).await.is_empty() {
+            copies.update().await;
+        }
+    }
+    std::future::pending().await
+}
+
 async fn keep(job: Job<'_>, dir: &Path) -> Result<(), Failure> {
     let (results, name) = (Results { nodes: job.nodes, dir }, &job.nodes.record.name);
     let copy = async {
-        let mut copies = Copies::new(results);
-        while results.is_pending() {
-            copies.rest().await;
-            if !job.is_ready().await {
-                continue;
-            }
-            let Ok(first) = job.nodes.first() else { break };
-            let has_ended = job.nodes.tell(first, &spool::has_ended()).await.is_ok();
-            if !has_ended || !results.fetch(job.output).await.is_empty() {
-                copies.update().await;
+        loop {
+            // A restart takes the job's end back.
+            tokio::select! {
+                biased;
+                _ = job.client.restart_after(name, None) => drop(results.prepare()),
+                never = copy_until_fetched(job, results) => break never,
             }
         }
-        std::future::pending().await
     };
     let why = tokio::select! {
         why = job.client.wait_for_end(name) => why,
@@ -107,6 +122,6 @@ async fn keep(job: Job<'_>, dir: &Path) -> Result<(), Failure> {
         let flags = rustix::fs::OFlags::NOFOLLOW.bits().cast_signed();
         File::options().append(true).create(true).custom_flags(flags).open(path)?.write_all(&bytes)
     };
-    let mut shown = Shown::default();
+    let mut shown = Shown::after(job.client.status(name).await?.checkpoints.shown);
     tokio::join!(fetch, job.follow(&mut shown, false, save)).1.map(drop)
 }

@@ -16,7 +16,7 @@ use std::time::Instant;
 use tar::{Builder, EntryType};
 use trimtab_vc::error::Context as _;
 use trimtab_vc::order::now_s;
-use trimtab_vc::record::NodeRecord;
+use trimtab_vc::record::{NodeRecord, Request};
 
 /// The job's working directory on each node, unless the user's own is shared.
 pub(super) const DIR: &str = "/tmp/job";
@@ -38,7 +38,8 @@ pub(super) struct Launch<'a> {
 }
 
 impl<'a> Launch<'a> {
-    pub(super) fn new(args: &'a RunArgs, lifetime_s: Option<u64>, memory_mib: u64) -> Result<Self, Failure> {
+    pub(super) fn new(args: &'a RunArgs, request: &Request) -> Result<Self, Failure> {
+        let lifetime_s = request.lifetime_s;
         let word = args.program.first().ok_or_else(|| "no program".to_owned())?;
         let word = word.to_str().ok_or_else(|| format!("{} is not valid UTF-8", word.display()))?;
         let mut input = Input::default();
@@ -53,7 +54,7 @@ impl<'a> Launch<'a> {
             Some(PathBuf::from(word))
         };
         if args.out.is_some() {
-            input.check_size(memory_mib)?;
+            input.check_size(request.shape.memory_mib, request.scratch_mib)?;
         }
         let grace_s = args.grace_s.unwrap_or(GRACE_S.min(lifetime_s.map_or(GRACE_S, |limit| limit / 4)));
         if lifetime_s.is_some_and(|limit| grace_s >= limit) {
@@ -79,7 +80,7 @@ impl<'a> Launch<'a> {
             program = Path::new(DIR).join(name).into();
             files.push((COPIED.to_owned(), name.as_encoded_bytes().to_vec()));
         }
-        input.check_size(nodes.record.shape.memory_mib)?;
+        input.check_size(nodes.record.shape.memory_mib, nodes.record.scratch_mib)?;
         let command = [&*program].into_iter().chain(self.args.program[1..].iter().map(OsString::as_os_str));
         let own = [
             ("job.sh", include_bytes!("job.sh").to_vec()),
@@ -116,7 +117,8 @@ impl<'a> Launch<'a> {
             alarms.buffer_unordered(AT_ONCE).try_collect::<()>().await?;
         }
         let fetch = if self.args.out.is_some() { "1" } else { "0" };
-        let arguments = quoted([shared.unwrap_or(DIR), fetch, if self.args.detach { "0" } else { "60" }]);
+        let arguments =
+            quoted([shared.unwrap_or(DIR), fetch, if self.args.takes_input() { "60" } else { "0" }]);
         nodes
             .ask(nodes.first()?, &format!("{AS_ROOT} {} {arguments}", spool::script("start")))
             .await

@@ -4,6 +4,7 @@ mod attend;
 mod input;
 pub(crate) mod keeper;
 mod launch;
+mod lines;
 mod nodes;
 mod results;
 mod settings;
@@ -19,6 +20,7 @@ use attend::{Job, Role};
 use launch::Launch;
 use nodes::Nodes;
 use results::Results;
+use rustix::fs::FileType;
 use signals::Signals;
 use std::path::Path;
 use trimtab_client::bus::Bus;
@@ -37,8 +39,10 @@ pub(crate) async fn run(bus: &Bus, output: &Output, args: &RunArgs) -> Result<u8
     if out.is_none() {
         request.dir = std::env::current_dir().ok();
     }
-    let launch = Launch::new(args, lifetime_s, request.shape.memory_mib)?;
+    request.checkpoint_every_s = args.checkpoint_every_s;
+    let launch = Launch::new(args, &request)?;
     let client = Client::connect(bus).await?;
+    note_limits(output, &request);
     if args.cluster.dry_run {
         return plan(&client, output, &request).await;
     }
@@ -70,7 +74,8 @@ pub(crate) async fn run(bus: &Bus, output: &Output, args: &RunArgs) -> Result<u8
         return output.print(&record, || format!("{} is running. {how}", record.name)).map(|()| 0);
     }
     let job = Job { client: &client, output, nodes: Nodes { record: &record, ssh: &ssh }, out };
-    job.attend(&mut signals, if lifetime_s.is_some() { Role::Timed } else { Role::Tied }).await
+    let role = if lifetime_s.is_some() { Role::Timed } else { Role::Tied };
+    job.attend(&mut signals, role, args.takes_input()).await
 }
 
 /// Follows a running job, and returns its exit status.
@@ -83,7 +88,7 @@ pub(crate) async fn attach(
     let (client, mut signals) = (Client::connect(bus).await?, Signals::new()?);
     let (record, key) = (client.status(name).await?, client.key(name).await?);
     let nodes = Nodes { record: &record, ssh: &Ssh::new(&record, &key)? };
-    Job { client: &client, output, nodes, out }.attend(&mut signals, Role::Attached).await
+    Job { client: &client, output, nodes, out }.attend(&mut signals, Role::Attached, false).await
 }
 
 /// The user's directory, if the nodes have it.
@@ -107,6 +112,17 @@ pub(crate) async fn note_unusable_dir(client: &Client, output: &Output, request:
 pub(crate) fn note_local_locks(output: &Output, record: &Record) {
     if record.shared && !record.locks && record.nodes.len() > 1 && !output.is_json() {
         eprintln!("trimtab-vc: note: file locks in shared directories are local to each node");
+    }
+}
+
+/// Says beforehand what a cluster will not be able to do.
+pub(crate) fn note_limits(output: &Output, request: &Request) {
+    if let Some(tie) = request.tie() {
+        output.note(&format!("{tie}, so they cannot move, be parked or take checkpoints"));
+    }
+    let stdin = rustix::fs::fstat(std::io::stdin()).map(|it| FileType::from_raw_mode(it.st_mode));
+    if request.checkpoint_every_s.is_some() && matches!(stdin, Ok(FileType::Fifo | FileType::RegularFile)) {
+        output.note("a job with checkpoints gets no standard input, since that could not go back; use --in");
     }
 }
 

@@ -107,7 +107,13 @@ impl Results<'_> {
     ) -> Result<(), NodeError> {
         let place =
             Place::open(dir).map_err(|error| NodeError::new(node, format!("{}: {error}", dir.display())))?;
-        let limit = self.nodes.record.shape.memory_mib.saturating_mul(SIZE_FACTOR << 20);
+        let limit = self
+            .nodes
+            .record
+            .shape
+            .memory_mib
+            .max(self.nodes.record.scratch_mib)
+            .saturating_mul(SIZE_FACTOR << 20);
         let unpack = move |from| {
             let mut from = BufReader::with_capacity(1 << 16, from).take(limit);
             let done = place.unpack(&mut from, report);

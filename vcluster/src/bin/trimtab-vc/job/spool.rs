@@ -1,7 +1,10 @@
 //! Follows a job's output over as many connections as it takes. `job.sh` is the other end.
 
+use super::lines::{Lines, Mark};
 use crate::output::Failure;
+use std::cell::Cell;
 use std::io::{self, Write as _};
+use std::rc::Rc;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 /// Where the script and the job's output are kept on the node: not in /tmp, which the job may fill.
@@ -16,7 +19,7 @@ pub(crate) fn script(part: &str) -> String {
 
 /// The shell command that sends an empty line and then the job's output, or exits with 1 if there is no job.
 pub(crate) fn follow() -> String {
-    format!("[ -d {DIR}/started ] && echo && exec {}", script("follow"))
+    format!("[ -d {DIR}/started ] && echo && exec {}", script("follow marks"))
 }
 
 /// The shell command that succeeds once the job has ended.
@@ -49,12 +52,23 @@ pub(crate) enum End {
     Lost,
 }
 
-/// How far standard output and standard error have been shown: chunk and offset.
+/// How far standard output and standard error have been shown.
 #[derive(Default)]
-pub(crate) struct Shown([(u64, u64); 2]);
+pub(crate) struct Shown {
+    lines: [Lines; 2],
+    /// Chunk and offset, for a job whose script is older and keeps no marks.
+    chunks: [(u64, u64); 2],
+    /// The numbers of lines.
+    pub(super) counts: Rc<Cell<[u64; 2]>>,
+}
 
 impl Shown {
-    /// Shows what the script sends, leaving out what it sends again because a connection was lost before our answer.
+    /// The output of a job of which so many lines have been shown before.
+    pub(super) fn after(lines: [u64; 2]) -> Self {
+        Self { lines: lines.map(Lines::after), ..Self::default() }
+    }
+
+    /// Shows what the script sends, leaving out what it sends again after a restart, or because a connection was lost before our answer.
     pub(crate) async fn follow(
         &mut self,
         mut from: impl AsyncBufRead + Unpin,
@@ -71,18 +85,23 @@ impl Shown {
             let line = String::from_utf8_lossy(&line);
             let bad = || Failure::from(format!("the first node has sent '{}'", line.escape_debug()));
             let number = |text: &str| text.parse::<u64>().map_err(|_| bad());
-            let (stream, chunk, offset, length) = match line.split(' ').collect::<Vec<_>>()[..] {
+            let (stream, chunk, offset, length, mark) = match line.split(' ').collect::<Vec<_>>()[..] {
                 ["replaced"] => return Ok(End::Replaced),
                 ["exit", status, fetch, ref rest @ ..] => {
                     let status = status.parse().map_err(|_| bad())?;
+                    for (stream, lines) in self.lines.iter_mut().enumerate() {
+                        // The job's status matters more than the end of its last line.
+                        drop(show(stream, lines.rest()).await);
+                    }
                     return Ok(End::Exit(Exit {
                         status,
                         has_files: fetch == "1",
                         is_late: rest == ["late"],
                     }));
                 }
-                [name @ ("out" | "err"), chunk, offset, length] => {
-                    (usize::from(name == "err"), number(chunk)?, number(offset)?, number(length)?)
+                [name @ ("out" | "err"), chunk, offset, length, ref mark @ ..] if mark.len() <= 1 => {
+                    let mark = mark.first().map(|it| Mark::parse(it).ok_or_else(bad)).transpose()?;
+                    (usize::from(name == "err"), number(chunk)?, number(offset)?, number(length)?, mark)
                 }
                 _ => return Err(bad()),
             };
@@ -92,13 +111,22 @@ impl Shown {
                 return Ok(End::Lost);
             }
             let (shown_chunk, shown) =
-                std::mem::replace(&mut self.0[stream], (chunk, offset.saturating_add(length)));
+                std::mem::replace(&mut self.chunks[stream], (chunk, offset.saturating_add(length)));
             let repeated = if shown_chunk == chunk { shown.saturating_sub(offset).min(length) } else { 0 };
-            match show(stream, bytes.split_off(repeated as usize)).await {
+            let lines = &mut self.lines[stream];
+            let (new, answer) = match mark {
+                Some(mark) => {
+                    lines.seek(mark);
+                    (lines.take(&bytes), format!("{}\n", lines.at))
+                }
+                None => (bytes.split_off(repeated as usize), "\n".to_owned()),
+            };
+            match show(stream, new).await {
                 Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(End::Unread),
                 shown => shown.map_err(|error| format!("the job's output: {error}"))?,
             }
-            if answers.write_all(b"\n").await.is_err() {
+            self.counts.set(self.lines.each_ref().map(Lines::count));
+            if answers.write_all(answer.as_bytes()).await.is_err() {
                 return Ok(End::Lost);
             }
         }
@@ -147,7 +175,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_node_cannot_make_us_panic(text in "((out|err|exit|x)( [0-9]{1,20}){0,4}\n.{0,5}){0,4}") {
+        fn a_node_cannot_make_us_panic(text in "((out|err|exit|x)( [0-9]{1,20}){0,4}( [0-9]{1,20}:[0-9]{1,4}:0)?\n.{0,5}){0,4}") {
             let (streams, _) = follow(&[text.as_bytes(), text.as_bytes()]);
             prop_assert!(streams[0].len() + streams[1].len() <= 2 * text.len());
         }

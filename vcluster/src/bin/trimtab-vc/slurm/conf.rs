@@ -6,6 +6,7 @@ use super::{HEADER, PARTITION};
 use crate::output::Failure;
 use serde::Serialize;
 use std::collections::BTreeSet;
+use trimtab_vc::device::Device;
 use trimtab_vc::image;
 use trimtab_vc::record::Shape;
 
@@ -119,6 +120,16 @@ pub(crate) struct NodeSet {
     weight: usize,
     /// Host list, such as `mpi[1-8]`.
     nodes: String,
+    /// The cards of each node.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    devices: BTreeSet<Device>,
+}
+
+impl NodeSet {
+    /// Its image first, as `Node::parse` expects.
+    fn features(&self) -> Vec<String> {
+        [self.image.clone()].into_iter().chain(self.devices.iter().map(Device::to_string)).collect()
+    }
 }
 
 /// Slurm's limit on nodes per cluster.
@@ -126,18 +137,33 @@ const MAX_NODES: u32 = 65_000;
 /// Below this, the kernel reserves more than the 10 % that Slurm lets a cloud node fall short by (`DEFAULT_CLOUD_REG_MEM_PERCENT`).
 const MIN_MEMORY_MIB: u64 = 512;
 
-/// Defines `count` nodes for each image and shape. With several shapes, the name includes the shape: `mpi-8x16g-1`.
+/// Defines `count` nodes for each image and shape. With several shapes, the name includes the shape: `mpi-8x16g-1`. With `devices`, so many
+/// more have these cards, `mpi-gpu-1`, and are the last to be chosen for jobs that do not ask for them.
 ///
 /// # Errors
 /// A node name would be invalid or not unique.
-pub(crate) fn sets(images: &[String], shapes: &[Shape], count: u32) -> Result<Vec<NodeSet>, Failure> {
+pub(crate) fn sets(
+    images: &[String],
+    shapes: &[Shape],
+    (devices, with_devices): (&[Device], u32),
+    count: u32,
+) -> Result<Vec<NodeSet>, Failure> {
     let mut order = shapes.to_vec();
     order.sort_by_key(|shape| (shape.vcpus, shape.memory_mib));
     let mut names = BTreeSet::new();
-    let mut set = |image: &String, shape: Shape| {
+    let mut set = |image: &String, shape: Shape, devices: BTreeSet<Device>| {
+        if devices.iter().any(|kind| kind.name() == image) {
+            return Err(format!(
+                "-C {image} would mean both the image and the card: give the image another name"
+            )
+            .into());
+        }
+        let count = if devices.is_empty() { count } else { with_devices };
         let mib = shape.memory_mib;
         let memory = if mib.is_multiple_of(1024) { format!("{}g", mib / 1024) } else { format!("{mib}m") };
         let kind = if shapes.len() > 1 { format!("-{}x{memory}-", shape.vcpus) } else { String::new() };
+        let cards: String = devices.iter().map(|it| format!("-{it}")).collect();
+        let kind = if cards.is_empty() || shapes.len() > 1 { cards + &kind } else { cards + "-" };
         for number in 1..=count.min(MAX_NODES) {
             let name = image::name(&format!("{image}{kind}{number}"))?;
             if !names.insert(name.clone()) {
@@ -148,14 +174,18 @@ pub(crate) fn sets(images: &[String], shapes: &[Shape], count: u32) -> Result<Ve
         Ok::<_, Failure>(NodeSet {
             image: image::name(image)?,
             shape,
-            weight,
+            weight: weight + if devices.is_empty() { 0 } else { shapes.len() },
+            devices,
             nodes: format!("{image}{kind}[1-{count}]"),
         })
     };
     let mut sets = Vec::new();
     for image in images {
         for shape in shapes {
-            sets.push(set(image, *shape)?);
+            sets.push(set(image, *shape, BTreeSet::new())?);
+            if !devices.is_empty() {
+                sets.push(set(image, *shape, devices.iter().copied().collect())?);
+            }
         }
     }
     Ok(sets)
@@ -166,9 +196,9 @@ pub(crate) fn names(sets: &[NodeSet]) -> String {
     sets.iter().map(|set| set.nodes.as_str()).collect::<Vec<_>>().join(",")
 }
 
-/// The Slurm features of the nodes, which are their images' names.
+/// The Slurm features of the nodes, which are the names of their images and cards.
 pub(crate) fn features(sets: &[NodeSet]) -> Vec<String> {
-    sets.iter().map(|set| set.image.clone()).collect()
+    sets.iter().flat_map(NodeSet::features).collect()
 }
 
 /// The configuration for a Slurm with no other nodes, including all global settings.
@@ -180,9 +210,9 @@ pub(crate) fn alone(sets: &[NodeSet], version: Version) -> String {
             write(&mut text, setting.without, &format!("{}={value}", setting.name));
         }
     }
-    for NodeSet { image, shape: Shape { vcpus, memory_mib }, weight, nodes } in sets {
+    for set @ NodeSet { shape: Shape { vcpus, memory_mib }, weight, nodes, .. } in sets {
         let node = format!("NodeName={nodes} CPUs={vcpus} RealMemory={memory_mib} Weight={weight}");
-        write(&mut text, "", &format!("{node} Feature={image} State=CLOUD"));
+        write(&mut text, "", &format!("{node} Feature={} State=CLOUD", set.features().join(",")));
     }
     write(&mut text, "", &format!("PartitionName={PARTITION} Nodes={} Default=YES State=UP", names(sets)));
     text
@@ -243,11 +273,11 @@ pub(crate) fn for_site(
             &format!("# Overrides the site's NodeName=DEFAULT for these nodes only:{resets}"),
         );
     }
-    for NodeSet { image, shape: Shape { vcpus, memory_mib }, weight, nodes } in sets {
+    for set @ NodeSet { shape: Shape { vcpus, memory_mib }, weight, nodes, .. } in sets {
         // Spell out the topology, so that the site's NodeName=DEFAULT does not apply.
         let cpus = format!("CPUs={vcpus} Boards=1 SocketsPerBoard=1 CoresPerSocket={vcpus} ThreadsPerCore=1");
         let node = format!("NodeName={nodes} {cpus} RealMemory={memory_mib} Weight={weight}{resets}");
-        write(&mut text, "", &format!("{node} Feature={image} State=CLOUD"));
+        write(&mut text, "", &format!("{node} Feature={} State=CLOUD", set.features().join(",")));
     }
     let times = "SuspendTime=300 ResumeTimeout=300 SuspendTimeout=15";
     let partition = format!("PartitionName={PARTITION} Nodes={} Default=NO State=UP {times}", names(sets));
@@ -311,7 +341,7 @@ mod tests {
     const SMALL: Shape = Shape { vcpus: 2, memory_mib: 512 };
 
     fn mpi(count: u32, shapes: &[Shape]) -> Vec<NodeSet> {
-        sets(&["mpi".to_owned()], shapes, count).unwrap()
+        sets(&["mpi".to_owned()], shapes, (&[], 0), count).unwrap()
     }
 
     #[test]
@@ -329,9 +359,12 @@ mod tests {
         assert!(text.contains(line) && text.contains("Weight=2 Feature"), "{text}");
         let twins = ["mpi", "mpi1"].map(str::to_owned);
         assert!(
-            sets(&twins, &[SMALL], 12).unwrap_err().text().starts_with("two nodes would be called mpi11")
+            sets(&twins, &[SMALL], (&[], 0), 12)
+                .unwrap_err()
+                .text()
+                .starts_with("two nodes would be called mpi11")
         );
-        assert!(sets(&["Bad Name".to_owned()], &[SMALL], 1).is_err());
+        assert!(sets(&["Bad Name".to_owned()], &[SMALL], (&[], 0), 1).is_err());
     }
 
     #[test]
@@ -417,5 +450,24 @@ mod tests {
         let text = generate("NodeName=cn1 Gres=gpu:4 CpuSpecList=0").unwrap();
         assert!(text.contains(" Weight=1 Feature=mpi ") && !text.contains("DEFAULT"), "{text}");
         assert!(generate("NodeName=DEFAULT CPUSpecList=0").is_err());
+    }
+
+    #[test]
+    fn nodes_with_cards_are_a_set_of_their_own_that_other_jobs_get_last() {
+        let of = |image: &str| {
+            sets(&[image.to_owned()], &[Shape { vcpus: 2, memory_mib: 1024 }], (&[Device::Gpu], 3), 8)
+        };
+        let text = alone(&of("mpi").unwrap(), (24, 11));
+        assert!(
+            text.contains("NodeName=mpi[1-8] CPUs=2 RealMemory=1024 Weight=1 Feature=mpi State"),
+            "{text}"
+        );
+        assert!(
+            text.contains("NodeName=mpi-gpu-[1-3] CPUs=2 RealMemory=1024 Weight=2 Feature=mpi,gpu State"),
+            "{text}"
+        );
+        let node = "NodeName=mpi-gpu-1 CPUTot=2 RealMemory=1024 AvailableFeatures=mpi,gpu State=IDLE";
+        assert_eq!(super::super::Node::parse(node).unwrap().devices, [Device::Gpu].into());
+        assert!(of("gpu").is_err());
     }
 }

@@ -6,8 +6,9 @@ pub(crate) mod files;
 pub(crate) mod live;
 pub(crate) mod tools;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
+use trimtab_vc::device::Device;
 use trimtab_vc::record::Shape;
 
 /// The partition of the virtual nodes. Nodes outside it are never touched.
@@ -30,6 +31,8 @@ pub(crate) struct Node {
     pub(crate) name: String,
     pub(crate) image: String,
     pub(crate) shape: Shape,
+    /// The cards among its features.
+    pub(crate) devices: BTreeSet<Device>,
     pub(crate) state: String,
     /// NodeAddr, which equals the node's name until an address is set.
     pub(crate) address: String,
@@ -43,9 +46,18 @@ impl Node {
         let shape =
             Shape { vcpus: value("CPUTot")?.parse().ok()?, memory_mib: value("RealMemory")?.parse().ok()? };
         let image = features.split(',').next()?.to_owned();
+        let devices = features.split(',').skip(1).filter_map(|it| it.parse().ok()).collect();
         let partitions = value("Partitions").unwrap_or_default().split(',').map(str::to_owned).collect();
         let address = value("NodeAddr").unwrap_or_default();
-        Some(Self { name: value("NodeName")?, image, shape, state: value("State")?, address, partitions })
+        Some(Self {
+            name: value("NodeName")?,
+            image,
+            shape,
+            devices,
+            state: value("State")?,
+            address,
+            partitions,
+        })
     }
 
     /// Whether this is a cloud node in our partition.

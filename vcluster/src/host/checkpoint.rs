@@ -1,0 +1,109 @@
+//! This host's part in checkpoints and restarts: it copies stopped nodes, takes nodes from a checkpoint, and discards old ones.
+
+use super::Host;
+use super::allocations::Entry;
+use super::park::{check_cpu, cpu_file};
+use crate::checkpoint::CheckpointDir;
+use crate::error::{Error, Result};
+use crate::locked;
+use crate::machine::Machine;
+use crate::order::{Allocation, Answer, Arrival, Epoch};
+use crate::record::NodeState;
+use futures_util::future::join_all;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long nodes stand still for a small file, on a disk that other hosts are writing their memory to.
+const SMALL_FILE_TIMEOUT: Duration = Duration::from_secs(60);
+
+async fn soon<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+    tokio::time::timeout(SMALL_FILE_TIMEOUT, work)
+        .await
+        .map_err(|_| Error::key("park.dir", "does not answer"))?
+}
+
+impl Host {
+    /// The file of a node in a checkpoint.
+    pub(super) fn checkpoint_file(&self, entry: &Entry, index: usize, id: u32) -> Result<PathBuf> {
+        let dir = CheckpointDir::new(&self.config.park, &entry.allocation.cluster)?;
+        Ok(dir.memory(id, &entry.allocation.nodes[index]))
+    }
+
+    /// Checks that this host sees a cluster's checkpoints. From then on its nodes here end soon without a coordinator, and its addresses
+    /// outlive a reboot.
+    pub(super) async fn protect(&self, cluster: &str, epoch: Epoch) -> Result<()> {
+        let dir = CheckpointDir::new(&self.config.park, cluster)?;
+        self.on_park_disk(move |machine| dir.check(&*machine.files, epoch.term)).await?;
+        match self.entry(cluster) {
+            Ok(_) => self.change(cluster, |entry| _ = entry.allocation.epoch.get_or_insert(epoch)),
+            Err(_) => Ok(()),
+        }
+    }
+
+    /// Writes the memory of a stopped node into a checkpoint, unless it is there.
+    pub(super) async fn copy(&self, entry: &Entry, index: usize, id: u32) -> Result<()> {
+        let file = self.checkpoint_file(entry, index, id)?;
+        let (known, written) = (file.clone(), file.clone());
+        let is_whole = self.machine.blocking(move |it| Ok(CheckpointDir::is_whole(&*it.files, &known)));
+        if soon(is_whole).await? {
+            return Ok(());
+        }
+        soon(self.note_cpu(cpu_file(&file))).await?;
+        self.libvirt.snapshot(&entry.uuids[index], &file).await?;
+        soon(self.machine.blocking(move |it| CheckpointDir::stamp(&*it.files, &written))).await
+    }
+
+    /// Takes a node that is to be restored from a checkpoint.
+    pub(super) async fn receive_copy(
+        self: &Arc<Self>,
+        allocation: &Allocation,
+        arrival: &Arrival,
+        id: u32,
+    ) -> Result<()> {
+        let cluster = &allocation.cluster;
+        let node = allocation.nodes.get(arrival.index).ok_or(Error::BadRequest("no such node"))?;
+        let note = cpu_file(&CheckpointDir::new(&self.config.park, cluster)?.memory(id, node));
+        let (cpu, _) = self.on_park_disk(move |Machine { files, .. }| Ok(files.load(&note))).await?;
+        check_cpu(cpu.as_ref(), &self.machine.system.cpu(), self.config.accel.is_kvm())
+            .map_err(|why| Error::OtherCpu { node: node.clone(), why })?;
+        let waiting = self.entry(cluster).map_or(0, |entry| entry.unstarted());
+        self.reserve(allocation, waiting + 1).await?;
+        locked(&self.allocations).receive(self.now_ms(), allocation, arrival, |_| Ok(()))?;
+        if waiting == 0 {
+            self.machine.spawn(self.clone().renew_reservation(cluster.clone()));
+        }
+        self.wake(cluster);
+        self.change(cluster, |_| {})
+    }
+
+    /// Ends the nodes of the epochs before this one, and keeps their addresses. Answers [`Answer::Done`] once they are gone.
+    pub(super) fn discard(self: &Arc<Self>, cluster: &str, epoch: Epoch) -> Answer {
+        let known = locked(&self.allocations).epoch(cluster);
+        match known {
+            None => return Answer::Ended,
+            Some((Some(own), false)) if own >= epoch => return Answer::Done,
+            Some(_) => self.begin_discarding(cluster, Some(epoch)),
+        }
+        Answer::Refused("its nodes are still being removed".to_owned())
+    }
+
+    /// `epoch` is the one that the allocation is of afterwards, if that is a new one.
+    pub(super) fn begin_discarding(self: &Arc<Self>, cluster: &str, epoch: Option<Epoch>) {
+        let Some(entry) = locked(&self.allocations).begin_discarding(cluster) else { return };
+        let (host, cluster) = (self.clone(), cluster.to_owned());
+        self.machine.spawn(async move {
+            let nodes = entry.uuids.iter().zip(&entry.status.nodes);
+            let here: Vec<&String> =
+                nodes.filter(|(_, it)| it.0 != NodeState::Away).map(|(uuid, _)| uuid).collect();
+            // The allocation's task may be waiting for a disk, and the nodes must not.
+            let destroy = join_all(here.into_iter().map(|uuid| host.destroy(uuid)));
+            tokio::join!(destroy, host.remove_nodes(&cluster, &entry.uuids));
+            locked(&host.allocations).finish_discarding(&cluster, epoch);
+            if let Err(why) = host.change(&cluster, |_| {}) {
+                tracing::warn!(cluster, %why, "the end of its nodes is not on record");
+            }
+            tracing::info!(cluster, "its nodes here have ended");
+        });
+    }
+}

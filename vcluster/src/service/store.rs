@@ -1,0 +1,131 @@
+//! A cluster's directory of checkpoints, as its coordinator writes to it. A file server that hangs holds up no more than one thread.
+
+use super::coordinator::Coordinator;
+use super::registry::Handle;
+use crate::checkpoint::CheckpointDir;
+use crate::error::{Error, Result};
+use crate::lifecycle::{checkpoint, succession};
+use crate::machine::Machine;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Mutex;
+use tokio::time::{sleep, timeout};
+
+/// How long those wait for the directory who have leases to renew.
+const PATIENCE: Duration = Duration::from_secs(3);
+/// The least time between two writes of the state.
+const WRITE_PAUSE: Duration = Duration::from_secs(1);
+
+pub(super) struct Store<'a> {
+    own: &'a Coordinator,
+    handle: &'a Handle,
+    turn: Arc<Mutex<()>>,
+}
+
+impl<'a> Store<'a> {
+    pub(super) fn new(own: &'a Coordinator, handle: &'a Handle) -> Self {
+        Self { own, handle, turn: Arc::default() }
+    }
+
+    pub(super) fn dir(&self) -> Result<CheckpointDir> {
+        CheckpointDir::new(&self.own.config.park, &self.handle.id())
+    }
+
+    pub(super) fn term(&self) -> u32 {
+        self.handle.read(|cluster| cluster.epoch().map_or(1, |it| it.term))
+    }
+
+    /// Does work in the directory when all earlier work there has ended. `prepare` makes it then.
+    pub(super) async fn in_turn<T: Send + 'static, W>(&self, prepare: impl FnOnce() -> W) -> Result<T>
+    where
+        W: FnOnce(&CheckpointDir, &Machine) -> Result<T> + Send + 'static,
+    {
+        let (dir, turn) = (self.dir()?, self.turn.clone().lock_owned().await);
+        let work = prepare();
+        self.own.machine.blocking(move |machine| (work(&dir, machine), turn).0).await
+    }
+
+    /// Writes the cluster's state, and removes the checkpoints that it no longer lists.
+    pub(super) async fn save(&self) -> Result<()> {
+        let prepare = || {
+            let (json, deputies, keep) = self.handle.read(|cluster| {
+                // The next run of this service must know every host that can take over.
+                self.own.saved.save(cluster);
+                let protection = cluster.intent().protection.clone().unwrap_or_default();
+                let listed = cluster.record().checkpoints.whole.iter().chain(&protection.checkpoint);
+                let keep: Vec<u32> = listed.map(|it| it.id).collect();
+                // The directory for the next one is made before it is listed.
+                let keep = Some(keep).filter(|_| !cluster.record().checkpoints.is_wanted);
+                (serde_json::to_vec(cluster), protection.deputies, keep)
+            });
+            let term = self.term();
+            move |dir: &CheckpointDir, Machine { files, .. }: &Machine| {
+                dir.save(&**files, term, &json.map_err(Error::Protocol)?)?;
+                keep.inspect(|keep| dir.sweep(&**files, keep));
+                Ok(deputies)
+            }
+        };
+        let deputies = self.in_turn(prepare).await?;
+        self.handle.change(|cluster| succession::stored(cluster, &deputies));
+        Ok(())
+    }
+
+    /// Runs forever, writing the state whenever it has changed.
+    pub(super) async fn keep_saved<T>(&self) -> T {
+        let (mut saved, mut has_failed) = (None, false);
+        loop {
+            let is_new = |it: &_| saved.as_ref() != Some(it);
+            let state = self
+                .handle
+                .until(|it| Some((it.intent().clone(), it.record().revision)).filter(is_new))
+                .await;
+            match self.save().await {
+                Ok(()) => (saved, has_failed) = (Some(state), false),
+                Err(_) if std::mem::replace(&mut has_failed, true) => {}
+                Err(why) => {
+                    tracing::warn!(cluster = self.handle.id(), %why, "a deputy would find an older state");
+                }
+            }
+            sleep(WRITE_PAUSE).await;
+        }
+    }
+
+    /// Gives up the checkpoints that are not as they were written.
+    ///
+    /// # Errors
+    /// The directory is out of reach, which says nothing about them.
+    pub(super) async fn verify(&self) -> Result<()> {
+        let (record, term) = (self.handle.record(), self.term());
+        let find = move |dir: &CheckpointDir, Machine { files, .. }: &Machine| {
+            let is_whole = |id| {
+                record.nodes.iter().all(|it| CheckpointDir::is_whole(&**files, &dir.memory(id, &it.name)))
+            };
+            let ids = || record.checkpoints.whole.iter().map(|it| it.id);
+            let suspects: Vec<u32> = ids().filter(|id| !is_whole(*id)).collect();
+            // The file server may have been away for a moment.
+            dir.check(&**files, term).map(|()| suspects.into_iter().filter(|id| !is_whole(*id)).collect())
+        };
+        let late = |_| Error::key("park.dir", "does not answer");
+        let damaged: Vec<u32> = timeout(PATIENCE, self.in_turn(|| find)).await.map_err(late)??;
+        if !damaged.is_empty() {
+            tracing::warn!(
+                cluster = self.handle.id(),
+                count = damaged.len(),
+                "damaged checkpoints are given up"
+            );
+            self.handle.change(|cluster| checkpoint::drop_damaged(cluster, &damaged));
+        }
+        Ok(())
+    }
+}
+
+/// Removes the directory of a cluster that has ended, however long it is out of reach.
+pub(super) async fn remove(machine: Arc<Machine>, dir: CheckpointDir) {
+    loop {
+        let dir = dir.clone();
+        if machine.blocking(move |it| Ok(dir.remove(&*it.files))).await.unwrap_or(false) {
+            return;
+        }
+        sleep(10 * WRITE_PAUSE).await;
+    }
+}

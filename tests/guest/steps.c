@@ -1,5 +1,6 @@
 /* An MPI job that notices any damage to its memory or messages. Makes up to 15 steps a second until /tmp/stop exists on its first node.
- * Prints "step N CLOCK" for each, and at last "right" or "WRONG" with the seconds that its longest step took. */
+ * Prints "step N CLOCK" for each, and at last "right" or "WRONG" with the seconds that its longest step took. With an argument, CLOCK is 0,
+ * so that it repeats itself exactly after a restart. */
 #include <mpi.h>
 #include <stdio.h>
 #include <time.h>
@@ -42,7 +43,7 @@ int main(int argc, char **argv)
         for (int i = 0; i < ROW; i++) wrong |= sums[i] != visits * (size * i + size * (size - 1) / 2);
         if (rank == 0) {
             stop = access("/tmp/stop", F_OK) == 0;
-            printf("step %ld %ld\n", step, (long)time(NULL));
+            printf("step %ld %ld\n", step, argc > 1 ? 0 : (long)time(NULL));
             fflush(stdout);
         }
         MPI_Ibcast(&stop, 1, MPI_INT, 0, MPI_COMM_WORLD, &request);

@@ -146,7 +146,13 @@ impl Vcluster {
             // A container is a child of unshare.
             let nodes = ["qemu-system-x86", "unshare"].map(|name| self.host.processes(name).len());
             let parked = self.host.work().join("parked").join(self.host.name());
-            let dirs = [self.host.dir().join("run/trimtab-vc"), self.host.dir().join("clusters"), parked];
+            let checkpoints = parked.with_file_name(".checkpoints");
+            let dirs = [
+                self.host.dir().join("run/trimtab-vc"),
+                self.host.dir().join("clusters"),
+                parked,
+                checkpoints,
+            ];
             let files = dirs.iter().flat_map(fs::read_dir).flatten().flatten();
             let files = files.filter(|file| file.file_name() != "logins").count();
             if nodes == [0, 0] && files == 0 {

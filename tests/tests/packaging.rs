@@ -88,7 +88,7 @@ fn polkit_knows_every_action_and_lets_the_daemon_ask() {
 }
 
 /// Units to check. The first seven run Trimtab's own programs.
-const UNITS: [&str; 11] = [
+const UNITS: [&str; 12] = [
     "trimtab-vcd.service",
     "trimtab-vc-slurm.service",
     "trimtabd.service",
@@ -100,6 +100,7 @@ const UNITS: [&str; 11] = [
     "trimtab-link.socket",
     "trimtab-exporter.socket",
     "trimtab-libvirt-dbus.service",
+    "trimtab-vc-hugepages.service",
 ];
 
 #[test]

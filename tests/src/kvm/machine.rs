@@ -23,6 +23,10 @@ const TIMED_OUT: i32 = 124;
 /// The first of the three CPUs stays idle. Whenever any CPU restores its FPU, qemu rewrites that one's `hflags2` without a lock
 /// (`cpu_clear_ignne`, qemu 10.0 and 11.1). The state of AMD-V is in the same word, so a guest there crashes the host within minutes.
 const KERNEL_OPTIONS: &str = "root=/dev/vda rw console=ttyS0 mitigations=off isolcpus=0 irqaffinity=1-2";
+/// An IOMMU and a network card with SR-IOV, and what the kernel needs for them.
+const CARD: &str = "-device intel-iommu,intremap=on -device pcie-root-port,id=port,chassis=1 \
+    -netdev hubport,id=wire,hubid=0 -device igb,bus=port,netdev=wire,romfile=";
+const IOMMU_OPTIONS: &str = "intel_iommu=on iommu=pt";
 /// What a kernel prints when it is no longer sound.
 const KERNEL_FAULTS: [&str; 6] =
     ["Kernel panic", "Oops:", "BUG:", "general protection fault", "detected stall", "blocked for more than"];
@@ -36,7 +40,7 @@ pub(super) struct Machine {
 
 impl Machine {
     /// Boots a fresh copy of the disk in `image`, in the place of a kept machine.
-    pub(super) fn boot(image: &Path, keep: bool) -> Result<Self> {
+    pub(super) fn boot(image: &Path, keep: bool, has_card: bool) -> Result<Self> {
         let machine = Self::take(image, keep)?;
         // It fails if none was kept.
         let _ = machine.monitor("quit");
@@ -48,7 +52,7 @@ impl Machine {
         let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port();
         fs::write(machine.dir.join("ssh_config"), ssh_config(image, &machine.dir, port))?;
         let log = File::create(machine.dir.join("qemu.log"))?;
-        let mut qemu = emulator(image, port, keep);
+        let mut qemu = emulator(image, port, keep, has_card);
         qemu.current_dir(&machine.dir).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let mut qemu = qemu.spawn().context("cannot start the emulator")?;
         machine.await_boot("", || Ok(qemu.try_wait()?.is_none()))?;
@@ -214,7 +218,7 @@ fn of_image(image: &Path, program: &str) -> [String; 5] {
 }
 
 /// The emulator's command line. Its own files are in the current directory.
-fn emulator(image: &Path, port: u16, keep: bool) -> Command {
+fn emulator(image: &Path, port: u16, keep: bool, has_card: bool) -> Command {
     let mut qemu = Command::new("setpriv");
     qemu.args(["--pdeathsig", if keep { "clear" } else { "TERM" }, "timeout", LIFETIME, "env"]);
     qemu.args(of_image(image, "qemu-system-x86_64"));
@@ -233,7 +237,10 @@ fn emulator(image: &Path, port: u16, keep: bool) -> Command {
          -netdev user,id=net,restrict=on,hostfwd=tcp:127.0.0.1:{port}-:22 -device virtio-net-pci,netdev=net,romfile= \
          -serial file:console.log -monitor unix:monitor,server,nowait -pidfile qemu.pid -d cpu_reset"
     );
-    qemu.args(options.split(' ')).args(["-append", KERNEL_OPTIONS]);
+    let (devices, kernel) = if has_card { (CARD, IOMMU_OPTIONS) } else { ("", "") };
+    // An IOMMU comes before the devices behind it.
+    qemu.args(devices.split_whitespace()).args(options.split(' '));
+    qemu.args(["-append", format!("{KERNEL_OPTIONS} {kernel}").trim_end()]);
     qemu
 }
 

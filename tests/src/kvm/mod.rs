@@ -3,6 +3,7 @@
 //! Debian 13 with its own kernel, systemd, AppArmor and polkit boots under emulation. Trimtab's packages are installed with apt, the host
 //! is rebooted, and only then do its guests start. Must not: use anything of Trimtab but its packages and their commands.
 
+mod cards;
 mod families;
 mod guest;
 mod host;
@@ -46,6 +47,8 @@ pub enum Test {
     Vcpus,
     /// An image is built, and an MPI job runs on two virtual nodes
     Cluster,
+    /// Nodes get functions of a network card, and give them back. Runs only if named, since the host needs an IOMMU for it
+    Cards,
     /// Purging the packages restores the guests and leaves nothing behind
     Purge,
 }
@@ -56,7 +59,7 @@ impl Test {
         match self {
             Self::Idle | Self::Writer | Self::Polling | Self::Memory | Self::Vcpus => &guest::ALL,
             Self::Job | Self::Status | Self::Top | Self::Purge => &[JOB, BURNER],
-            Self::Cluster => &[],
+            Self::Cluster | Self::Cards => &[],
         }
     }
 
@@ -71,6 +74,7 @@ impl Test {
             Self::Memory => families::memory(host),
             Self::Vcpus => families::vcpus(host),
             Self::Cluster => packages::cluster(host),
+            Self::Cards => cards::cards(host),
             Self::Purge => packages::purge(host),
         }
     }
@@ -114,9 +118,14 @@ enum Fault {
 /// # Errors
 /// The figures cannot be written.
 pub fn run(options: &Options) -> Result<ExitCode> {
-    let start = if options.resume { Machine::resume } else { Machine::boot };
+    let (image, has_card) = (&options.image, options.tests.contains(&Test::Cards));
     println!("{} the host", if options.resume { "Resuming" } else { "Booting" });
-    let host = match start(&options.image, options.keep) {
+    let machine = if options.resume {
+        Machine::resume(image, options.keep)
+    } else {
+        Machine::boot(image, options.keep, has_card)
+    };
+    let host = match machine {
         Ok(machine) => Host::new(machine),
         Err(error) => {
             println!("FAULT OF THE GROUND: {error:#}");
@@ -147,8 +156,9 @@ fn prepare(host: &Host, options: &Options) -> Result<(), Fault> {
 
 /// Runs the chosen tests until the ground fails. A failure of Trimtab counts more than a later one of the ground.
 fn test(host: &Host, options: &Options) -> Option<Fault> {
-    let is_chosen =
-        |test: &&Test| options.tests.contains(test) || (options.tests.is_empty() && !options.shell);
+    let is_chosen = |test: &&Test| {
+        options.tests.contains(test) || (options.tests.is_empty() && !options.shell && **test != Test::Cards)
+    };
     let (mut passed, mut failed, mut first) = (0, 0, None);
     for test in Test::value_variants().iter().filter(is_chosen) {
         let fault = steadily(host, *test).err();

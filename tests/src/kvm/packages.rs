@@ -9,7 +9,8 @@ use std::process::Command;
 /// The only setting that differs from the packages': an emulated libvirtd answers some twenty times later.
 const TIMEOUTS: &str = "[libvirt]\nread_timeout_ms = 20000\nbulk_timeout_ms = 10000";
 /// Nodes join libvirt's default network.
-const VCLUSTER: &str = "bridge = \"virbr0\"\naddresses = \"192.168.122.100/24\"\ncount = 4\nboot_s = 600";
+pub(super) const VCLUSTER: &str =
+    "bridge = \"virbr0\"\naddresses = \"192.168.122.100/24\"\ncount = 4\nboot_s = 600";
 /// What must not be in the journal: AppArmor's denials, libvirtd giving up on a client, and crashes of the services.
 const COMPLAINTS: &str =
     "apparmor=\"DENIED\"|keepalive timeout|panicked at|trimtab[-a-z@0-9]*\\.service: (Failed|Watchdog)";
@@ -39,13 +40,18 @@ pub(super) fn forget_complaints(host: &Host) -> Result<()> {
     host.run("journalctl --cursor-file /root/cursor > /dev/null").map(drop)
 }
 
-/// Sets virtual clusters up as the manual says, and runs an MPI program on two nodes as an ordinary user.
-pub(super) fn cluster(host: &Host) -> Result<()> {
+/// Puts the smallest MPI program into root's home directory.
+pub(super) fn send_hello(host: &Host) -> Result<()> {
     let hello = host.machine.dir().join("hello");
     let mut mpicc = Command::new("mpicc.openmpi");
     mpicc.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/guest/hello.c")).arg("-o").arg(&hello);
     ensure!(mpicc.status().context("mpicc.openmpi")?.success(), "hello.c does not compile");
-    host.machine.send(&hello)?;
+    host.machine.send(&hello)
+}
+
+/// Sets virtual clusters up as the manual says, and runs an MPI program on two nodes as an ordinary user.
+pub(super) fn cluster(host: &Host) -> Result<()> {
+    send_hello(host)?;
     // The nodes need both CPUs.
     host.run("for guest in $(virsh list --name); do virsh suspend $guest; done")?;
     // At the default level, compressing would take the emulated host ten minutes.

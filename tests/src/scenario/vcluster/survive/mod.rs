@@ -2,6 +2,7 @@
 
 pub mod bench;
 pub mod demo;
+pub mod losses;
 
 use super::{Result, ScenarioError};
 use crate::site::Builder;
@@ -9,7 +10,7 @@ use crate::testbed::{proc, run, wait_for};
 use crate::{Error, Nodes, Site};
 use std::io::{BufRead as _, BufReader};
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -20,6 +21,9 @@ use trimtab_vc::record::Record;
 pub const JOB: &str = "job";
 /// Timeout for what takes seconds on an idle machine.
 pub const SOON: Duration = Duration::from_secs(120);
+
+/// The steps of two seconds, which may be shown again after the host that showed them has died.
+const MAX_REPEATED: u64 = 30;
 
 /// Two hosts with room for four vCPUs each, whatever the machine has, and a directory for parked nodes that both see.
 pub fn site() -> Builder {
@@ -32,6 +36,8 @@ pub struct Job {
     client: Child,
     reader: JoinHandle<()>,
     lines: Lines,
+    /// If it prints no clock, and each step must be shown once: the numbers of steps that were shown when a client died with its host.
+    exact: Option<Vec<usize>>,
 }
 
 /// The job's output so far, and when each line came.
@@ -44,11 +50,22 @@ fn failed<T>(why: impl Into<String>) -> Result<T> {
 impl Job {
     /// Compiles the job, starts it from the first host with a node on each host, and waits for its first steps.
     pub fn start(site: &Site) -> Result<Self> {
+        Self::launch(site, &["-n", "2", "--may-park"], false)
+    }
+
+    /// The same with these options, for a job that repeats itself exactly.
+    pub fn start_exact(site: &Site, options: &[&str]) -> Result<Self> {
+        Self::launch(site, options, true)
+    }
+
+    fn launch(site: &Site, options: &[&str], is_exact: bool) -> Result<Self> {
         let program = site.work().join("steps").display().to_string();
         let source = concat!(env!("CARGO_MANIFEST_DIR"), "/guest/steps.c");
         run(Command::new("mpicc.openmpi").args(["-O2", source, "-o", &program]))?;
-        let run = ["run", "-n", "2", "--mem", "128M", "--name", JOB, "--may-park", "--", &program];
-        let job = Self::follow(site, 0, &run, Lines::default())?;
+        let command = ["--", &program, "exact"];
+        let run = [&["run", "--mem", "128M", "--name", JOB], options, &command[..2 + usize::from(is_exact)]]
+            .concat();
+        let job = Self { exact: is_exact.then(Vec::new), ..Self::follow(site, 0, &run, Lines::default())? };
         // Beside other tests, booting and starting MPI take minutes.
         let has_begun = || job.steps().first().map(drop).ok_or_else(|| format!("{:?}", told(site)));
         wait_for("the job's first step", 2 * SOON, has_begun)
@@ -67,7 +84,7 @@ impl Job {
                 sink.lock().unwrap_or_else(PoisonError::into_inner).push((Instant::now(), line));
             }
         });
-        Ok(Self { client, reader, lines })
+        Ok(Self { client, reader, lines, exact: None })
     }
 
     /// Hangs up on the job's client, as a lost terminal does, and attaches from a host.
@@ -80,11 +97,41 @@ impl Job {
         Self::follow(site, host, &["attach", JOB], self.lines)
     }
 
+    /// Attaches from a host, after the job's client has died with another.
+    fn attach_after_death(mut self, site: &Site, host: usize) -> Result<Self> {
+        self.client.wait().map_err(Error::io("wait for trimtab-vc"))?;
+        wait_for("its last lines", SOON, || self.reader.is_finished().then_some(()).ok_or_else(String::new))?;
+        let shown = self.steps().len();
+        self.exact.iter_mut().for_each(|deaths| deaths.push(shown));
+        Ok(Self { exact: self.exact, ..Self::follow(site, host, &["attach", JOB], self.lines)? })
+    }
+
+    /// Checks that no step is missing from the output. One that was on its way when a client was killed may be shown again.
+    pub fn check_steps(&self) -> Result<()> {
+        for (at, pair) in self.steps().windows(2).enumerate().filter(|(_, pair)| pair[1].1 != pair[0].1 + 1) {
+            let (from, to) = (pair[0].1, pair[1].1);
+            let may_repeat = |deaths: &Vec<usize>| deaths.contains(&(at + 1)) && from < to + MAX_REPEATED;
+            if to > from || !self.exact.as_ref().is_none_or(may_repeat) {
+                return Err(Error::Broken(format!("step {to} follows step {from}")).into());
+            }
+            println!("{} steps were shown again by the next client", from + 1 - to);
+        }
+        Ok(())
+    }
+
+    /// Waits for the end of the job's client.
+    pub fn end(mut self, site: &Site) -> Result<ExitStatus> {
+        Ok(wait_for("the end of the job", SOON, || {
+            self.client.try_wait().ok().flatten().ok_or_else(|| site.logs())
+        })?)
+    }
+
     /// Waits until the job has made some more steps, and the clock of its first node is right.
     pub fn goes_on(&self, site: &Site) -> Result<()> {
         let before = self.steps().len();
+        let is_right = |clock: u64| self.exact.is_some() || clock.abs_diff(now_s()) <= 4;
         let look = || match self.steps().as_slice() {
-            all @ [.., (_, _, clock)] if all.len() > before + 10 && clock.abs_diff(now_s()) <= 4 => Ok(()),
+            all @ [.., (_, _, clock)] if all.len() > before + 10 && is_right(*clock) => Ok(()),
             all => Err(format!("{:?} at {}", all.last(), now_s())),
         };
         // A job that has run must not be lost.
@@ -94,20 +141,19 @@ impl Job {
 
     /// Lets the job end, checks its result and that nothing is left, and returns the seconds that its longest step took.
     pub fn finish(mut self, site: &Site) -> Result<f64> {
-        let host = usize::from(record(site)?.coordinator != site.host(0).name());
+        let coordinator = record(site)?.coordinator;
+        let host = site.hosts().iter().position(|host| host.name() == coordinator).unwrap_or_default();
         // The job may end, and its cluster with it, before this command does.
         drop(site.vc(host, &["ssh", JOB, "--", "touch", "/tmp/stop"]));
         let ended = wait_for("the end of the job", SOON, || {
             self.client.try_wait().ok().flatten().ok_or_else(|| site.logs())
         })?;
-        let steps = self.steps();
+        self.check_steps()?;
         drop(self.reader.join());
         let last = self.lines.lock().unwrap_or_else(PoisonError::into_inner).pop().map(|(_, line)| line);
         let longest = last.as_ref().and_then(|line| line.strip_prefix("right ")?.parse().ok());
-        // Output that was on its way when a client was killed is shown again, but none may be missing.
-        let gap = steps.windows(2).find(|pair| pair[1].1 > pair[0].1 + 1);
-        let Some(longest) = longest.filter(|_| ended.success() && gap.is_none()) else {
-            let what = format!("the job ended with {ended} and {last:?}; missing steps: {gap:?}");
+        let Some(longest) = longest.filter(|_| ended.success()) else {
+            let what = format!("the job ended with {ended} and {last:?}");
             return Err(Error::Broken(format!("{what}\n{}", site.logs())).into());
         };
         site.clean(SOON)?;
@@ -133,10 +179,13 @@ pub fn told(site: &Site) -> String {
     std::fs::read_to_string(client_log(site)).unwrap_or_default()
 }
 
-/// The job's record on the first host that has one.
+/// The job's record on its coordinator, or else on the first host that has one.
 pub fn record(site: &Site) -> Result<Record> {
     let of = |host| serde_json::from_str::<Vec<Record>>(&site.vc(host, &["--json", "ls"]).ok()?).ok();
-    let found = (0..2).filter_map(of).flatten().find(|record| record.name == JOB);
+    let own = |host| of(host)?.into_iter().find(|record| record.name == JOB).map(|record| (host, record));
+    let all = (0..site.hosts().len()).filter_map(own);
+    let found =
+        all.min_by_key(|(host, it)| it.coordinator != site.host(*host).name()).map(|(_, record)| record);
     found.map_or_else(|| failed("the job has no cluster"), Ok)
 }
 

@@ -82,7 +82,7 @@ impl Tally {
         let variance = variance.max(residuals / (self.pairs - 1.0).max(1.0));
         let half = t_quantile(CONFIDENCE, self.pairs) * (variance * self.weights.1).sqrt() / off;
         let inherited = ratio * self.inherited.0 * self.inherited.1 / self.weights.0;
-        self.ratio = Some((ratio, half.hypot(inherited)));
+        self.ratio = Some((ratio, combined(half, inherited)));
     }
 
     /// The work with the change over that without; 1 if unknown.
@@ -103,7 +103,7 @@ impl Tally {
         }
         self.weighted.0 /= ratio;
         self.products = [self.products[0] / (ratio * ratio), self.products[1] / ratio, self.products[2]];
-        self.inherited = (self.inherited.0.hypot(half / ratio), self.weights.0);
+        self.inherited = (combined(self.inherited.0, half / ratio), self.weights.0);
         self.estimate();
         self
     }
@@ -159,7 +159,7 @@ impl Account {
     pub(crate) fn book(&mut self, tallies: &Tallies) {
         for (booked, tally) in self.booked.iter_mut().zip(tallies) {
             let (saved, half) = tally.saved();
-            *booked = (booked.0 + saved, booked.1.hypot(half));
+            *booked = (booked.0 + saved, combined(booked.1, half));
             self.has_pairs |= tally.ratio.is_some();
         }
     }
@@ -186,6 +186,11 @@ impl Account {
             seconds: self.seconds,
         })
     }
+}
+
+/// The error of a sum whose two terms have these independent errors.
+fn combined(one: f64, other: f64) -> f64 {
+    (one * one + other * other).sqrt()
 }
 
 #[cfg(test)]

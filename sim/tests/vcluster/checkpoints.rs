@@ -251,10 +251,11 @@ async fn neither_parking_nor_the_wait_for_room_uses_up_the_lifetime_of_a_job_tha
     advances(&mut site, None).await;
     site.world.lock().fate("a").is_protected = true;
     site.reach("a", Some(Call::Park), &|site| site.is_parked("a")).await;
-    site.run_for(5 * MINUTE / 2).await;
     (0..HOSTS.len()).for_each(|host| site.admit(host, HostState::Cordoned));
+    site.run_for(5 * MINUTE / 2).await;
     site.call("a", Call::Restart);
     site.run_for(3 * MINUTE / 2).await;
+    assert_eq!(site.record("a").unwrap().stage, Stage::Restarting);
     (0..HOSTS.len()).for_each(|host| site.admit(host, HostState::Open));
     assert!(is_back(&mut site, 0, MINUTE / 4).await);
 }

@@ -24,8 +24,8 @@ const TIMED_OUT: i32 = 124;
 /// (`cpu_clear_ignne`, qemu 10.0 and 11.1). The state of AMD-V is in the same word, so a guest there crashes the host within minutes.
 const KERNEL_OPTIONS: &str = "root=/dev/vda rw console=ttyS0 mitigations=off isolcpus=0 irqaffinity=1-2";
 /// An IOMMU and a network card with SR-IOV, and what the kernel needs for them.
-const CARD: &str = "-device intel-iommu,intremap=on -device pcie-root-port,id=port,chassis=1 \
-    -netdev hubport,id=wire,hubid=0 -device igb,bus=port,netdev=wire,romfile=";
+const CARD: &str = "-device intel-iommu,intremap=on -device pcie-root-port,id=root1,chassis=1 \
+    -netdev hubport,id=wire,hubid=0 -device igb,bus=root1,netdev=wire,romfile=";
 const IOMMU_OPTIONS: &str = "intel_iommu=on iommu=pt";
 /// What a kernel prints when it is no longer sound.
 const KERNEL_FAULTS: [&str; 6] =

@@ -117,6 +117,7 @@ impl Parts {
                     {
                         plan = plan.with_moves_first(vec![relief]);
                     }
+                    name_own_reasons(&mut plan, facts);
                     self.gate.explain(&self.contact, &mut plan);
                     self.contact.save_known_addresses(&mut self.out);
                     self.schedule(facts, |it, cx| it.on_plan(plan, cx));
@@ -137,5 +138,12 @@ impl Parts {
             }
             (None, _) => {}
         }
+    }
+}
+
+/// Says why guests stay in the words of their metadata, which hold whatever the load is.
+fn name_own_reasons(plan: &mut MovePlan, facts: &Facts<'_>) {
+    for (name, why) in facts.guests.iter().filter_map(|it| Some((it.name, it.stays_because?))) {
+        plan.rejected.iter_mut().filter(|it| it.guest == name).for_each(|it| why.clone_into(&mut it.why));
     }
 }

@@ -124,8 +124,11 @@ impl Host {
     /// Sets up the host's bridge and address, and a veth link to the first host's bridge.
     pub(crate) fn connect(&self, first: Option<&Self>) -> Result<()> {
         let ip = |script: &str| self.exec(&["sh", "-ec", script]);
+        // A bridge without a MAC address of its own takes the lowest of its ports, so a new guest could cut the host off for 30 s.
         ip(&format!(
-            "ip link set lo up; ip link add br0 type bridge forward_delay 0; ip addr add {}/24 dev br0; ip link set br0 up",
+            "ip link set lo up; ip link add br0 address 02:00:0a:4d:00:{:02x} type bridge forward_delay 0; \
+             ip addr add {}/24 dev br0; ip link set br0 up",
+            self.0.index + 1,
             self.address()
         ))?;
         if let Some(first) = first {

@@ -38,13 +38,16 @@ fn long_a_job_outlives_30_kills_at_random_moments() {
 #[test]
 fn live_a_full_disk_and_a_damaged_checkpoint_do_not_end_a_job_but_fruitless_restarts_do() {
     let config = "boot_s = 600\ngrace_s = 60\n[park]\ndir = '$WORK/parked'";
-    let site = live!(can_run_with("mpicc.openmpi"), Site::of(1).vcd(Nodes::Guests, config));
+    let health = "[health]\nchecks_dir = '/run/checks'\nchecks_every_s = 1";
+    let site = live!(can_run_with("mpicc.openmpi"), Site::of(1).vcd(Nodes::Guests, config).cluster(health));
     let (host, dir) = (site.host(0), site.work().join("parked").display().to_string());
     let sh = |line: &str| host.exec(&["sh", "-c", line]).unwrap();
     let refusal = |command| site.vc(0, &[command, JOB]).unwrap_err().to_string();
     sh(&format!("mount -t tmpfs -o size=500m,mode=777 small {dir}"));
     let out = site.work().join("out").display().to_string();
     let job = Job::start_exact(&site, &["-n", "1", "--out", &out]).unwrap();
+    // Long before its copy is needed: after a slow copy, the pause is ten times as long.
+    site.vc(0, &["ssh", JOB, "--", "sh", "-c", "echo 42 > /tmp/job/result"]).unwrap();
     assert!(refusal("restart").contains("has no checkpoint"));
     site.vc(0, &["checkpoint", JOB]).unwrap();
     assert_eq!(sh(&format!("stat -c '%U %a' {dir}/.checkpoints/*/*/*.save")).trim(), "root 600");
@@ -66,7 +69,13 @@ fn live_a_full_disk_and_a_damaged_checkpoint_do_not_end_a_job_but_fruitless_rest
     job.goes_on(&site).unwrap();
     sh(&format!("rm {dir}/filler"));
 
-    site.vc(0, &["checkpoint", JOB]).unwrap();
+    sh(
+        "mkdir /run/checks; cd /run/checks; printf '#!/bin/sh\\necho a fan has stopped; exit 1' > fans; chmod 755 . fans",
+    );
+    until(&site, "a checkpoint for the sign", |it| {
+        it.checkpoints.whole.len() == 2 && !it.checkpoints.is_wanted
+    })
+    .unwrap();
     let [older, newer] = record(&site).unwrap().checkpoints.whole[..] else { panic!("two are kept") };
     sh(&format!("truncate -s -1M {dir}/.checkpoints/*/{:08x}/job-1.save", newer.id));
     site.vc(0, &["restart", JOB]).unwrap();
@@ -74,11 +83,9 @@ fn live_a_full_disk_and_a_damaged_checkpoint_do_not_end_a_job_but_fruitless_rest
     job.goes_on(&site).unwrap();
     job.check_steps().unwrap();
 
-    site.vc(0, &["ssh", JOB, "--", "sh", "-c", "echo 42 > /tmp/job/result"]).unwrap();
-    site.vc(0, &["checkpoint", JOB]).unwrap();
     let has_copy =
         || host.exec(&["sh", "-c", &format!("cat {out}/job-1*/result")]).map_err(|why| why.to_string());
-    wait_for("a copy of its file", SOON, has_copy).unwrap();
+    wait_for("a copy of its file", 3 * SOON, has_copy).unwrap();
     for restarts in 2..=5 {
         host.processes("qemu-system-x86")
             .into_iter()

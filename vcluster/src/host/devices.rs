@@ -59,6 +59,7 @@ fn inspect(
     let names = |dir: PathBuf| -> Vec<String> {
         files.list(&dir).iter().filter_map(|path| Some(path.file_name()?.to_str()?.to_owned())).collect()
     };
+    let is_the_hosts = |function: &&String| !is_detached(&driver(files, sysfs, function));
     let (driver, is_virtual) = (driver(files, sysfs, function), files.exists(&dir.join("physfn")));
     let mut group = names(dir.join("iommu_group/devices"));
     let has_iommu = !group.is_empty();
@@ -89,6 +90,9 @@ fn inspect(
     } else if !is_virtual && !is_detached(&driver) {
         // Nothing shows whether a program uses it, and some drivers do not let go until that has ended.
         format!("has the host's driver {driver}; bind it to vfio-pci")
+    } else if let Some(other) = group.iter().find(is_the_hosts) {
+        // It may be a USB controller with the host's keyboard or disk.
+        format!("would take {other} along, which has a driver of the host; bind that to vfio-pci")
     } else if driver.contains("vfio")
         && read(files, &dir.join("enable")).parse().is_ok_and(|users: u32| users > 0)
     {
@@ -245,7 +249,10 @@ mod tests {
         add("parent.0", "0x020700", &[("sriov_numvfs", "4")]);
         add("busy.0", "0x030200", &[("uevent", "DRIVER=nvidia")]);
         add("lent.0", "0x030200", &[("uevent", "DRIVER=vfio-pci"), ("enable", "1")]);
+        add("combo.0", "0x030200", &[("iommu_group/devices/combo.2", "")]);
+        add("combo.2", "0x0c0330", &[("uevent", "DRIVER=xhci_hcd")]);
         for (kind, function, why) in [
+            (Device::Gpu, "combo.0", "would take combo.2 along"),
             (Device::Gpu, "busy.0", "has the host's driver nvidia"),
             (Device::Gpu, "lent.0", "is in use by another guest"),
             (Device::Gpu, "none.0", "does not exist"),

@@ -8,10 +8,10 @@ use crate::tools;
 use rusqlite::types::Value;
 use rusqlite::{Connection, Result};
 use std::collections::BTreeMap;
-use trimtab_policy::config::IdentifyConfig;
-use trimtab_policy::identify::features::{Features, RoleLoad};
-use trimtab_policy::identify::{Finding, GuestRole};
-use trimtab_policy::sample::ThreadRole;
+use trimtab_tuner::config::IdentifyConfig;
+use trimtab_tuner::identify::features::{Features, RoleLoad};
+use trimtab_tuner::identify::{Finding, GuestRole};
+use trimtab_tuner::sample::ThreadRole;
 
 /// First and last value of a counter, and when.
 type Counter = ((i64, f64), (i64, f64));
@@ -106,7 +106,7 @@ fn features(counters: &BTreeMap<String, Counter>) -> Features {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use trimtab_policy::identify::Bottleneck;
+    use trimtab_tuner::identify::Bottleneck;
 
     fn finding(counters: &[(&str, f64)]) -> Finding {
         let counter =

@@ -20,7 +20,7 @@ use std::os::unix::net::UnixStream;
 use std::process::ExitCode;
 use std::sync::mpsc::sync_channel;
 use std::time::Duration;
-use trimtab_policy::cluster::link::{Report, pack};
+use trimtab_cluster::link::{Report, pack};
 
 /// Capacity of the queue to trimtabd. Further reports are dropped.
 const QUEUE_LEN: usize = 256;

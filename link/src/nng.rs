@@ -14,7 +14,7 @@ use std::ffi::{c_int, c_void};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
-use trimtab_policy::cluster::link::{Origin, Report};
+use trimtab_cluster::link::{Origin, Report};
 
 /// Initial and maximum reconnect interval.
 const RECONNECT_MS: (i32, i32) = (1_000, 30_000);

@@ -4,7 +4,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use trimtab_policy::cluster::link::Port;
+use trimtab_cluster::link::Port;
 
 /// Keeps the report within one message.
 const MAX_PORTS: usize = 64;

@@ -8,7 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 use std::time::{Duration, Instant};
-use trimtab_policy::cluster::link::{LinkCommand, Origin, Report, length, unpack};
+use trimtab_cluster::link::{LinkCommand, Origin, Report, length, unpack};
 
 /// The network layer.
 pub(crate) trait Transport: Sized {
@@ -122,7 +122,7 @@ fn next(commands: &mut impl Read) -> Result<Option<LinkCommand>, String> {
 mod tests {
     use super::*;
     use std::sync::mpsc::sync_channel;
-    use trimtab_policy::cluster::link::pack;
+    use trimtab_cluster::link::pack;
 
     /// Reports everything it sends as received.
     struct Echo(Sink);

@@ -1,7 +1,7 @@
 //! Sends Wake-on-LAN's magic packet: six bytes of 0xff, then the Ethernet address sixteen times.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6, UdpSocket};
-use trimtab_policy::power::Mac;
+use trimtab_cluster::power::Mac;
 
 /// The discard port, by convention. The card ignores it.
 const PORT: u16 = 9;

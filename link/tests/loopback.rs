@@ -7,8 +7,8 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::process::{Child, Command};
 use std::time::Duration;
-use trimtab_policy::cluster::link::{LinkCommand, Origin, Report, length, pack, unpack};
-use trimtab_policy::cluster::wire::MAX_FRAME;
+use trimtab_cluster::link::{LinkCommand, Origin, Report, length, pack, unpack};
+use trimtab_cluster::wire::MAX_FRAME;
 
 struct Link {
     process: Child,

@@ -177,7 +177,7 @@ fn the_man_pages_have_every_option() {
 
 #[test]
 fn the_page_has_words_for_all_that_holds_a_guest_back() {
-    let code = text("policy/src/tuner/identify/mod.rs");
+    let code = text("policy/tuner/src/identify/mod.rs");
     let shown = between(&code, "fmt::Display for Bottleneck", "\n}")[0];
     let known: BTreeSet<_> = between(shown, "=> \"", "\"").into_iter().collect();
     let page = text("cockpit/text.js");

@@ -7,8 +7,8 @@ use std::ffi::{CStr, CString, c_int, c_void};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ptr::null_mut;
 use std::sync::atomic::{AtomicPtr, Ordering};
-use trimtab_policy::cluster::link::Origin;
-use trimtab_policy::cluster::wire::MAX_FRAME;
+use trimtab_cluster::link::Origin;
+use trimtab_cluster::wire::MAX_FRAME;
 
 pub(super) fn check(code: nng::nng_err) -> Result<(), String> {
     if code == nng::nng_err::NNG_OK {

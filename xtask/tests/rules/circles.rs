@@ -65,28 +65,6 @@ fn the_scripts_of_the_page_stand_in_layers() {
     tree::none(&circles(&arrows), "circles of scripts (xtask/tests/rules/circles.rs)");
 }
 
-/// The half of the policy that a module is in; `None` for what both share.
-fn half(module: &ModulePath) -> Option<&str> {
-    match module.first()?.as_str() {
-        "tuner" => Some("tuner"),
-        "cluster" => Some("cluster"),
-        _ => None,
-    }
-}
-
-#[test]
-fn nothing_in_the_policy_uses_a_half_but_that_half() {
-    let mut arrows = arrows(Path::new("policy/src/lib.rs"));
-    arrows.retain(|arrow| half(&arrow.to).is_some());
-    assert!(["tuner", "cluster"].iter().all(|name| arrows.iter().any(|it| half(&it.to) == Some(name))));
-    let across = arrows.into_iter().filter(|arrow| half(&arrow.from) != half(&arrow.to));
-    let findings: Vec<String> = across.map(|arrow| arrow.place).collect();
-    tree::none(
-        &findings,
-        "what both halves need stands at the top of policy/src (xtask/tests/rules/circles.rs)",
-    );
-}
-
 /// The number of pairs in circles, in a crate where `a` uses `b::x`, which uses `b::y`. These vary: `b`, `b::y` and `c`.
 fn pairs(b: &str, y: &str, c: &str) -> usize {
     let files = BTreeMap::from([

@@ -8,7 +8,10 @@ use std::process::Command;
 
 /// Crate and the crates of this workspace that it may depend on. A new crate needs a line here.
 const MAY_USE: &[(&str, &[&str])] = &[
-    ("trimtab-policy", &[]),
+    ("trimtab-base", &[]),
+    ("trimtab-tuner", &["trimtab-base"]),
+    ("trimtab-cluster", &["trimtab-base"]),
+    ("trimtab-policy", &["trimtab-base", "trimtab-tuner", "trimtab-cluster"]),
     ("trimtab-store", &[]),
     ("trimtab-stats", &[]),
     ("trimtab-cli", &[]),
@@ -25,8 +28,8 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "trimtab-version",
         ],
     ),
-    ("trimtab-link", &["trimtab-policy", "trimtab-version"]),
-    ("trimtab-lab", &["trimtab-policy", "trimtab-stats", "trimtab-cli", "trimtab-version"]),
+    ("trimtab-link", &["trimtab-cluster", "trimtab-version"]),
+    ("trimtab-lab", &["trimtab-tuner", "trimtab-stats", "trimtab-cli", "trimtab-version"]),
     ("trimtab-vc", &["trimtab-client", "trimtab-cli", "trimtab-version"]),
     ("trimtab-bench", &["trimtab-store", "trimtab-stats", "trimtab-cli", "trimtab-version"]),
     (
@@ -45,7 +48,10 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("xtask", &["trimtab-stats"]),
 ];
 
-/// Libraries that the policy crate may use: serialisation, errors, ciphers, seeded randomness and a sans-I/O membership
+/// The crates of policy/.
+const PURE: [&str; 4] = ["trimtab-base", "trimtab-tuner", "trimtab-cluster", "trimtab-policy"];
+
+/// Libraries that they may use: serialisation, errors, ciphers, seeded randomness and a sans-I/O membership
 /// protocol. None accesses the operating system.
 const POLICY_LIBRARIES: [&str; 8] =
     ["chacha20poly1305", "foca", "postcard", "rand", "serde", "serde_json", "thiserror", "toml"];
@@ -93,7 +99,11 @@ fn violations(all: &[(String, String, String)]) -> Vec<String> {
         if is_member && krate != dependency && !allowed.contains(&dependency.as_str()) {
             findings.push(format!("{krate} must not depend on {dependency}"));
         }
-        if krate == "trimtab-policy" && kind.is_empty() && !POLICY_LIBRARIES.contains(&dependency.as_str()) {
+        if PURE.contains(&krate.as_str())
+            && !is_member
+            && kind.is_empty()
+            && !POLICY_LIBRARIES.contains(&dependency.as_str())
+        {
             findings.push(format!("{krate} is pure and must not depend on {dependency}"));
         }
     }
@@ -129,5 +139,6 @@ fn a_forbidden_dependency_is_found() {
     assert_eq!(one("trimtab-bench", "trimtab-bench", "dev"), 0);
     assert_eq!(one("trimtab-store", "trimtab-policy", "dev"), 1);
     assert_eq!(one("trimtab-policy", "tokio", ""), 1);
+    assert_eq!(one("trimtab-tuner", "trimtab-cluster", ""), 1);
     assert_eq!(one("newcomer", "serde", ""), 1);
 }

@@ -134,8 +134,8 @@ fn a_forbidden_view_is_found() {
 /// advice.
 const FAMILIES: [&str; 2] = ["placement", "priority"];
 const NAME_FAMILIES: [&str; 6] = [
-    "policy/src/tuner/advice/",
-    "policy/src/tuner/family/",
+    "policy/tuner/src/advice/",
+    "policy/tuner/src/family/",
     "daemon/src/libvirt/knobs/",
     "daemon/src/libvirt/fake.rs",
     "daemon/src/libvirt/held.rs",
@@ -153,7 +153,8 @@ fn families_named(text: &str) -> Vec<(usize, String)> {
 #[test]
 fn only_a_familys_own_files_name_it() {
     let mut findings = Vec::new();
-    for (path, text) in ["policy/src", "client/src", "daemon/src"].map(|dir| tree::files(dir, "rs")).concat()
+    for (path, text) in
+        ["policy/tuner/src", "client/src", "daemon/src"].map(|dir| tree::files(dir, "rs")).concat()
     {
         if !tree::is_test(&path) && !NAME_FAMILIES.iter().any(|own| path.starts_with(own)) {
             findings

@@ -32,7 +32,7 @@ fn impure(text: &str) -> Vec<(usize, String)> {
 
 #[test]
 fn the_policy_is_pure() {
-    let files = tree::files("policy/src", "rs");
+    let files = tree::POLICY.map(|dir| tree::files(dir, "rs")).concat();
     assert!(!files.is_empty());
     let findings: Vec<String> = files
         .iter()

@@ -3,6 +3,10 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+/// The sources of the policy.
+pub(crate) const POLICY: [&str; 4] =
+    ["policy/src", "policy/base/src", "policy/tuner/src", "policy/cluster/src"];
+
 /// Root of the workspace.
 pub(crate) fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("xtask/ lies in the workspace").to_path_buf()

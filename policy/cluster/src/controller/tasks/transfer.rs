@@ -1,0 +1,182 @@
+//! The copying phase of a migration: one long call to libvirt, watched until it returns or has to be aborted.
+//!
+//! qemu stops throttling when its migration ends, however it ends, so an aborted guest runs on at full speed.
+
+use super::open::{MoveSpec, OpenMove};
+use crate::controller::call::{Call, Done};
+use crate::controller::contact::Asker;
+use crate::controller::context::Io;
+use crate::controller::outcome::{Outcome, Setback};
+use crate::domain::{Act, Activity, DomainStatus, Migration};
+use crate::promise::Question;
+use crate::state::Stage;
+use crate::transfer::{Race, Watch};
+use crate::wire::Message;
+use trimtab_base::units::MonoNs;
+
+/// How often the transfer's progress is polled.
+const PROGRESS_INTERVAL_MS: u64 = 500;
+/// How often the target's promise, which lasts 10 s, is renewed while it starts qemu.
+const RENEWAL_INTERVAL_S: f64 = 4.0;
+
+const OUTRUNS: &str = "writes to its disks faster than the link carries it";
+
+/// Why an attempt is aborted.
+enum Abort {
+    /// The move is over, with this outcome.
+    For(Outcome),
+    /// Only synchronous writes would let the copy of the disks end.
+    Outrun,
+}
+
+/// One attempt at copying.
+pub(super) struct Transfer {
+    /// When the first attempt began.
+    began: MonoNs,
+    renewed: MonoNs,
+    watch: Watch,
+    /// `None` if the guest's writes wait for the target.
+    race: Option<Race>,
+    abort: Option<Abort>,
+    /// It waits for the end of a pause, and not for libvirt's answer to a query or an abort.
+    is_pausing: bool,
+}
+
+impl Transfer {
+    pub(super) fn start(spec: &MoveSpec, it: &mut OpenMove, io: &mut Io<'_>) -> Self {
+        Self::attempt(io.now, false, spec, it, io)
+    }
+
+    fn attempt(
+        began: MonoNs,
+        synchronous_writes: bool,
+        spec: &MoveSpec,
+        it: &mut OpenMove,
+        io: &mut Io<'_>,
+    ) -> Self {
+        it.enter(Stage::Copying(None), io);
+        io.call(Call::Migrate {
+            guest: spec.guest,
+            name: spec.needs.guest.name.clone(),
+            migration: Box::new(Migration { synchronous_writes, ..spec.migration.clone() }),
+            is_rdma: spec.conditions.is_rdma,
+        });
+        let size_mib = spec.needs.guest.memory_mib.saturating_add(spec.migration.passage.copied_mib());
+        let (watch, race) =
+            (Watch::new(spec.migration.limits, size_mib), (!synchronous_writes).then(Race::default));
+        let mut transfer = Self { began, renewed: began, watch, race, abort: None, is_pausing: false };
+        transfer.go_on(it, io);
+        transfer
+    }
+
+    /// The error is the move's outcome if the handover finds that the guest has stayed.
+    pub(super) fn resume(
+        &mut self,
+        done: Done,
+        spec: &MoveSpec,
+        it: &mut OpenMove,
+        io: &mut Io<'_>,
+    ) -> Option<Result<(), Outcome>> {
+        let was_pausing = std::mem::take(&mut self.is_pausing);
+        match done {
+            Done::Migrated(result) => return self.end(result, spec, it, io),
+            // libvirt forgets an abort that comes before its job. One that comes too late fails, and the guest moves.
+            _ if self.abort.is_some() && was_pausing => io.call(Call::Act(it.guest, Act::Abort)),
+            _ if self.abort.is_some() => {
+                io.after_ms(PROGRESS_INTERVAL_MS, Done::Elapsed);
+                self.is_pausing = true;
+            }
+            Done::Woken if it.signals.stop.is_some() => self.go_on(it, io),
+            _ if was_pausing => io.call(Call::Status(it.guest)),
+            status => match self.observe(status.status().ok().flatten(), spec, it, io) {
+                Some(abort) => self.begin_abort(abort, it, io),
+                None => self.go_on(it, io),
+            },
+        }
+        None
+    }
+
+    /// Waits for the next look at the progress, unless the move has been stopped.
+    fn go_on(&mut self, it: &mut OpenMove, io: &mut Io<'_>) {
+        if let Some(stop) = it.signals.stop {
+            return self.begin_abort(Abort::For(stop.into()), it, io);
+        }
+        it.signals.pause(PROGRESS_INTERVAL_MS, io);
+        self.is_pausing = true;
+    }
+
+    fn begin_abort(&mut self, abort: Abort, it: &mut OpenMove, io: &mut Io<'_>) {
+        self.abort = Some(abort);
+        it.enter(Stage::Aborting, io);
+        io.call(Call::Act(it.guest, Act::Abort));
+    }
+
+    /// Reports the progress, and says whether the transfer has to be aborted.
+    fn observe(
+        &mut self,
+        found: Option<DomainStatus>,
+        spec: &MoveSpec,
+        it: &mut OpenMove,
+        io: &mut Io<'_>,
+    ) -> Option<Abort> {
+        // The target would resume a guest that the admin has paused.
+        if found.as_ref().is_some_and(|found| found.activity == Activity::PausedByUser) {
+            return Some(Abort::For(Outcome::failed("given up: it was paused")));
+        }
+        let progress = found.map(|found| found.progress).unwrap_or_default();
+        let at_s = io.now.secs_since(self.began);
+        if let Some(overrun) = self.watch.observe(at_s, &progress) {
+            return Some(Abort::For(overrun.into()));
+        }
+        if self.race.as_mut().is_some_and(|race| race.is_lost(at_s, &progress)) {
+            return Some(Abort::Outrun);
+        }
+        // libvirt reports 0 remaining until the first pass has started.
+        let left = progress.remaining.filter(|bytes| *bytes > 0).map(|bytes| bytes >> 20);
+        it.enter(Stage::Copying(left), io);
+        if !self.watch.has_begun() && io.now.secs_since(self.renewed) > RENEWAL_INTERVAL_S {
+            self.renewed = io.now;
+            let question = Message::Ask(Question::Reserve(spec.mark.id, spec.needs.clone()));
+            // The answer changes nothing: qemu is already being started there.
+            io.contact.ask(spec.mark.to, question, Asker::Nobody, io.out);
+        }
+        None
+    }
+
+    /// libvirt's call has returned.
+    fn end(
+        &mut self,
+        result: Result<(), Setback>,
+        spec: &MoveSpec,
+        it: &mut OpenMove,
+        io: &mut Io<'_>,
+    ) -> Option<Result<(), Outcome>> {
+        io.withdraw();
+        let outcome = match (result, self.abort.take()) {
+            (Ok(()), _) => return Some(Ok(())),
+            (Err(setback), None) => Outcome::Stayed(setback),
+            (Err(_), Some(Abort::For(outcome))) => outcome,
+            (Err(_), Some(Abort::Outrun)) => match why_not_synchronous(spec) {
+                Some(why) => Outcome::GivenUp(format!("given up: it {OUTRUNS}, and {why}")),
+                None => {
+                    let (name, id) = (&spec.needs.guest.name, spec.mark.id);
+                    io.out.notes([format!(
+                        "{name} {OUTRUNS}: the copy begins again, and its writes wait for the target (move {id})"
+                    )]);
+                    *self = Self::attempt(self.began, true, spec, it, io);
+                    return None;
+                }
+            },
+        };
+        Some(Err(outcome))
+    }
+}
+
+/// Synchronous writes slow a guest, and stop it while the link is down. So they are for a guest that has to leave and could not otherwise.
+fn why_not_synchronous(spec: &MoveSpec) -> Option<&'static str> {
+    if spec.migration.limits.first_throttle_percent().is_none() {
+        Some("must not be slowed (cluster.max_throttle_percent)")
+    } else {
+        (!spec.needs.must).then_some("only an evacuation slows its writes")
+    }
+}

@@ -1,0 +1,388 @@
+//! Measures a change in blocks with and without it, and pairs neighbouring blocks. Trials and probation both use this.
+//!
+//! ```text
+//!   switch --knobs turned--> settle --> measure --first of a pair--> switch to the other arm
+//!                                          +-----second of a pair--> a `Compared`
+//! ```
+
+use super::assessment::Assessment;
+use super::work::{Measure, Side, Subject, Subjects, Unit};
+use crate::family::{Spec, home_node, vcpu_affinity};
+use crate::host::Host;
+use crate::identify::{GuestRole, cache, role};
+use crate::knob::KnobValue;
+use crate::trial::{FIRST_PAIRS, Pair, block_mean, mean};
+use std::collections::BTreeMap;
+use trimtab_base::units::{GuestId, MonoNs};
+
+/// Tolerance for tick jitter, so that a block is not longer by a whole tick.
+const TICK_SLACK_MS: u64 = 250;
+/// The least ticks in a block, which show its noise.
+const MIN_TICKS: u64 = 2;
+/// The blocks of a knob that is slow to take effect are this many times as long.
+const SLOW_TIMES: u64 = 2;
+/// How much longer a block waits for statistics of I/O, which a busy libvirt gives only every few seconds.
+const STATISTICS_MAX_MS: u64 = 15_000;
+/// A guest starves below this fraction of its floor, or of its earlier CPU time if that was less.
+const STARVING: f64 = 0.5;
+
+/// Whether a change is in force in a block.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Arm {
+    On,
+    Off,
+}
+
+impl Arm {
+    /// One of the two, by chance.
+    pub(super) fn toss(now: MonoNs, salt: u64) -> Self {
+        if chance(now, salt) < 0.5 { Self::On } else { Self::Off }
+    }
+
+    fn other(self) -> Self {
+        if self == Self::On { Self::Off } else { Self::On }
+    }
+}
+
+/// A number in 0..1 that no load is correlated with: the clock's nanoseconds, mixed by splitmix64 (Steele, Lea, Flood 2014).
+pub(super) fn chance(now: MonoNs, salt: u64) -> f64 {
+    let mut z = now.0.wrapping_add(salt.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+    z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    ((z ^ (z >> 31)) >> 11) as f64 / (1u64 << 53) as f64
+}
+
+/// Blocks that several hosts measure together: their bounds and their order follow from the clock alone.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Clock {
+    start: MonoNs,
+    block_ms: u64,
+    /// The same on every host.
+    seed: u64,
+    /// The number of the present block.
+    block: u64,
+}
+
+impl Clock {
+    pub(super) fn new(start: MonoNs, block_ms: u64, seed: u64) -> Self {
+        Self { start, block_ms, seed, block: 0 }
+    }
+
+    fn arm(&self) -> Arm {
+        let first = Arm::toss(MonoNs(self.seed), self.block / 2);
+        if self.block.is_multiple_of(2) { first } else { first.other() }
+    }
+
+    fn end(&self) -> MonoNs {
+        self.start.after_ms((self.block + 1) * self.block_ms)
+    }
+
+    /// Ticks that end after this are measured. The time before is for the last host to switch, and for that to settle.
+    fn settled(&self) -> MonoNs {
+        self.end().before_ms(self.block_ms * 6 / 11)
+    }
+}
+
+/// The block that this host needs if the [`Clock`] sets its bounds, which its ticks miss by up to one at each end.
+pub(super) fn clock_block_ms(host: &Host) -> u32 {
+    let (config, tick_ms) = (&host.config.trial, host.tick_ms());
+    let measured_ms = (config.after_ms / FIRST_PAIRS as u64).max(MIN_TICKS * tick_ms) + tick_ms;
+    u32::try_from((measured_ms * 11 / 6).max((tick_ms + config.settle_ms) * 11 / 5)).unwrap_or(u32::MAX)
+}
+
+/// A mean over a block, and the variance of that mean if known.
+type Mean = (f64, Option<f64>);
+
+/// One guest in one block.
+#[derive(Clone, Debug)]
+struct Worked {
+    /// Its speed by each of its measures.
+    speeds: Vec<Option<Mean>>,
+    /// The CPU time that it got, and that it was entitled to and could use.
+    run: f64,
+    due: f64,
+    /// What its CPU time is worth on the cores that it shares; 1 if the change moves no threads.
+    core_speed: f64,
+}
+
+/// One block. Guests that were idle or did not answer are missing.
+#[derive(Clone, Debug)]
+struct Block {
+    guests: BTreeMap<GuestId, Worked>,
+    watts: Option<Mean>,
+    transients: f64,
+}
+
+/// One guest in both blocks of a pair.
+#[derive(Clone, Debug)]
+pub(super) struct GuestPair {
+    pub(super) name: String,
+    pub(super) weight: u32,
+    pub(super) vcpus: u32,
+    /// Whether it is known to spin, so that its CPU time is not its work.
+    pub(super) spins: bool,
+    pub(super) side: Side,
+    /// Its work, if both blocks show it.
+    pub(super) work: Option<(Measure, Pair)>,
+    /// The other measures that both show.
+    pub(super) guards: Vec<(Measure, Pair)>,
+    /// Its CPU time without the change, and what it was entitled to and could use with it.
+    pub(super) run: f64,
+    pub(super) due: f64,
+}
+
+/// Two neighbouring blocks.
+#[derive(Clone, Debug)]
+pub(super) struct Compared {
+    pub(super) guests: BTreeMap<GuestId, GuestPair>,
+    /// The power of CPUs and memory.
+    pub(super) watts: Option<Pair>,
+    /// The CPU time of transient guests, without and with the change.
+    pub(super) transients: (f64, f64),
+}
+
+/// What a tick has led to.
+pub(super) enum Progress {
+    /// The block goes on.
+    Measuring,
+    /// The first block of a pair has ended: the other arm is due.
+    Halfway(Arm),
+    /// A pair is complete.
+    Paired(Compared),
+}
+
+/// The blocks of one change.
+#[derive(Clone, Debug)]
+pub(super) struct Blocks {
+    pub(super) subjects: Subjects,
+    settle_ms: u64,
+    block_ms: u64,
+    moves_threads: bool,
+    /// The arm of the present block.
+    pub(super) arm: Arm,
+    /// When that arm was asked for.
+    pub(super) switched: MonoNs,
+    /// When its knobs were all turned.
+    turned: Option<MonoNs>,
+    /// Ticks that end after this belong to the block, which has measured this many ticks and milliseconds.
+    from: MonoNs,
+    measured: (u64, u64),
+    /// The pair's other block, if this is the second.
+    first: Option<Block>,
+    clock: Option<Clock>,
+}
+
+impl Blocks {
+    /// Blocks that begin now, in the arm that the knobs have.
+    pub(super) fn new(host: &Host, family: &Spec, recipe: &str, subjects: Subjects, arm: Arm) -> Self {
+        let config = &host.config.trial;
+        let is_slow = family.is_one_way || recipe == home_node::RECIPE;
+        Self {
+            subjects,
+            settle_ms: family.settle_ms.max(config.settle_ms),
+            block_ms: config.after_ms / FIRST_PAIRS as u64 * if is_slow { SLOW_TIMES } else { 1 },
+            moves_threads: family.moves_threads,
+            arm,
+            switched: host.now,
+            turned: Some(MonoNs::default()),
+            from: host.now,
+            measured: (0, 0),
+            first: None,
+            clock: None,
+        }
+    }
+
+    /// The same, but bounded and ordered by the `clock` if there is one.
+    pub(super) fn by(self, clock: Option<Clock>) -> Self {
+        Self { clock, ..self }
+    }
+
+    /// Whether other hosts measure in the same blocks.
+    pub(super) fn is_by_clock(&self) -> bool {
+        self.clock.is_some()
+    }
+
+    /// The arm with which the next pair begins.
+    pub(super) fn toss(&self, now: MonoNs, salt: u64) -> Arm {
+        self.clock.map_or_else(|| Arm::toss(now, salt), |clock| clock.arm())
+    }
+
+    /// The time after which ticks belong to the block.
+    fn from(&self) -> MonoNs {
+        self.clock.map_or(self.from, |clock| self.from.max(clock.settled()))
+    }
+
+    /// Takes the time that has just passed as the first block of a pair, going back no further than `earliest`.
+    pub(super) fn look_back(&mut self, host: &Host, assessment: &Assessment, earliest: MonoNs) {
+        let length_ms = self.block_ms.max(MIN_TICKS * host.tick_ms()) - TICK_SLACK_MS.min(host.tick_ms() / 4);
+        let mut from = host.now.before_ms(length_ms).max(earliest);
+        while from > earliest && !self.has_statistics(host, assessment, from, earliest) {
+            from = from.before_ms(host.tick_ms()).max(earliest);
+        }
+        self.first = Some(self.block(host, assessment, from, earliest.before_ms(host.tick_ms())));
+    }
+
+    /// Begins the next block, and returns whether knobs have to be turned for it.
+    pub(super) fn begin(&mut self, arm: Arm, now: MonoNs) -> bool {
+        (self.from, self.measured) = (now, (0, 0));
+        let turns = std::mem::replace(&mut self.arm, arm) != arm;
+        if turns {
+            (self.switched, self.turned) = (now, None);
+        }
+        turns
+    }
+
+    /// Whether the block waits for its knobs.
+    pub(super) fn is_turning(&self) -> bool {
+        self.turned.is_none()
+    }
+
+    /// Notes that the knobs have been turned, and returns when they will have taken effect.
+    pub(super) fn turned(&mut self, now: MonoNs) -> MonoNs {
+        (self.turned, self.from) = (Some(now), now.after_ms(self.settle_ms));
+        self.from
+    }
+
+    /// The time that a block usually takes with its settling.
+    pub(super) fn length_ms(&self, host: &Host) -> u64 {
+        self.settle_ms / host.tick_ms() * host.tick_ms() + self.block_ms.max(MIN_TICKS * host.tick_ms())
+    }
+
+    /// How long the present block has been measured.
+    pub(super) fn measured_ms(&self) -> u64 {
+        self.measured.1
+    }
+
+    /// Counts a tick, unless the block is still settling.
+    pub(super) fn count(&mut self, host: &Host) {
+        if self.turned.is_some() && host.sampled_at > self.from() {
+            self.measured = (self.measured.0 + 1, self.measured.1 + host.tick_ms());
+        }
+    }
+
+    /// Ends the block if it is long enough.
+    pub(super) fn advance(&mut self, host: &Host, assessment: &Assessment) -> Progress {
+        if !self.is_complete(host, assessment) {
+            return Progress::Measuring;
+        }
+        let compared = self.cut_short(host, assessment);
+        if let Some(clock) = &mut self.clock {
+            clock.block += 1;
+        }
+        compared.map_or(Progress::Halfway(self.arm.other()), Progress::Paired)
+    }
+
+    fn is_complete(&self, host: &Host, assessment: &Assessment) -> bool {
+        if let Some(clock) = self.clock {
+            return host.sampled_at >= clock.end();
+        }
+        let (ticks, ms) = self.measured;
+        let waits = ms < self.block_ms + STATISTICS_MAX_MS;
+        ticks >= MIN_TICKS
+            && ms + TICK_SLACK_MS >= self.block_ms
+            && (!waits || self.has_statistics(host, assessment, self.from, self.clean_since(host)))
+    }
+
+    /// Ends the block now, and returns the pair if it was the second.
+    pub(super) fn cut_short(&mut self, host: &Host, assessment: &Assessment) -> Option<Compared> {
+        let from = if self.is_by_clock() && self.is_turning() { host.now } else { self.from() };
+        let block = self.block(host, assessment, from, self.clean_since(host));
+        let Some(first) = self.first.take() else {
+            self.first = Some(block);
+            return None;
+        };
+        let (off, on) = if self.arm == Arm::On { (first, block) } else { (block, first) };
+        Some(self.compare(&off, &on))
+    }
+
+    /// Describes a guest that the change has starved in the last ticks, which cannot wait for statistics.
+    pub(super) fn starving(&self, host: &Host, assessment: &Assessment) -> Option<String> {
+        if self.arm == Arm::Off || self.measured.0 < MIN_TICKS {
+            return None;
+        }
+        let from = self.from().max(host.now.before_ms(MIN_TICKS * host.tick_ms() + TICK_SLACK_MS));
+        self.subjects.iter().find_map(|(&id, subject)| {
+            let points = || assessment.history.points(id, from, host.now);
+            let run = mean(points().map(|p| p.run)).filter(|run| *run < STARVING * subject.least)?;
+            // One that has ended its work does not wait.
+            let waits = mean(points().map(|p| p.throttled + p.roles.iter().map(|it| it.wait).sum::<f64>()))?;
+            let is_silent = host.guests.get(&id)?.unresponsive_since.is_some();
+            let harm = || format!("{} fell to {run:.2} CPU, from {:.2} or more", subject.name, subject.least);
+            (waits > STARVING && !is_silent).then(harm)
+        })
+    }
+
+    /// The earliest time at which statistics of I/O may begin.
+    fn clean_since(&self, host: &Host) -> MonoNs {
+        let slack_ms = host.tick_ms() + 500;
+        let own = self.turned.unwrap_or(host.now).after_ms(self.settle_ms.saturating_sub(slack_ms));
+        self.clock.map_or(own, |clock| own.max(clock.settled().before_ms(slack_ms)))
+    }
+
+    /// Whether the I/O of every guest that the change is for has been measured.
+    fn has_statistics(&self, host: &Host, assessment: &Assessment, from: MonoNs, since: MonoNs) -> bool {
+        let gainers = self.subjects.iter().filter(|(_, it)| it.side == Side::Gains);
+        let answers =
+            |id: &GuestId| host.guests.get(id).is_some_and(|it| host.is_present(it) && it.is_counted());
+        gainers.filter(|(id, it)| it.measures[0].unit.is_io() && answers(id)).all(|(&id, it)| {
+            assessment.history.points(id, from, host.now).any(|p| it.measures[0].unit.of(p, since).is_some())
+        })
+    }
+
+    fn block(&self, host: &Host, assessment: &Assessment, from: MonoNs, since: MonoNs) -> Block {
+        // Another host may have switched since the clock's block has ended.
+        let until = self.clock.map_or(host.now, |clock| clock.end().min(host.now));
+        let capacity = assessment.capacity_since(host, from) / host.capacity().max(1e-9);
+        let worked = |(&id, subject): (&GuestId, &Subject)| {
+            let guest = host.guests.get(&id).filter(|guest| guest.unresponsive_since.is_none())?;
+            let features = assessment.history.features(id, until, until.ms_since(from) + 1, from)?;
+            let is_idle = role(&features, subject.role, &host.config.identify) == GuestRole::Idle;
+            if is_idle && !subject.is_queued && subject.measures[0].unit != Unit::Promptness {
+                return None;
+            }
+            let speed = |measure: &Measure| {
+                let points = assessment.history.points(id, from, until);
+                let ticks = points.filter_map(|p| Some(measure.unit.of(p, since)? * measure.scale));
+                block_mean(&ticks.collect::<Vec<_>>())
+            };
+            let due =
+                host.score.term(id).map_or(features.run, |term| term.want.min(term.entitled * capacity));
+            let speeds = subject.measures.iter().map(speed).collect();
+            let cpus = guest.knobs.values.get(&vcpu_affinity(0)).and_then(KnobValue::cpus);
+            let on_its_cores = || cache::core_speed(&host.topology, &host.busy, cpus, features.run);
+            let core_speed = if self.moves_threads { on_its_cores() } else { 1.0 };
+            Some((id, Worked { speeds, run: features.run, due, core_speed }))
+        };
+        Block {
+            guests: self.subjects.iter().filter_map(worked).collect(),
+            watts: block_mean(&assessment.watts_since(from)),
+            transients: assessment.transients_since(from),
+        }
+    }
+
+    fn compare(&self, off: &Block, on: &Block) -> Compared {
+        let pair = |off: Option<Mean>, on: Option<Mean>| {
+            let (off, on) = off.zip(on)?;
+            Some(Pair { off: off.0, on: on.0, noise: off.1.zip(on.1).map(|(off, on)| off + on) })
+        };
+        let guest = |(id, subject): (&GuestId, &Subject)| {
+            let (off, on) = (off.guests.get(id)?, on.guests.get(id)?);
+            let speeds = off.speeds.iter().zip(&on.speeds).map(|(off, on)| pair(*off, *on));
+            // What busier siblings cost is assumed, not measured, so it can only speak against a change.
+            let crowding = (on.core_speed / off.core_speed).min(1.0);
+            let worth = |it: &Measure, pair: Pair| {
+                (*it, Pair { on: pair.on * if it.unit.is_time() { crowding } else { 1.0 }, ..pair })
+            };
+            let mut measures = subject.measures.iter().zip(speeds).map(|(it, pair)| Some(worth(it, pair?)));
+            let (work, guards) = (measures.next()?, measures.flatten().collect());
+            let Subject { weight, vcpus, spins, side, .. } = *subject;
+            let (name, run, due) = (subject.name.clone(), off.run, on.due);
+            Some((*id, GuestPair { name, weight, vcpus, spins, side, work, guards, run, due }))
+        };
+        Compared {
+            guests: self.subjects.iter().filter_map(guest).collect(),
+            watts: pair(off.watts, on.watts),
+            transients: (off.transients, on.transients),
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! Keeps each guest's account of what the changes have brought it, from the pairs of trials and probation.
+
+use super::Engine;
+use super::blocks::{Arm, Compared};
+use super::work::{Subjects, Unit};
+use crate::gain::{Account, Tallies, Tally};
+use crate::host::Guest;
+use std::collections::BTreeMap;
+use trimtab_base::units::GuestId;
+
+/// What one change does to each guest that it is measured on.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Outcomes(BTreeMap<GuestId, Tallies>);
+
+impl Outcomes {
+    /// Empty tallies for these guests.
+    pub(super) fn of(subjects: &Subjects) -> Self {
+        let works = subjects.iter().filter(|(_, it)| it.measures[0].unit != Unit::Promptness);
+        Self(works.map(|(id, _)| (*id, Tallies::default())).collect())
+    }
+
+    /// Adds a pair of blocks.
+    pub(super) fn add(&mut self, compared: &Compared) {
+        for (id, guest) in &compared.guests {
+            let Some((measure, work)) = guest.work.filter(|(it, _)| it.unit != Unit::Promptness) else {
+                continue;
+            };
+            let other =
+                guest.guards.first().filter(|_| measure.unit.is_together()).map_or(work, |(_, pair)| *pair);
+            let [one, second] = self.0.entry(*id).or_default();
+            one.add(work);
+            second.add(other);
+        }
+    }
+
+    /// The part of the guest's work that the change costs, by the worse of its measures. CPU time is no work of a gang.
+    pub(super) fn loss(&self, guest: &Guest) -> f64 {
+        let Some([one, other]) = self.0.get(&guest.id) else { return 0.0 };
+        1.0 - if guest.meta.gang { one.ratio() } else { one.ratio().min(other.ratio()) }
+    }
+
+    /// The same measurements, for the time from now on.
+    pub(super) fn continued(&self) -> Self {
+        Self(self.0.iter().map(|(id, tallies)| (*id, tallies.map(Tally::continued))).collect())
+    }
+
+    /// Makes this the outcome of both changes, where this one was measured with the `earlier` one on.
+    pub(super) fn include(&mut self, earlier: &Self) {
+        for (id, theirs) in &earlier.0 {
+            let ours = self.0.entry(*id).or_default();
+            *ours = [0, 1].map(|n| ours[n].on_top_of(&theirs[n]));
+        }
+    }
+}
+
+impl Engine {
+    /// Closes the tallies of a change that is over.
+    pub(super) fn book(&mut self, outcomes: &Outcomes) {
+        for (id, tallies) in &outcomes.0 {
+            self.accounts.entry(*id).and_modify(|account| account.book(tallies));
+        }
+    }
+
+    /// Counts a tick of `dt_s` seconds, and brings each guest's gain up to date.
+    pub(super) fn account(&mut self, dt_s: f64) {
+        let Self { accounts, host, probations, trials, log, .. } = self;
+        let kept = probations.iter_mut().map(|it| (!it.is_lifted(), &mut it.tallies));
+        let tried = trials.open.iter_mut().map(|it| (it.blocks.arm == Arm::On, &mut it.tallies));
+        let mut changes: Vec<(bool, &mut Outcomes)> = kept.chain(tried).collect();
+        for (_, outcomes) in &mut changes {
+            outcomes.0.retain(|id, _| host.guests.contains_key(id));
+            for id in outcomes.0.keys() {
+                accounts.entry(*id).or_insert_with(|| Account::new(log.wall));
+            }
+        }
+        for (id, account) in accounts {
+            let Some(guest) = host.guests.get_mut(id).filter(|guest| guest.finding.role.is_active()) else {
+                continue;
+            };
+            account.pass(dt_s, host.score.term(*id));
+            // A later change multiplies what the earlier ones bring.
+            let mut seconds = [dt_s; 2];
+            let on = changes.iter_mut().filter(|(is_on, _)| *is_on);
+            for tallies in on.filter_map(|(_, outcomes)| outcomes.0.get_mut(id)) {
+                for (tally, seconds) in tallies.iter_mut().zip(&mut seconds) {
+                    tally.pass(*seconds);
+                    *seconds *= tally.ratio();
+                }
+            }
+            let open: Vec<&Tallies> = changes.iter().filter_map(|(_, outcomes)| outcomes.0.get(id)).collect();
+            guest.gain = account.gain(&open, guest.meta.gang);
+            guest.is_owed =
+                guest.gain.is_some_and(|gain| account.is_owed(&gain, host.config.arbiter.floor_pct / 100.0));
+        }
+    }
+
+    /// Forgets the account of a guest whose process has ended.
+    pub(super) fn close_account(&mut self, guest: GuestId) {
+        self.accounts.remove(&guest);
+        let kept = self.probations.iter_mut().map(|it| &mut it.tallies);
+        for outcomes in kept.chain(self.trials.open.iter_mut().map(|it| &mut it.tallies)) {
+            outcomes.0.remove(&guest);
+        }
+    }
+}

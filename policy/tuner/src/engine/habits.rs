@@ -1,0 +1,74 @@
+//! Feeds each guest's load to the habits and logs anomalies. Anomalies are only reported, never acted on.
+
+use super::Engine;
+use crate::decision::Effect;
+use crate::host::Guest;
+use crate::identify::habits::Window;
+use crate::rates::Rates;
+use trimtab_base::units::GuestId;
+
+/// Consecutive anomalous windows needed for a report, since a single one may be a fluke.
+const ANOMALY_WINDOWS: u32 = 2;
+/// How often the habits are saved.
+const SAVE_INTERVAL_MS: u64 = 600_000;
+
+/// A guest that waits for less than this many CPUs counts as uncontended.
+const UNCONTENDED_WAIT: f64 = 0.05;
+/// The weight of the newest window in the uncontended disk throughput.
+const UNCONTENDED_SMOOTHING: f64 = 0.3;
+
+fn is_uncontended(guest: &Guest) -> bool {
+    guest.finding.features.wait < UNCONTENDED_WAIT
+}
+
+impl Engine {
+    /// Once per window, compares each active guest with its habit.
+    pub(super) fn update_habits(&mut self, rates: &Rates) {
+        let now = self.host.now;
+        if now.ms_since(self.habits_at.0) < self.host.config.identify.window_ms {
+            return;
+        }
+        self.habits_at.0 = now;
+        let ids: Vec<GuestId> = self.host.present().map(|guest| guest.id).collect();
+        let is_lone = self.host.present().filter(|guest| guest.finding.role.is_active()).count() == 1;
+        for id in ids {
+            let (Some(guest), Some(rates)) = (self.host.guests.get_mut(&id), rates.guests.get(&id)) else {
+                continue;
+            };
+            let (faults, swapped) = guest.memory_use.paging_rates();
+            let window = Window::of(&guest.finding, rates, faults, swapped);
+            let anomaly = window.and_then(|window| self.habits.update(&window));
+            guest.current_habit.update(window.and_then(|window| self.habits.nearest(&window.shape)), now);
+            let rate = guest.finding.features.disk_bps.filter(|bps| *bps > 0.0);
+            if let (Some(habit), Some(bps), true) =
+                (guest.current_habit.habit, rate, is_lone || is_uncontended(guest))
+            {
+                // Use a moving average rather than the maximum, because disks can get slower.
+                let known = guest.uncontended_bps.entry(habit).or_insert(bps);
+                *known += UNCONTENDED_SMOOTHING * (bps - *known);
+            }
+            if let Some((habit, pace)) = guest.current_habit.habit.zip(guest.finding.features.pace()) {
+                guest.usual_pace.entry(habit).or_default().update(pace);
+            }
+            let Some(anomaly) = anomaly else {
+                guest.anomaly = (0, None);
+                continue;
+            };
+            guest.anomaly = (guest.anomaly.0.saturating_add(1), Some(anomaly));
+            if guest.anomaly.0 == ANOMALY_WINDOWS {
+                let text = format!("{} {anomaly}", guest.name);
+                self.log.note(Some(id), text);
+            }
+        }
+        if now.ms_since(self.habits_at.1) >= SAVE_INTERVAL_MS {
+            self.habits_at.1 = now;
+            self.log.effects.push(Effect::Remember(self.habits.clone()));
+        }
+    }
+
+    /// The guest's current anomaly, worded to follow its name.
+    pub fn anomaly(&self, guest: GuestId) -> Option<String> {
+        let (row, anomaly) = self.host.guests.get(&guest)?.anomaly;
+        anomaly.filter(|_| row >= ANOMALY_WINDOWS).map(|anomaly| anomaly.to_string())
+    }
+}

@@ -1,0 +1,408 @@
+//! The engine: a deterministic state machine that takes samples, results and commands, and returns effects.
+//!
+//! ```text
+//!   observe(Sample)            turned(Turn, outcomes)         command(Command)         wake(now)
+//!        |                             |                            |                     |
+//!   guests: who is there        ledger: what is held           undo, mode, ...        ledger: retries
+//!   ledger: what was read back         |                            |                     |
+//!   assessment: what is going on       v                            |                     |
+//!   rules: what the admin wants        |                            |                     |
+//!   trials: a verdict?  <-- every step made?                        |                     |
+//!   probation: lift, or revert?                                     |                     |
+//!   jobs: with the other hosts?                                     |                     |
+//!   chooser: the next trial?                                        |                     |
+//!        +-----------------------------+----------------------------+---------------------+--> Vec<Effect>
+//! ```
+//!
+//! This file connects the parts, each of which has its own state. `next_timeout` says when to call `wake`.
+
+mod assessment;
+mod blocks;
+mod chooser;
+mod closing;
+mod command;
+mod decide;
+mod fitting;
+mod gains;
+mod guests;
+mod habits;
+mod harm;
+mod jobs;
+mod ledger;
+mod lending;
+mod log;
+mod probation;
+pub mod recording;
+mod refit;
+mod rejection;
+pub mod replay;
+mod rules;
+mod soft_scaling;
+mod trials;
+mod verdict;
+mod work;
+mod yielding;
+
+pub use command::{Answer, Command, CommandError};
+
+use crate::config::PolicyConfig;
+use crate::decision::{Decision, DecisionId, Effect, Lesson, Outcome, Turn, Verdict};
+use crate::family::{Families, Family};
+use crate::gain::Account;
+use crate::host::Host;
+use crate::identify::habits::Habits;
+use crate::knob::Knob;
+use crate::knowledge::Knowledge;
+use crate::model::{CpuUse, cpu_uses};
+use crate::propose::Proposal;
+use crate::rates::Rates;
+use crate::rules::{Rules, Watch};
+use crate::sample::{Sample, Wanted};
+use assessment::{Assessment, mark_disturbed};
+use blocks::{Blocks, Clock};
+use chooser::Chooser;
+use guests::GuestEvent;
+use jobs::Jobs;
+use ledger::{Ledger, Refusal};
+use log::Log;
+use probation::Probation;
+use rejection::Rejection;
+use std::collections::{BTreeMap, BTreeSet};
+use trials::{Blame, Closing, End, Trials};
+use trimtab_base::mode::Mode;
+use trimtab_base::units::{GuestId, MonoNs, UnixMs};
+
+/// A guest's cgroup limits are reread for this long, or two ticks, after a knob change, which may have altered them.
+const REREAD_LIMITS_MS: u64 = 2_000;
+
+/// The initial state of an engine.
+#[derive(Clone, Debug, Default)]
+pub struct Start {
+    /// Configuration in force; must be valid.
+    pub config: PolicyConfig,
+    /// Knob families to work with.
+    pub families: Families,
+    /// The admin's rules; must have no problems.
+    pub rules: Rules,
+    /// Number of the next decision: one more than the highest ever used.
+    pub next_decision: DecisionId,
+    /// Lessons of earlier runs.
+    pub lessons: Vec<Lesson>,
+    /// The habits learned in earlier runs.
+    pub habits: Habits,
+    /// Decisions that the last run left pending or kept. Their knobs are recorded in the guests' metadata.
+    pub decisions: Vec<Decision>,
+}
+
+/// The result of processing one sample.
+#[derive(Clone, Debug, Default)]
+pub struct Tick {
+    /// The rates since the previous sample.
+    pub rates: Rates,
+    /// The effects to perform, in order.
+    pub effects: Vec<Effect>,
+}
+
+/// Decides how to tune the guests of one host.
+#[derive(Default)]
+pub struct Engine {
+    families: Families,
+    host: Host,
+    assessment: Assessment,
+    ledger: Ledger,
+    trials: Trials,
+    probations: Vec<Probation>,
+    /// Knobs whose lift is over, and which go back in force as soon as their guests may be tuned.
+    lifted: Vec<(GuestId, Knob)>,
+    jobs: Jobs,
+    accounts: BTreeMap<GuestId, Account>,
+    chooser: Chooser,
+    /// The proposals rejected in the last search, with the reasons.
+    rejected: Vec<(Proposal, Rejection)>,
+    log: Log,
+    /// Lessons from the journal, kept here until the first sample provides the current time.
+    stored_lessons: Option<Vec<Lesson>>,
+    /// When the first sample was taken.
+    started_at: Option<MonoNs>,
+    /// Mode of the last configuration; a command may have set another since.
+    configured_mode: Mode,
+    paused: bool,
+    /// When idle guests may next be gathered.
+    gather_at: MonoNs,
+    /// When placements that span the host are next fitted to the load.
+    next_refit_at: MonoNs,
+    /// Until this time, outside changes to knobs are not treated as overrides, and rules are suspended.
+    ignore_changes_until: MonoNs,
+    /// Advice given, by profile and recipe, and when it may be repeated.
+    advised: BTreeMap<(String, String), MonoNs>,
+    rules: Rules,
+    watch: Watch,
+    habits: Habits,
+    /// When the habits were last updated, and when they were last saved.
+    habits_at: (MonoNs, MonoNs),
+}
+
+impl Engine {
+    /// Creates an engine that has not seen a sample yet.
+    pub fn new(start: Start) -> Self {
+        let mut trials = Trials::default();
+        for mut decision in start.decisions {
+            if decision.verdict.is_in_force() {
+                trials.kept.insert(decision.id, decision);
+            } else if decision.verdict == Verdict::Pending {
+                // The trial cannot resume after a gap in the measurements. The guests' metadata says what to restore.
+                decision.verdict = Verdict::Reverted;
+                "reverted: trimtabd stopped while measuring; what was still in force went back at the next start"
+                    .clone_into(&mut decision.outcome);
+                trials.closing.push(Closing { decision, blame: Blame::Nothing, worth: None });
+            }
+        }
+        let kept: Vec<DecisionId> = trials.kept.keys().copied().collect();
+        let mut engine = Self {
+            families: start.families,
+            configured_mode: start.config.mode,
+            host: Host { config: start.config, ..Host::default() },
+            trials,
+            log: Log { next_decision: start.next_decision, ..Log::default() },
+            stored_lessons: Some(start.lessons),
+            rules: start.rules,
+            habits: start.habits,
+            ..Self::default()
+        };
+        kept.into_iter().for_each(|id| engine.admit(id, gains::Outcomes::default()));
+        engine
+    }
+
+    /// Processes one sample, which leads to at most one decision.
+    ///
+    /// The sample must include every running guest, since a missing guest is treated as gone; so do not call this while
+    /// libvirt is unreachable. A sample that is not newer than the last one only returns the pending effects.
+    pub fn observe(&mut self, sample: Sample) -> Tick {
+        self.observe_with(sample, |_| ())
+    }
+
+    /// Like `observe`. `before_assessing` sees the engine once it knows the sample's guests and knobs.
+    fn observe_with(&mut self, sample: Sample, before_assessing: impl FnOnce(&Self)) -> Tick {
+        if self.assessment.last().is_some_and(|last| sample.at <= last) {
+            let rates = Rates { at: sample.at, wall: sample.wall, ..Rates::default() };
+            return Tick { rates, effects: std::mem::take(&mut self.log.effects) };
+        }
+        self.follow(&sample);
+        before_assessing(self);
+        let rates = self.assessment.update(&mut self.host, self.families, sample);
+        self.apply_rules(&rates);
+        self.update_habits(&rates);
+        self.chooser.update(&self.host);
+        self.finish_closing();
+        self.account(rates.dt_s.unwrap_or_default());
+        self.step_trials(rates.dt_s.is_none());
+        self.step_probations(rates.dt_s);
+        self.step_jobs();
+        self.start_check_blocks();
+        self.fit();
+        self.refit_placement();
+        self.scale_softly(&rates);
+        self.start_loan();
+        self.decide();
+        Tick { rates, effects: self.flush() }
+    }
+
+    /// Brings the host, its guests and their knobs in line with a sample.
+    fn follow(&mut self, sample: &Sample) {
+        (self.host.now, self.log.wall) = (self.host.now.max(sample.at), sample.wall);
+        self.started_at.get_or_insert(sample.at);
+        if let Some(lessons) = self.stored_lessons.take() {
+            let now = (self.host.now, self.log.wall);
+            self.chooser.knowledge = Knowledge::load(lessons, now, &self.host.config.arbiter);
+        }
+        self.host.cpu_groups = sample.host.cpu_groups;
+        self.host.disabled = self.families.disabled(&sample.host.tuners);
+        self.host.wall = (sample.wall, sample.host.utc_offset_s);
+        for (guest, event) in guests::update(&mut self.host, sample) {
+            self.on_guest_event(guest, event);
+        }
+        if *sample.host.topology != *self.host.topology {
+            self.end_checks();
+        }
+        if let Some(text) = self.ledger.update_topology(&mut self.host, sample) {
+            mark_disturbed(&mut self.host, None, sample.at);
+            self.end_all_trials(&End::interrupted(text.clone()));
+            self.log.note(None, text);
+        }
+        for (guest, change) in self.ledger.read_back(&mut self.host, self.families, sample) {
+            self.yield_to_admin(guest, &change);
+        }
+        self.yield_to_tuners();
+        self.yield_to_exclusions();
+    }
+
+    fn on_guest_event(&mut self, id: GuestId, event: GuestEvent) {
+        let name = self.host.guests.get(&id).map(|guest| guest.name.clone()).unwrap_or_default();
+        if matches!(event, GuestEvent::Restarted | GuestEvent::Gone) {
+            self.assessment.forget(id);
+            self.ledger.forget(id);
+            self.close_account(id);
+        }
+        match event {
+            GuestEvent::Renamed(old) => self.log.note(Some(id), format!("{old} is called {name} now")),
+            GuestEvent::BadMetadata(why) => self.log.note(Some(id), format!("{name}: {why}")),
+            GuestEvent::Blocked(why) => {
+                self.abort_trials_of(id, &format!("{name} is not to be tuned: {why}"));
+            }
+            GuestEvent::Missing => self.abort_trials_of(id, &format!("{name} is gone")),
+            GuestEvent::Restarted => self.abort_trials_of(id, &format!("{name} was restarted")),
+            GuestEvent::NoGangAnyMore => self.end_turns(id, &name),
+            GuestEvent::Gone => {}
+        }
+    }
+
+    /// Reports the result of a turn: whether its record was saved, and the outcome of each step.
+    pub fn turned(
+        &mut self,
+        now: MonoNs,
+        wall: UnixMs,
+        turn: &Turn,
+        saved: bool,
+        outcomes: &[Outcome],
+    ) -> Vec<Effect> {
+        self.set_time(now, wall);
+        // Fits do not count as disturbances, or the host would never be stable.
+        let fits = self.host.guests.get(&turn.guest).is_some_and(|guest| guest.knobs.is_fitted(&turn.steps));
+        let done = self.ledger.turned(&mut self.host, turn, saved, outcomes);
+        if !done.turned.is_empty() && !fits {
+            let only = self
+                .measured()
+                .map(|(_, guests)| guests)
+                .find(|guests| guests.contains(&turn.guest))
+                .cloned();
+            mark_disturbed(&mut self.host, only.as_ref(), now);
+        }
+        for Refusal { step, why, retry } in done.refused {
+            if retry == Some(true) {
+                let text = format!(
+                    "{} of {} could not be set to {}: {why}; tried again",
+                    step.knob, step.guest_name, step.to
+                );
+                self.log.note(Some(step.guest), text);
+            }
+            let why = format!("{} of {} was refused: {why}", step.knob, step.guest_name);
+            self.end_trials(|trial| trial.turns(&step), &End::failed(why));
+        }
+        self.start_blocks();
+        self.start_check_blocks();
+        self.finish_closing();
+        self.flush()
+    }
+
+    /// The blocks of each open trial and check, with the guests that it affects.
+    fn measured(&self) -> impl Iterator<Item = (&Blocks, &BTreeSet<GuestId>)> {
+        let trials = self.trials.open.iter().map(|trial| (&trial.blocks, &trial.affects));
+        trials.chain(self.probations.iter().filter_map(Probation::checking))
+    }
+
+    /// The guests that an open trial or check affects, here or on another host of their job.
+    fn taken(&self) -> impl Iterator<Item = GuestId> {
+        self.measured().flat_map(|(_, guests)| guests).copied().chain(self.jobs.reserved())
+    }
+
+    fn is_taken(&self, guest: GuestId) -> bool {
+        !self.is_free_for(guest, None)
+    }
+
+    /// Whether new blocks may affect the guest. Those by a `clock` are what it has been reserved for.
+    fn is_free_for(&self, guest: GuestId, clock: Option<Clock>) -> bool {
+        !self.measured().any(|(_, guests)| guests.contains(&guest))
+            && (clock.is_some() || !self.jobs.reserved().any(|id| id == guest))
+    }
+
+    /// Handles timeouts. Call it at the time given by `next_timeout`.
+    pub fn wake(&mut self, now: MonoNs, wall: UnixMs) -> Vec<Effect> {
+        self.set_time(now, wall);
+        self.flush()
+    }
+
+    /// When `wake` is to be called next.
+    pub fn next_timeout(&self) -> Option<MonoNs> {
+        self.ledger.next_timeout(&self.host)
+    }
+
+    /// Whether [`Self::take_letters`] would return any.
+    pub fn has_letters(&self) -> bool {
+        self.jobs.has_letters()
+    }
+
+    fn set_time(&mut self, now: MonoNs, wall: UnixMs) {
+        self.host.now = self.host.now.max(now);
+        self.log.wall = wall;
+    }
+
+    fn flush(&mut self) -> Vec<Effect> {
+        for turn in self.ledger.timed_out(self.host.now) {
+            let outcome = Outcome::Unknown("no answer came".to_owned());
+            let outcomes = vec![outcome; turn.steps.len()];
+            let done = self.ledger.turned(&mut self.host, &turn, false, &outcomes);
+            for refusal in done.refused {
+                let text = format!("{} of {} was not answered", refusal.step.knob, refusal.step.guest_name);
+                self.end_trials(|trial| trial.turns(&refusal.step), &End::interrupted(text));
+            }
+        }
+        let turns = self.ledger.flush(&mut self.host);
+        self.log.effects.extend(turns.into_iter().map(Effect::Turn));
+        std::mem::take(&mut self.log.effects)
+    }
+
+    /// The current state of the host and its guests.
+    pub fn host(&self) -> &Host {
+        &self.host
+    }
+
+    /// The demand on each usable CPU by guest, and its idle time. Too expensive to call on every tick.
+    pub fn cpu_uses(&self) -> Vec<CpuUse> {
+        cpu_uses(&self.host, self.families)
+    }
+
+    /// Which optional measurements the guest's next sample needs.
+    pub fn wanted(&self, guest: GuestId, at: MonoNs) -> Wanted {
+        let Some(guest) = self.host.guests.get(&guest) else { return Wanted::default() };
+        let tried = self
+            .measured()
+            .any(|(blocks, _)| blocks.subjects.get(&guest.id).is_some_and(work::Subject::is_watched));
+        Wanted {
+            thread_io: guest.finding.role.does_io(),
+            together: tried
+                || self.families.monitors().any(|family| family.needs_vcpu_overlap(&self.host, guest)),
+            limits: at <= guest.stable_since.after_ms(REREAD_LIMITS_MS.max(2 * self.host.tick_ms())),
+        }
+    }
+
+    /// Whether control is paused by command.
+    pub fn is_paused(&self) -> bool {
+        self.paused
+    }
+
+    /// Decisions whose trials are open.
+    pub fn open_decisions(&self) -> impl Iterator<Item = &Decision> {
+        self.trials.open.iter().map(|trial| &trial.decision)
+    }
+
+    /// Whether writes are in flight or due to be retried. At shutdown, wait for this to clear, with a timeout.
+    pub fn is_busy(&self) -> bool {
+        self.ledger.is_busy(&self.host)
+    }
+
+    /// Why a guest, or some of its families, are not tuned; `None` if nothing prevents it.
+    pub fn not_tuned(&self, guest: GuestId) -> Option<String> {
+        let guest = self.host.guests.get(&guest)?;
+        let reason = |family: &&dyn Family| {
+            let name = family.spec().name;
+            let why = self.host.why_blocked(guest, name).or_else(|| family.why_unsuitable(&self.host, guest));
+            Some((name, why?))
+        };
+        let reasons: Vec<_> = self.families.0.iter().filter_map(reason).collect();
+        let (_, first) = reasons.first()?;
+        if reasons.len() == self.families.0.len() && reasons.iter().all(|(_, why)| why == first) {
+            return Some(first.clone());
+        }
+        Some(reasons.iter().map(|(family, why)| format!("{family}: {why}")).collect::<Vec<_>>().join("; "))
+    }
+}

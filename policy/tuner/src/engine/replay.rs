@@ -1,0 +1,136 @@
+//! Runs a recording through an engine, which assesses every tick and says what it would try in the mode `enforce`.
+//!
+//! The samples cannot show what such a trial would have brought, so it is dropped as soon as it has begun.
+
+use super::ledger::Ledger;
+use super::recording::{Control, Found, Lessons, State, found};
+use super::trials::Trials;
+use super::{Engine, Start};
+use crate::config::PolicyConfig;
+use crate::decision::{Decision, Effect, Verdict};
+use crate::host::Host;
+use crate::rules::Rules;
+use crate::sample::Sample;
+use std::collections::BTreeMap;
+use trimtab_base::mode::Mode;
+use trimtab_base::units::{GuestId, MonoNs};
+
+/// Since no trial changes the load, the same one comes up again and again. It is reported once in this time.
+const REPEAT_MS: u64 = 600_000;
+
+/// What a replay made of one tick.
+#[derive(Clone, Debug, Default)]
+pub struct Replayed {
+    /// The finding of each guest.
+    pub found: BTreeMap<GuestId, Found>,
+    /// The trials that would begin, with the verdict `advised`.
+    pub would_try: Vec<Decision>,
+}
+
+/// An engine that follows a recording.
+pub struct Replay {
+    engine: Engine,
+    /// Whether the engine's rules apply, rather than what the recorded engine's rules had set.
+    has_own_rules: bool,
+    /// When each recipe was last reported, by workload profile.
+    reported: BTreeMap<(String, String), MonoNs>,
+}
+
+impl Default for Replay {
+    fn default() -> Self {
+        let config = PolicyConfig { mode: Mode::Enforce, ..PolicyConfig::default() };
+        let engine = Engine::new(Start { config, ..Start::default() });
+        Self { engine, has_own_rules: false, reported: BTreeMap::new() }
+    }
+}
+
+impl Replay {
+    /// Sets the configuration, which must be valid, apart from its mode. Without `rules`, guests get what the recorded
+    /// engine's rules gave them.
+    pub fn configure(&mut self, config: PolicyConfig, rules: Option<Rules>) {
+        self.engine.host.config = PolicyConfig { mode: Mode::Enforce, ..config };
+        self.has_own_rules = rules.is_some();
+        self.engine.set_rules(rules.unwrap_or_default());
+    }
+
+    /// Takes over what the recorded engine remembered. Without it, the first findings take a window to settle.
+    pub fn resume(&mut self, state: State) {
+        let engine = &mut self.engine;
+        engine.host = Host { config: engine.host.config.clone(), ..state.host };
+        (engine.assessment, engine.habits, engine.habits_at) =
+            (state.assessment, state.habits, state.habits_at);
+    }
+
+    /// Takes over what the recorded engine had learned.
+    pub fn learn(&mut self, lessons: Lessons) {
+        (self.engine.chooser, self.engine.stored_lessons) = (lessons.0, None);
+    }
+
+    /// Assesses one tick; `None` if it is not newer than the last.
+    pub fn tick(&mut self, mut sample: Sample, control: Control) -> Option<Replayed> {
+        if self.engine.assessment.last().is_some_and(|last| sample.at <= last) {
+            return None;
+        }
+        // `control` has them, as the recorded engine took them.
+        sample.guests.values_mut().for_each(|guest| guest.knobs = None);
+        self.engine.follow(&sample);
+        let is_trying = control.is_trying;
+        self.impose(control);
+        let engine = &mut self.engine;
+        let rates = engine.assessment.update(&mut engine.host, engine.families, sample);
+        if self.has_own_rules {
+            engine.apply_rules(&rates);
+        }
+        engine.update_habits(&rates);
+        engine.chooser.update(&engine.host);
+        // No queued write is ever made, so none may hold a trial back.
+        engine.ledger = Ledger::default();
+        if !is_trying {
+            engine.start_loan();
+            engine.decide();
+        }
+        Some(Replayed { would_try: self.drop_trials(), found: found(&self.engine.host) })
+    }
+
+    fn impose(&mut self, control: Control) {
+        let host = &mut self.engine.host;
+        (host.now, host.service_cpus) = (host.now.max(control.now), control.service_cpus);
+        for (id, recorded) in control.guests {
+            let Some(guest) = host.guests.get_mut(&id) else { continue };
+            (guest.knobs, guest.is_owed) = (recorded.knobs, recorded.is_owed);
+            (guest.is_node, guest.takes_turns) = (recorded.is_node, recorded.takes_turns);
+            (guest.stable_since, guest.hands_off_until) = (recorded.stable_since, recorded.hands_off_until);
+            if !self.has_own_rules {
+                guest.from_rules = recorded.from_rules;
+            }
+        }
+    }
+
+    /// Ends the trials that have just begun, and returns those that were not reported lately.
+    fn drop_trials(&mut self) -> Vec<Decision> {
+        let engine = &mut self.engine;
+        (engine.trials, engine.ledger) = (Trials::default(), Ledger::default());
+        let (now, PolicyConfig { trial, arbiter, .. }) = (engine.host.now, &engine.host.config);
+        self.reported.retain(|_, at| now.ms_since(*at) < REPEAT_MS);
+        let mut new = Vec::new();
+        for effect in std::mem::take(&mut engine.log.effects) {
+            let Effect::Record(decision) = effect else { continue };
+            engine.chooser.closed(now, 0.0, 2 * (trial.settle_ms + trial.after_ms) + arbiter.cool_down_ms);
+            let key = (decision.profile.clone(), decision.recipe.clone());
+            if *self.reported.entry(key).or_insert(now) == now {
+                new.push(Decision { verdict: Verdict::Advised, ..decision });
+            }
+        }
+        new
+    }
+
+    /// The host and its guests after the last tick.
+    pub fn host(&self) -> &Host {
+        &self.engine.host
+    }
+
+    /// Why nothing would be done about a guest's bottleneck after the last tick.
+    pub fn why_nothing(&self, guest: GuestId) -> Option<String> {
+        self.engine.why_nothing(guest)
+    }
+}

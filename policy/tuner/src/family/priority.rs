@@ -1,0 +1,273 @@
+//! Priority: CPU shares (cgroup v1), CPU weight (v2), or the nice value if there are no cgroups.
+//!
+//! | recipe | change |
+//! |---|---|
+//! | `shares-by-weight` | every active guest's shares in proportion to its weight |
+//! | `shares-x2`, `-x4`, `-x8` | guests that wait on I/O get so many times the shares of their weight, one step at a time |
+//! | `nice-by-weight` | without cgroups: the lighter an active guest is than the heaviest one, the nicer it is made |
+//! | `nice-x2`, `-x4`, `-x8` | the same, guests that wait on I/O counting as so many times their weight, one step at a time |
+//! | `shares-default` | back to where they were before Trimtab |
+//!
+//! One nice level is a factor of 1.25 per thread, or per guest with autogroups. Nice values never go below the
+//! original, which would need privileges.
+
+use super::{Family, Kind, Plan, Scheduling, Spec, Tried, Undo, neediest, restore_steps, step};
+use crate::decision::Step;
+use crate::host::{Guest, Host};
+use crate::identify::{Bottleneck, GuestRole};
+use crate::knob::{Knob, KnobValue, Name};
+use crate::rules::Rule;
+use crate::sample::DEFAULT_WEIGHT;
+use crate::tuners::Tuner;
+use std::collections::BTreeMap;
+use trimtab_base::topology::CpuGroups;
+use trimtab_base::units::GuestId;
+
+/// Static description of the priority family.
+pub static SPEC: Spec = Spec {
+    conflict: Tuner::ignores_weights,
+    ..Spec::new("priority", "cpu", Undo::AtFinalStop, Kind::Tried(&Priority))
+};
+
+/// CPU shares (cgroup v1: 2..=262144, default 1024) or weight (v2: 1..=10000, default 100), in libvirt's unit.
+pub const SHARES: Knob = Name::new("cpu.shares");
+/// Nice value of every thread of the guest, -20..=19; only where there are no control groups.
+pub const NICE: Knob = Name::new("cpu.nice");
+
+/// The factors by which I/O guests may be boosted.
+const BOOSTS: [u32; 3] = [2, 4, 8];
+
+/// The weight ratio between adjacent nice levels (the kernel's `sched_prio_to_weight`).
+const NICE_STEP: f64 = 1.25;
+/// The highest nice value.
+const NICE_MAX: i64 = 19;
+
+/// The priority family.
+#[derive(Clone, Copy, Debug)]
+pub struct Priority;
+
+impl Family for Priority {
+    fn spec(&self) -> &'static Spec {
+        &SPEC
+    }
+
+    fn addresses(&self, guest: &Guest) -> bool {
+        let has_other_cure =
+            matches!(guest.finding.bottleneck, Bottleneck::PinnedIn | Bottleneck::CoScheduling);
+        guest.finding.waits_for_cpus && !has_other_cure
+    }
+
+    fn owns(&self, knob: Knob) -> bool {
+        knob == SHARES || knob == NICE
+    }
+
+    fn rule_values(&self, host: &Host, guest: &Guest, rule: &Rule) -> Vec<(Knob, KnobValue)> {
+        let shares = rule.weight.and_then(|weight| shares_for(host, guest, weight, 1));
+        shares.map(|shares| (SHARES, shares)).into_iter().collect()
+    }
+
+    fn apply_to_model(&self, host: &Host, knob: Knob, value: &KnobValue, scheduling: &mut Scheduling) {
+        let Some(number) = value.number() else { return };
+        if knob == NICE {
+            scheduling.weight *= NICE_STEP.powf(-number as f64);
+        } else if let Some(range) = range(host.cpu_groups) {
+            scheduling.weight = number as f64 / range.default as f64;
+        }
+    }
+}
+
+impl Tried for Priority {
+    fn plans(&self, host: &Host) -> Vec<Plan> {
+        let Some(neediest_of_all) = neediest(host.present()) else { return Vec::new() };
+        let mut plans: Vec<Plan> =
+            by_weight(host).into_iter().chain([restore_plan(host, neediest_of_all)]).collect();
+        let of = |role: GuestRole| neediest(host.present().filter(|guest| guest.finding.role == role));
+        if let Some(io) = of(GuestRole::Io).or_else(|| of(GuestRole::Mixed)) {
+            // Offer only the next boost: the floors leave little room, the model is only accurate to a tenth, and the
+            // first boost gains the most.
+            plans
+                .extend(BOOSTS.map(|times| boost(host, io, times)).into_iter().find(|p| favours_io(host, p)));
+        }
+        let limit = host.max_changes();
+        plans.retain(|p| !p.steps.is_empty() && p.steps.len() <= limit);
+        plans
+    }
+
+    fn is_local(&self) -> bool {
+        true
+    }
+}
+
+/// The weight implied by the guest's original CPU shares or nice value.
+pub(crate) fn original_weight(host: &Host, guest: &Guest) -> Option<u32> {
+    let unit = f64::from(DEFAULT_WEIGHT);
+    let original = |knob| guest.knobs.original(knob)?.number();
+    let weight = match (original(SHARES), original(NICE)) {
+        (Some(shares), _) if is_v1_style(shares) => shares as f64 * unit / V1_DEFAULT as f64,
+        (Some(shares), _) => shares as f64 * unit / range(host.cpu_groups)?.default as f64,
+        (None, Some(nice)) => unit * NICE_STEP.powf(-nice as f64),
+        (None, None) => return None,
+    };
+    Some(weight.round().max(1.0) as u32)
+}
+
+/// The default and the limits of `cpu.shares`.
+struct Range {
+    default: i64,
+    min: i64,
+    max: i64,
+}
+
+/// cgroup v2 allows a weight of 1, but libvirt 9.0 (Debian 12) applies v1's minimum of 2 there too.
+fn range(groups: CpuGroups) -> Option<Range> {
+    match groups {
+        CpuGroups::V1 => Some(Range { default: V1_DEFAULT, min: 2, max: 262_144 }),
+        CpuGroups::V2 => Some(Range { default: 100, min: 2, max: 10_000 }),
+        CpuGroups::None => None,
+    }
+}
+
+/// Converts shares between cgroup versions, preserving the weight. `None` if either side has no CPU controller.
+pub fn translated(shares: i64, from: CpuGroups, to: CpuGroups) -> Option<i64> {
+    // v1-style shares keep their v1 meaning even on a v2 host (see `V1_DEFAULT`).
+    let v1_style = from != to && is_v1_style(shares);
+    let (from, to) = (range(from)?, range(to)?);
+    let default = if v1_style { V1_DEFAULT } else { from.default };
+    let there = shares.saturating_mul(to.default).saturating_add(default / 2) / default;
+    Some(there.clamp(to.min, to.max))
+}
+
+/// The default shares; `None` without a CPU controller.
+pub fn usual(groups: CpuGroups) -> Option<i64> {
+    range(groups).map(|range| range.default)
+}
+
+/// The default shares on cgroup v1. Multiples of it also appear on v2, in old definitions and from OpenStack Nova,
+/// which set 1024 per vCPU until July 2022 (commit f77a9fee5b). They are not meant as ten times v2's default.
+const V1_DEFAULT: i64 = 1024;
+
+fn is_v1_style(shares: i64) -> bool {
+    shares > 0 && shares % V1_DEFAULT == 0
+}
+
+/// The shares that correspond to the default weight. Follows the scale that most guests use, so that few need changing.
+fn unit(host: &Host) -> Option<i64> {
+    let default = range(host.cpu_groups)?.default;
+    let own = host.present().filter_map(|guest| guest.knobs.original(SHARES)?.number());
+    let (v1_style, others): (Vec<i64>, Vec<i64>) = own.partition(|own| is_v1_style(*own));
+    Some(if v1_style.len() > others.len() { V1_DEFAULT } else { default })
+}
+
+/// If the guest has v1-style shares while most others do not: its shares, and the equivalent on this host.
+pub(crate) fn leftover_v1_shares(host: &Host, guest: &Guest) -> Option<(i64, i64)> {
+    let own = guest.knobs.original(SHARES)?.number().filter(|own| is_v1_style(*own))?;
+    let unit = unit(host).filter(|unit| *unit != V1_DEFAULT)?;
+    Some((own, own / V1_DEFAULT * unit))
+}
+
+/// The shares for `times` the guest's weight. The scale is fixed at the host's usual value, so that the result is also
+/// right relative to untuned guests.
+///
+/// `None` if the original could not be restored: with systemd's `CPUWeight=idle` it reads as 0, which libvirt refuses
+/// to set.
+pub(super) fn shares(host: &Host, guest: &Guest, times: u32) -> Option<KnobValue> {
+    shares_for(host, guest, guest.weight(), times)
+}
+
+fn shares_for(host: &Host, guest: &Guest, weight: u32, times: u32) -> Option<KnobValue> {
+    let whole = i64::from(DEFAULT_WEIGHT);
+    let Range { min, max, .. } = range(host.cpu_groups)?;
+    guest.knobs.original(SHARES)?.number().filter(|own| (min..=max).contains(own))?;
+    let shares = (i64::from(weight) * i64::from(times) * unit(host)? + whole / 2) / whole;
+    Some(KnobValue::Number(shares.clamp(min, max)))
+}
+
+fn active(host: &Host) -> impl Iterator<Item = &Guest> {
+    host.present().filter(|guest| guest.finding.role.is_active())
+}
+
+fn tunable(host: &Host) -> impl Iterator<Item = &Guest> {
+    active(host).filter(|guest| host.may_tune(guest, SPEC.name))
+}
+
+/// Whether this host uses nice values instead of shares.
+fn uses_nice(host: &Host) -> bool {
+    host.present().any(|guest| guest.knobs.values.contains_key(&NICE))
+}
+
+/// Whether the guest qualifies for a boost.
+fn does_io(guest: &Guest) -> bool {
+    guest.finding.role.does_io()
+}
+
+fn plan(recipe: &str, beneficiary: &Guest, steps: Vec<Step>, what: String) -> Plan {
+    Plan::new(&SPEC, recipe, beneficiary.id, steps, what)
+}
+
+/// The plan that sets priorities by weight. It is for the neediest of the guests whose priority rises against another's.
+fn by_weight(host: &Host) -> Option<Plan> {
+    let (recipe, steps, what) = if uses_nice(host) {
+        let what = "the lighter a guest, the nicer its threads, in proportion to the weights";
+        ("nice-by-weight", nice_steps(host, 1), what)
+    } else {
+        let steps = tunable(host).filter_map(|guest| step(guest, SHARES, shares(host, guest, 1)?)).collect();
+        ("shares-by-weight", steps, "CPU shares in proportion to the weights")
+    };
+    let factors: BTreeMap<GuestId, f64> =
+        steps.iter().filter_map(|step| Some((step.guest, factor(step)?))).collect();
+    let factor = |guest: &Guest| factors.get(&guest.id).copied().unwrap_or(1.0);
+    let least = active(host).map(factor).fold(f64::INFINITY, f64::min);
+    // If all change alike, they change against the host's other processes.
+    let above = |least: f64| neediest(active(host).filter(|guest| factor(guest) > least));
+    let beneficiary = above(least).or_else(|| above(1.0))?;
+    Some(plan(recipe, beneficiary, steps, what.to_owned()))
+}
+
+/// The factor by which a step changes the guest's weight in the scheduler.
+fn factor(step: &Step) -> Option<f64> {
+    let (from, to) = (step.from.number()? as f64, step.to.number()? as f64);
+    Some(if step.knob == NICE { NICE_STEP.powf(from - to) } else { to / from.max(1.0) })
+}
+
+fn boost(host: &Host, io: &Guest, times: u32) -> Plan {
+    if uses_nice(host) {
+        let what =
+            format!("the others so nice that guests that wait on I/O count {times} times their weight");
+        return plan(&format!("nice-x{times}"), io, nice_steps(host, times), what);
+    }
+    let boosted = tunable(host).filter(|guest| does_io(guest));
+    let steps = boosted.filter_map(|guest| step(guest, SHARES, shares(host, guest, times)?)).collect();
+    let what = format!("the guests that wait on I/O get CPU shares for {times} times their weight");
+    plan(&format!("shares-x{times}"), io, steps, what)
+}
+
+/// Whether every step shifts priority towards the I/O guests.
+fn favours_io(host: &Host, plan: &Plan) -> bool {
+    let favours = |step: &Step| match step.knob {
+        NICE => (step.to < step.from) == host.guests.get(&step.guest).is_some_and(does_io),
+        _ => step.to > step.from,
+    };
+    !plan.steps.is_empty() && plan.steps.iter().all(favours)
+}
+
+/// Steps that set nice values in proportion to the weights, with those of I/O guests multiplied by `times`. The
+/// heaviest guest keeps its original value.
+fn nice_steps(host: &Host, times: u32) -> Vec<Step> {
+    let weighs = |guest: &Guest| {
+        f64::from(guest.weight().max(1)) * if does_io(guest) { f64::from(times) } else { 1.0 }
+    };
+    let max = active(host).map(weighs).fold(1.0, f64::max);
+    let nicer = |guest: &Guest| {
+        let original = guest.knobs.original(NICE)?.number()?;
+        let steps = (max / weighs(guest)).log(NICE_STEP).round() as i64;
+        step(guest, NICE, KnobValue::Number((original + steps).min(NICE_MAX)))
+    };
+    tunable(host).filter_map(nicer).collect()
+}
+
+fn restore_plan(host: &Host, neediest: &Guest) -> Plan {
+    let what = "every priority back to what it was before Trimtab".to_owned();
+    let tunable = host.present().filter(|guest| host.may_tune(guest, SPEC.name));
+    let steps = tunable.flat_map(|guest| restore_steps(guest, &Priority)).collect();
+    Plan { undoes: true, ..plan("shares-default", neediest, steps, what) }
+}

@@ -1,0 +1,385 @@
+//! The current state of the host and its guests, from which families plan and the model predicts.
+//!
+//! Each part has one writer: `engine/guests.rs` for the set of guests, `engine/assessment.rs` for findings and the
+//! score, and `engine/ledger.rs` for knobs.
+
+use crate::config::PolicyConfig;
+use crate::decision::Step;
+use crate::gain::Gain;
+use crate::holdings::HeldKnob;
+use crate::identify::cache::UsualPace;
+use crate::identify::disks::Disks;
+use crate::identify::habits::{Anomaly, CurrentHabit};
+use crate::identify::memory::MemoryUse;
+use crate::identify::network::{Link, PROGRESS_PER_S, Traffic};
+use crate::identify::{Bottleneck, Finding, GuestRole};
+use crate::knob::{FamilyName, Knob, KnobValue};
+use crate::knobs::Knobs;
+use crate::objective::{Score, Term};
+use crate::rules::RuleSettings;
+use crate::sample::{DEFAULT_WEIGHT, Definition, GuestMeta, GuestState};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use trimtab_base::topology::{CpuGroups, CpuSet, Topology};
+use trimtab_base::units::{GuestId, MonoNs, UnixMs};
+
+/// A guest state in which no knob may be tuned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Obstacle {
+    /// Paused by an admin or by an I/O error.
+    Paused,
+    /// Shutting down, crashed, ...
+    NotRunning,
+    /// libvirt has not told its state yet.
+    StateUnknown,
+    /// A libvirt job is active (migration, backup).
+    Job,
+}
+
+/// Everything that the engine knows about one guest.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Guest {
+    /// The libvirt UUID.
+    pub id: GuestId,
+    /// The current name.
+    pub name: String,
+    /// qemu's pid.
+    pub pid: Option<i32>,
+    /// vCPUs online.
+    pub vcpus: Option<u32>,
+    /// The domain state.
+    pub state: GuestState,
+    /// The admin's settings from the guest's metadata.
+    pub meta: Arc<GuestMeta>,
+    /// A libvirt job is active.
+    pub job_active: bool,
+    /// When the guest stopped responding, if it has.
+    pub unresponsive_since: Option<MonoNs>,
+    /// The time of the last sample that included the guest.
+    pub seen_at: MonoNs,
+    /// When the guest appeared; `None` if it was in the first sample.
+    pub arrived_at: Option<MonoNs>,
+    /// The guest is new on a host where guests have recently been short-lived. For now it is treated as background
+    /// load.
+    pub is_transient: bool,
+    /// After an admin's command, the guest is not tuned until this time.
+    pub hands_off_until: MonoNs,
+    /// The end of the last disturbance. Earlier measurements are no longer representative.
+    pub stable_since: MonoNs,
+    /// Its role, speed and bottleneck.
+    pub finding: Finding,
+    /// Its knobs.
+    pub knobs: Knobs,
+    /// The weight implied by the priority that the admin or a cloud manager gave it.
+    pub original_weight: Option<u32>,
+    /// Its disks and how much each is used.
+    pub disks: Disks,
+    /// Its traffic on the network.
+    pub traffic: Traffic,
+    /// Whether it is one of several known nodes of a job; `engine/jobs` writes this and `takes_turns`.
+    pub is_node: bool,
+    /// Whether its quota is there so that it runs at the same time as the job's other nodes.
+    pub takes_turns: bool,
+    /// Its definition, once that has been read.
+    pub definition: Option<Arc<Definition>>,
+    /// Whether Trimtab limits it for its neighbours' benefit.
+    pub limited: bool,
+    /// The fraction of its memory on each NUMA node; empty if unknown.
+    pub memory: BTreeMap<u32, f64>,
+    /// Its free memory and signs of a shortage.
+    pub memory_use: MemoryUse,
+    /// The habit that its load currently matches.
+    pub current_habit: CurrentHabit,
+    /// Its disk throughput without contention, in bytes per second, by habit.
+    pub uncontended_bps: BTreeMap<usize, f64>,
+    /// How well its code usually runs, by habit.
+    pub usual_pace: BTreeMap<usize, UsualPace>,
+    /// Since when it has been active without a break.
+    pub active_since: Option<MonoNs>,
+    /// The number of consecutive anomalous windows, and the latest anomaly.
+    pub anomaly: (u32, Option<Anomaly>),
+    /// The settings from the rules that currently apply to it.
+    pub from_rules: RuleSettings,
+    /// What Trimtab has brought it; `None` until a trial has measured it.
+    pub gain: Option<Gain>,
+    /// Whether Trimtab has cost it work, and it has had less than its entitlement, both over its whole account. No change may then take
+    /// CPU time from it.
+    pub is_owed: bool,
+}
+
+impl Guest {
+    /// Weight from a rule, else from the metadata, else from the priority that it had before Trimtab.
+    pub fn weight(&self) -> u32 {
+        self.from_rules.weight.or(self.meta.weight).or(self.original_weight).unwrap_or(DEFAULT_WEIGHT)
+    }
+
+    /// The memory below which it is never ballooned, from a rule or else its metadata.
+    pub fn memory_min_mib(&self) -> Option<u64> {
+        self.from_rules.memory_min_mib.or(self.meta.memory_min_mib)
+    }
+
+    /// The value that the admin wants for a knob: a rule's, or else the original.
+    pub fn admin_value(&self, knob: Knob) -> Option<&KnobValue> {
+        self.from_rules.knobs.get(&knob).or_else(|| self.knobs.original(knob))
+    }
+
+    /// The NUMA node of its passed-through cards, if they are all on one.
+    pub fn card_node(&self) -> Option<u32> {
+        let nodes = &self.definition.as_ref()?.card_nodes;
+        nodes.first().copied().filter(|_| nodes.len() == 1)
+    }
+
+    /// Whether more than half of its memory is on this NUMA node, or may be because its place is unknown.
+    pub fn is_mostly_on(&self, node: u32) -> bool {
+        self.memory.is_empty() || self.memory.get(&node).is_some_and(|part| *part > 0.5)
+    }
+
+    /// How near a NUMA node is to its card, or else to its memory, 0..=1; 1 if neither is known. A card does not count
+    /// if the memory is elsewhere: VFIO has pinned that, so it would not follow the vCPUs.
+    pub fn nearness(&self, node: u32) -> f64 {
+        match self.card_node().filter(|card| self.is_mostly_on(*card)) {
+            Some(card) => f64::from(card == node),
+            None if self.memory.is_empty() => 1.0,
+            None => self.memory.get(&node).copied().unwrap_or(0.0),
+        }
+    }
+
+    /// The vCPU count, or 1 if it is unknown.
+    pub(crate) fn known_vcpus(&self) -> u32 {
+        self.vcpus.map_or(1, |vcpus| vcpus.max(1))
+    }
+
+    /// The name of its MPI job, from a rule or else its metadata.
+    pub fn job(&self) -> Option<&str> {
+        self.from_rules.job.as_deref().or(self.meta.job.as_deref())
+    }
+
+    /// Whether it runs ranks of an MPI job.
+    pub fn is_mpi(&self) -> bool {
+        self.meta.gang || self.job().is_some()
+    }
+
+    /// Whether what it sends shows how fast its job advances.
+    pub fn shows_progress(&self) -> bool {
+        self.is_node && self.traffic.packets >= PROGRESS_PER_S
+    }
+
+    /// Whether none of its vCPUs ever sleeps.
+    pub fn is_always_busy(&self) -> bool {
+        let features = &self.finding.features;
+        features.all_vcpus_busy() || (self.known_vcpus() == 1 && features.busiest_vcpu() >= 0.9)
+    }
+
+    /// Whether several of its vCPUs are always all busy, so that they may be spinning while they wait for each other. CPU time then
+    /// proves nothing.
+    pub fn may_spin(&self) -> bool {
+        let is_independent = self.from_rules.independent.unwrap_or(self.meta.independent) && !self.meta.gang;
+        !is_independent && self.finding.features.all_vcpus_busy()
+    }
+
+    /// The state that prevents tuning, if any.
+    pub fn obstacle(&self) -> Option<Obstacle> {
+        match self.state {
+            GuestState::Paused => Some(Obstacle::Paused),
+            GuestState::Other => Some(Obstacle::NotRunning),
+            GuestState::Unknown => Some(Obstacle::StateUnknown),
+            GuestState::Running => self.job_active.then_some(Obstacle::Job),
+        }
+    }
+
+    /// Whether it is active and slowed by a bottleneck that a trial could relieve.
+    pub fn is_held_back(&self) -> bool {
+        self.is_counted()
+            && match self.finding.bottleneck {
+                Bottleneck::None
+                | Bottleneck::Unknown
+                | Bottleneck::Quota
+                | Bottleneck::DiskLimit
+                | Bottleneck::Memory => false,
+                // The admin's limit is not Trimtab's to lift.
+                Bottleneck::Network => self.traffic.is_queued || self.finding.waits_for_cpus,
+                // No trial could see a gain in CPU time.
+                Bottleneck::Cache => self.finding.features.counts_instructions || self.finding.waits_for_cpus,
+                _ => true,
+            }
+    }
+
+    /// Whether it counts towards the objective: it is active and not transient.
+    pub fn is_counted(&self) -> bool {
+        self.finding.role.is_active() && !self.is_transient
+    }
+
+    /// The speed that it loses to waiting for CPUs, multiplied by its weight.
+    pub fn loss(&self) -> f64 {
+        f64::from(self.weight()) * (1.0 - self.finding.cpu_speed().unwrap_or(1.0))
+    }
+
+    /// Its term in the score, if it counts towards the objective.
+    pub fn term(&self) -> Option<Term> {
+        let Finding { features, role, other_loss, .. } = &self.finding;
+        Some(Term {
+            guest: self.id,
+            name: self.name.clone(),
+            weight: self.weight(),
+            speed: self.finding.cpu_speed().filter(|_| self.is_counted())?,
+            other_loss: *other_loss,
+            run: features.run,
+            wait: features.wait,
+            is_serial: *role == GuestRole::Io,
+            ..Term::default()
+        })
+    }
+}
+
+/// Everything that the engine knows about the host.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Host {
+    /// The time of the latest call into the engine.
+    pub now: MonoNs,
+    /// Time of the last sample.
+    pub sampled_at: MonoNs,
+    /// The length of the last tick that had rates.
+    pub tick_ms: Option<u64>,
+    /// Configuration in force.
+    #[serde(skip)]
+    pub config: PolicyConfig,
+    /// The wall time of the last sample, and the local UTC offset in seconds.
+    pub wall: (UnixMs, i32),
+    /// Total memory excluding huge pages, and available memory.
+    pub memory_kib: Option<(u64, u64)>,
+    /// The longest stay of a recent transient guest in ms, and when that record expires.
+    pub transient_stay: (u64, MonoNs),
+    /// Usable CPUs.
+    pub topology: Arc<Topology>,
+    /// The cgroup version of the CPU controller.
+    pub cpu_groups: CpuGroups,
+    /// The families that are off because another tuner runs on the host, each with the reason.
+    pub disabled: BTreeMap<FamilyName, String>,
+    /// Guests by identity; some may be missing for a moment (see `is_present`).
+    pub guests: BTreeMap<GuestId, Guest>,
+    /// Busy share per CPU, smoothed, where known.
+    pub busy: BTreeMap<u32, f64>,
+    /// The ports by which guests reach other hosts, by name.
+    pub links: BTreeMap<String, Link>,
+    /// The CPUs that are set aside for the guests' service threads; `engine/refit.rs` writes this.
+    pub service_cpus: CpuSet,
+    /// Live objective over the last window.
+    pub score: Score,
+    /// [`Self::capacity`] over a longer time, in which bursts of other processes count little.
+    pub usual_capacity: Option<f64>,
+    /// Key of the workload profile.
+    pub profile: String,
+}
+
+impl Host {
+    /// The length of a tick; a second until one has been measured.
+    pub fn tick_ms(&self) -> u64 {
+        self.tick_ms.unwrap_or(1_000).max(1)
+    }
+
+    /// All usable CPUs.
+    pub fn cpus(&self) -> CpuSet {
+        self.topology.cpu_set()
+    }
+
+    /// The CPUs available to guests: those that they use, plus idle ones.
+    pub fn capacity(&self) -> f64 {
+        self.score.capacity
+    }
+
+    /// The most knob changes in one decision.
+    pub fn max_changes(&self) -> usize {
+        self.config.arbiter.max_changes(self.topology.cpus.len())
+    }
+
+    /// Minute of the local day.
+    pub fn minute(&self) -> u16 {
+        self.wall.0.minute_of_day(self.wall.1)
+    }
+
+    /// Formats a future time as local `HH:MM`.
+    pub fn time_of(&self, later: MonoNs) -> String {
+        let ms = i64::try_from(later.ms_since(self.sampled_at)).unwrap_or(i64::MAX);
+        let minute = UnixMs(self.wall.0.0.saturating_add(ms)).minute_of_day(self.wall.1);
+        format!("{:02}:{:02}", minute / 60, minute % 60)
+    }
+
+    /// Guests that were in the last sample.
+    pub fn present(&self) -> impl Iterator<Item = &Guest> {
+        self.guests.values().filter(|guest| self.is_present(guest))
+    }
+
+    /// Whether a guest was in the last sample.
+    pub fn is_present(&self, guest: &Guest) -> bool {
+        guest.seen_at == self.sampled_at
+    }
+
+    /// The record of the knob that a step changes, if Trimtab holds it.
+    pub fn held(&self, step: &Step) -> Option<&HeldKnob> {
+        self.guests.get(&step.guest)?.knobs.held(step.knob)
+    }
+
+    /// The value that the knob of a step will have once any trial is undone and any lift is over, if Trimtab holds it.
+    pub fn lasting(&self, step: &Step) -> Option<&KnobValue> {
+        self.guests.get(&step.guest)?.knobs.lasting(step.knob)
+    }
+
+    /// Whether the family may change the guest's knobs now.
+    pub fn may_tune(&self, guest: &Guest, family: FamilyName) -> bool {
+        self.why_blocked(guest, family).is_none()
+    }
+
+    /// Why the family may not change the guest's knobs now; `None` if it may.
+    pub fn why_blocked(&self, guest: &Guest, family: FamilyName) -> Option<String> {
+        let reason = |text: &str| Some(text.to_owned());
+        if !self.is_present(guest) {
+            return reason("not here");
+        }
+        if let Some(why) = self.why_forbidden(guest, family) {
+            return Some(why);
+        }
+        if guest.unresponsive_since.is_some() {
+            return reason("does not answer");
+        }
+        if let Some(obstacle) = guest.obstacle() {
+            return Some(obstacle.to_string());
+        }
+        if guest.is_transient {
+            return reason("it has just come, and others here were soon gone again");
+        }
+        if !guest.knobs.is_known() {
+            return reason("its knobs have not been read yet");
+        }
+        if guest.knobs.going_back().next().is_some() {
+            return reason("knobs of it are going back");
+        }
+        (guest.hands_off_until > self.now).then(|| "rests after a command".to_owned())
+    }
+
+    /// The reasons of [`Self::why_blocked`] that do not pass by themselves: the admin or another tuner has the last word.
+    pub(crate) fn why_forbidden(&self, guest: &Guest, family: FamilyName) -> Option<String> {
+        let excluded = "excluded by its metadata";
+        if guest.meta.excluded {
+            return Some(guest.meta.unclear.as_deref().unwrap_or(excluded).to_owned());
+        }
+        if guest.meta.excluded_knobs.contains(&family) {
+            return Some(excluded.to_owned());
+        }
+        let taken_over = guest.knobs.overrides.get(&family).map(|it| &it.why);
+        self.disabled.get(&family).or(taken_over).or_else(|| guest.from_rules.denied.get(&family)).cloned()
+    }
+}
+
+impl std::fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::Paused => "paused",
+            Self::NotRunning => "not running",
+            Self::StateUnknown => "its state has not been read yet",
+            Self::Job => "a libvirt job is active",
+        })
+    }
+}

@@ -1,0 +1,260 @@
+//! Collects the plans of all tried families and adds the model's prediction and a reason to each. The engine picks one.
+
+use crate::decision::Step;
+use crate::family::{Families, Plan, Spec, Tried, gang, home_node, reach, service_cores};
+use crate::host::{Guest, Host};
+use crate::model::{Baseline, Prediction, is_elastic};
+use crate::objective::{Score, Term};
+use crate::reason::why;
+use std::collections::BTreeSet;
+use trimtab_base::units::GuestId;
+
+/// A plan with its prediction.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Proposal {
+    /// The plan, its steps in the order of `make_room_first`.
+    pub plan: Plan,
+    /// What the model expects.
+    pub prediction: Prediction,
+    /// Expected relative gain of the objective.
+    pub expected: f64,
+    /// The reason, one sentence for a human.
+    pub why: String,
+    /// The number of guests that it is for, and their part of the objective.
+    pub gainers: (usize, f64),
+    /// The workload profile under which its lesson is kept: that of the host, or of the part of it that the plan is for.
+    pub profile: String,
+}
+
+impl Proposal {
+    /// The proposal of a plan that promises no gain in speed.
+    pub(crate) fn without_gain(host: &Host, plan: Plan, score: Score) -> Self {
+        let (why, profile) = (plan.what.clone(), host.profile.clone());
+        Self { plan, prediction: Prediction { score }, expected: 0.0, why, gainers: (1, 1.0), profile }
+    }
+
+    /// What all guests are expected to gain together, relative to the work of those that it is for. Guests that have nothing to do
+    /// with it do not dilute this.
+    pub fn worth(&self) -> f64 {
+        self.expected / self.gainers.1
+    }
+}
+
+/// The rejection reason for an acceptable proposal that lost to a better one.
+pub const NOT_THE_BEST: &str = "waits for what promises more";
+
+/// A predicted change of a guest's speed counts from this much.
+pub(crate) const MIN_SPEEDUP: f64 = 0.01;
+
+/// A change is not for a guest that is expected to gain less than this part of what its beneficiary does.
+const INCIDENTAL: f64 = 0.25;
+/// A change is not tried if it is expected to cost vCPUs that may be spinning this much of their time together.
+pub(crate) const STALLING: f64 = 0.02;
+
+/// From this many elastic guests on, one window of CPU time says too little about each of them.
+const CROWD: usize = 16;
+
+/// A proposal that will not be tried now.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Rejected {
+    /// The proposal.
+    pub proposal: Proposal,
+    /// The reason, worded to follow the family's name.
+    pub why: String,
+}
+
+/// All proposals for a host.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Proposals {
+    /// The proposals that are predicted to respect all floors, highest expected gain first.
+    pub safe: Vec<Proposal>,
+    /// The proposals that would break a floor or slow their own guest, or that their own family objects to.
+    pub rejected: Vec<Rejected>,
+}
+
+/// A family's plans, each with the profile for its lesson. Where the host falls into `parts`, a plan that stays within them is made for
+/// each by itself.
+fn plans(host: &Host, parts: &[Host], family: &dyn Tried) -> Vec<(Plan, String)> {
+    let parts = if family.is_local() { parts } else { &[] };
+    let spans_host = |plan: &Plan| {
+        plan.undoes || [home_node::RECIPE, service_cores::RECIPE].contains(&plan.recipe.as_str())
+    };
+    let stays =
+        |plan: &Plan| plan.steps.iter().all(|step| parts.iter().any(|part| reach::stays_in(part, step)));
+    let whole = family.plans(host).into_iter().filter(|plan| spans_host(plan) || !stays(plan));
+    let mut all: Vec<_> = whole.map(|plan| (plan, host.profile.clone())).collect();
+    for part in parts {
+        let local = family.plans(part).into_iter().filter(|plan| !spans_host(plan) && stays(plan));
+        all.extend(local.map(|plan| (plan, part.profile.clone())));
+    }
+    all
+}
+
+/// Makes all proposals for the host, except those that change or are for one of the `taken` guests.
+pub fn propose(host: &Host, families: Families, taken: &[GuestId]) -> Proposals {
+    let parts = reach::parts(host);
+    let tried =
+        families.specs().filter(|spec| spec.modes.contains(&host.config.mode)).filter_map(Spec::tried);
+    let mut plans: Vec<(Plan, String)> = tried.flat_map(|family| plans(host, &parts, family)).collect();
+    plans.retain_mut(|(plan, _)| {
+        let borrowed = |step: &Step| {
+            let guest = host.guests.get(&step.guest);
+            let borrower = guest.and_then(|guest| families.borrower(guest.knobs.all_held(), step.knob));
+            borrower.is_some_and(|spec| spec.name != plan.family)
+        };
+        plan.steps.retain(|step| !borrowed(step));
+        let is_free =
+            !taken.contains(&plan.beneficiary) && plan.steps.iter().all(|it| !taken.contains(&it.guest));
+        is_free && !plan.steps.is_empty()
+    });
+    if plans.is_empty() {
+        return Proposals::default();
+    }
+    let baseline = Baseline::of(host, families);
+    let judged = |(mut plan, profile): (Plan, String)| {
+        let prediction = baseline.predict(host, &plan.steps)?;
+        let spec = families.named(plan.family)?.spec();
+        let family = spec.tried()?;
+        let pins = spec.moves_threads && !plan.undoes && plan.recipe != home_node::RECIPE;
+        let against = harm(host, &plan, &prediction, pins)
+            .or_else(|| family.objection(host, &plan))
+            .or_else(|| stalls(host, &plan, &prediction))
+            .or_else(|| overdraws(host, &plan, &prediction))
+            .or_else(|| backfires(host, &plan, &prediction))
+            .or_else(|| pins.then(|| shortchanges(host, &baseline, &plan))?);
+        let expected = family.expected_gain(host, &plan, prediction.gain(&host.score));
+        make_room_first(host, &prediction, &mut plan.steps);
+        let mut bottlenecks = spec.monitor.into_iter().flat_map(|monitor| monitor.bottlenecks(host));
+        let seen = bottlenecks.find(|(guest, ..)| *guest == plan.beneficiary);
+        let why = why(host, &plan, seen.map(|(_, bottleneck, _)| bottleneck));
+        let speeds = prediction
+            .score
+            .terms
+            .iter()
+            .filter_map(|it| Some((it.guest, host.score.term(it.guest)?.speed, it.speed)));
+        let gainers = gainers(host, plan.beneficiary, &plan.recipe, &plan.steps, speeds);
+        let worth: f64 = gainers.iter().filter_map(|id| host.score.term(*id)).map(Term::worth).sum();
+        let gainers = (gainers.len(), if worth > 0.0 { worth / host.score.worth() } else { 1.0 });
+        Some((Proposal { plan, prediction, expected, why, gainers, profile }, against))
+    };
+    let mut all = Proposals::default();
+    for (proposal, against) in plans.into_iter().filter_map(judged) {
+        match against {
+            Some(why) => all.rejected.push(Rejected { proposal, why }),
+            None => all.safe.push(proposal),
+        }
+    }
+    all.safe
+        .sort_by(|a, b| b.expected.total_cmp(&a.expected).then_with(|| a.plan.recipe.cmp(&b.plan.recipe)));
+    all
+}
+
+/// The guests that a change is for. `speeds` has each guest's speed before it, and the one that the model expects.
+pub(crate) fn gainers(
+    host: &Host,
+    beneficiary: GuestId,
+    recipe: &str,
+    steps: &[Step],
+    speeds: impl Iterator<Item = (GuestId, f64, f64)>,
+) -> BTreeSet<GuestId> {
+    let gains: Vec<(GuestId, f64)> = speeds
+        .filter(|(_, now, then)| *then >= now + MIN_SPEEDUP)
+        .map(|(id, now, then)| (id, then / now - 1.0))
+        .collect();
+    let own = gains.iter().find(|(id, _)| *id == beneficiary).map_or(0.0, |(_, gain)| *gain);
+    let expected = gains.into_iter().filter(|(_, gain)| *gain >= INCIDENTAL * own).map(|(id, _)| id);
+    let mut all: BTreeSet<GuestId> = expected.chain([beneficiary]).collect();
+    let changed = steps.iter().map(|step| step.guest);
+    match recipe {
+        // The model does not know what memory on another node costs.
+        home_node::RECIPE => all.extend(changed),
+        // Nor does it know a job's other hosts: it takes the neighbours for the ones that gain.
+        gang::JOB_TURNS => all = changed.collect(),
+        // Guests that came later are served, too.
+        service_cores::RECIPE => {
+            all.extend(changed.filter(|id| host.guests.get(id).is_some_and(|it| it.finding.role.does_io())));
+        }
+        _ => {}
+    }
+    all
+}
+
+/// Says so if the plan would keep vCPUs that may be spinning from running together. Turns make up for the CPU time that they take.
+fn stalls(host: &Host, plan: &Plan, then: &Prediction) -> Option<String> {
+    if let Some(guest) = reach::squeezed(host, &plan.steps).filter(|_| !plan.undoes) {
+        return Some(format!("would leave {} fewer CPUs than vCPUs, which {}", guest.name, may_spin(guest)));
+    }
+    let guest =
+        stalled(host, &host.score, &then.score, STALLING).filter(|_| plan.family != gang::SPEC.name)?;
+    Some(format!("would take CPU time from {}, whose vCPUs {}", guest.name, may_spin(guest)))
+}
+
+/// A guest that may be spinning, and whose vCPUs would run together less by this fraction in `worse` than in `better`. Each vCPU
+/// that runs less lowers that time by as much.
+pub(crate) fn stalled<'h>(host: &'h Host, better: &Score, worse: &Score, by: f64) -> Option<&'h Guest> {
+    host.present().filter(|guest| guest.may_spin()).find(|guest| {
+        let speeds = better.term(guest.id).zip(worse.term(guest.id));
+        speeds.is_some_and(|(better, worse)| {
+            (1.0 - worse.speed / better.speed) * f64::from(guest.known_vcpus()) > by
+        })
+    })
+}
+
+/// Says that a guest's vCPUs may be spinning, and how to deny that.
+pub(crate) fn may_spin(guest: &Guest) -> &'static str {
+    if guest.is_mpi() {
+        "run a job's ranks"
+    } else {
+        "may be spinning (if they do not, mark them as independent)"
+    }
+}
+
+/// Describes which guests the plan would push below their floors, if any. `is_share_guarded` says that `shortchanges` is asked, too.
+fn harm(host: &Host, plan: &Plan, then: &Prediction, is_share_guarded: bool) -> Option<String> {
+    // A guest that comes nearer to its memory needs less CPU time, which the model does not know.
+    let goes_home =
+        |id: &GuestId| plan.recipe == home_node::RECIPE && plan.steps.iter().any(|step| step.guest == *id);
+    // Among many guests that compute, a few are always below their floors for some seconds.
+    let is_crowd = is_share_guarded && host.present().filter(|it| is_elastic(it)).count() >= CROWD;
+    let harmed = then.harmed(&host.score).filter(|id| !goes_home(id)).filter_map(|id| host.guests.get(&id));
+    let harmed = harmed.filter(|guest| !(is_crowd && is_elastic(guest)));
+    let names: Vec<&str> = harmed.map(|guest| guest.name.as_str()).collect();
+    match names[..] {
+        [] => None,
+        [one] => Some(format!("would push {one} below its floor")),
+        [one, ..] => Some(format!("would push {one} and {} more below their floors", names.len() - 1)),
+    }
+}
+
+/// Says so if pins would leave a guest less CPU time than a trial allows. Among many guests, a short trial may not see that.
+fn shortchanges(host: &Host, baseline: &Baseline, plan: &Plan) -> Option<String> {
+    let guest = baseline.shortchanged(host, &plan.steps, host.config.arbiter.kept_part())?;
+    Some(format!("would leave {} less than it is entitled to", guest.name))
+}
+
+/// Says so if the plan would slow a guest that is owed.
+fn overdraws(host: &Host, plan: &Plan, then: &Prediction) -> Option<String> {
+    let pays = |guest: &&Guest| {
+        let speeds = host.score.term(guest.id).zip(then.score.term(guest.id));
+        speeds.is_some_and(|(now, then)| then.speed < now.speed - MIN_SPEEDUP)
+    };
+    let guest = host.present().filter(|guest| guest.is_owed && !plan.undoes).find(pays)?;
+    Some(format!("would cost {}, which has paid enough for others", guest.name))
+}
+
+/// Says so if the plan would slow the guest that it was made for.
+fn backfires(host: &Host, plan: &Plan, then: &Prediction) -> Option<String> {
+    let (now, then) = (host.score.term(plan.beneficiary)?, then.score.term(plan.beneficiary)?);
+    (!plan.undoes && plan.recipe != gang::JOB_TURNS && then.speed < now.speed - MIN_SPEEDUP)
+        .then(|| format!("would not help {}", now.name))
+}
+
+/// Sorts the steps so that the host is never worse off halfway through, in either direction. Guests that give something
+/// up go first, so that nobody is pinned to CPUs that are still crowded. Each guest's steps stay together.
+fn make_room_first(host: &Host, then: &Prediction, steps: &mut [Step]) {
+    let gain = |guest: GuestId| {
+        let (now, then) = (host.score.term(guest), then.score.term(guest));
+        now.zip(then).map_or(0.0, |(now, then)| then.speed - now.speed)
+    };
+    steps.sort_by(|a, b| gain(a.guest).total_cmp(&gain(b.guest)).then(a.guest.cmp(&b.guest)));
+}

@@ -9,6 +9,7 @@ pub mod config;
 pub mod decision;
 pub mod engine;
 pub mod family;
+pub mod figure;
 pub mod gain;
 mod holdings;
 pub mod host;

@@ -10,6 +10,7 @@ mod totals;
 
 pub use network::{CardRates, LinkRates};
 
+use crate::figure::Figure;
 use crate::knob::Name;
 use crate::sample::{
     BlockSample, CpuTimes, GuestSample, MemoryStats, NetSample, PerfEvents, Psi, PsiSet, Sample, ThreadRole,
@@ -201,6 +202,8 @@ pub struct GuestRates {
     pub uncounted_disk: bool,
     /// Pressure in its own cgroup (v2).
     pub pressure: Pressure,
+    /// The application's own figure, if a new one has come since the last sample.
+    pub figure: Option<Figure>,
     /// Values of further data sources, by metric.
     pub readings: BTreeMap<Name, f64>,
 }
@@ -436,6 +439,7 @@ fn guest_rates(begin: &GuestSample, end: &GuestSample, dt_s: f64) -> GuestRates 
         throttled,
         together: end.together,
         pressure: pressure(&begin.psi, &end.psi, dt_s),
+        figure: end.figure,
         readings: end.readings.clone(),
         ..GuestRates::default()
     }

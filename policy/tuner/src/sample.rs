@@ -5,6 +5,7 @@
 
 pub use trimtab_base::topology::{CpuGroups, DiskPlace};
 
+use crate::figure::Figure;
 use crate::holdings::Holdings;
 use crate::knob::{FamilyName, Knob, KnobValue, Name};
 use crate::tuners::Tuner;
@@ -469,6 +470,8 @@ pub struct GuestSample {
     /// Trimtab's record in the guest's metadata from when this daemon first saw the process; `None` until it has been
     /// read.
     pub holdings: Option<Arc<Holdings>>,
+    /// The application's own figure, if a new one has come since the last sample.
+    pub figure: Option<Figure>,
     /// Values of further data sources, by metric.
     pub readings: BTreeMap<Name, f64>,
 }

@@ -61,6 +61,19 @@ impl GuestRates {
         Some(self.roles.iter().filter(|r| r.role.is_service()).fold(0.0, |sum, r| sum + r.run))
     }
 
+    /// The run-queue wait before a time slice, in seconds: that of its vCPUs plus that of its other threads, since a request passes both.
+    pub fn wait_per_slice_s(&self) -> Option<f64> {
+        self.run?;
+        let stage = |is_service: bool| {
+            let roles = self.roles.iter().filter(|r| r.role.is_service() == is_service);
+            let known = roles.filter_map(|r| Some((r.wait, r.slices_per_s?)));
+            let (wait, slices) = known.reduce(|a, b| (a.0 + b.0, a.1 + b.1))?;
+            // A thread that is never scheduled in has either run or waited throughout.
+            Some(wait / slices.max(1.0))
+        };
+        Some(stage(false)? + stage(true).unwrap_or(0.0))
+    }
+
     /// The sum over the vCPUs. One that has never entered the guest, such as a hot-plugged one that is offline, has no value.
     fn of_vcpus(&self, value: impl Fn(&RoleRates) -> Option<f64>) -> Option<f64> {
         self.run?;

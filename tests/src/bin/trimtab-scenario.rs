@@ -7,8 +7,8 @@ use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use trimtab_tests::scenario::{
-    balance, bench, cluster, demo, disks, exit_status, finish, hosts, job, machines, moved, shares, turns,
-    vcluster,
+    apps, balance, bench, cluster, demo, disks, exit_status, finish, hosts, job, machines, moved, shares,
+    turns, vcluster,
 };
 use trimtab_tests::site::containers;
 use trimtab_tests::{Testbed, released, testbed};
@@ -47,6 +47,8 @@ enum Command {
         #[arg(long, value_name = "N")]
         rounds: Option<NonZeroUsize>,
     },
+    /// Benchmark the tuner with real applications in unmarked guests; exit status 1 if a bound is missed
+    Apps(apps::bench::Options),
     /// Measure how fast three hosts detect joins and failures, and the overhead of clustering
     Cluster {
         /// Write the results to FILE as [{"name","value","bound","unit","pass"}]
@@ -211,6 +213,7 @@ fn main() -> ExitCode {
             };
             hosts::run(command, load).map(|status| status.success())
         }
+        Command::Apps(options) => apps::bench::run(options),
         Command::Cluster { json } => cluster::run(json.as_deref()),
         Command::Vcluster { json, part } => vcluster::run(json.as_deref(), part),
         Command::Jobs { json, part } => job::bench::run(json.as_deref(), part),

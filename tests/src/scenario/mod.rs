@@ -5,6 +5,7 @@
 //!
 //! Must not: know how Trimtab decides. Scenarios start the daemon as an admin would, and query it through trimtabctl.
 
+pub mod apps;
 pub mod arms;
 pub mod balance;
 pub mod bench;

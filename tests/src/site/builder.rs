@@ -19,13 +19,22 @@ pub struct Builder {
     cluster: Option<Start>,
     vcd: Option<(Nodes, String)>,
     images: Option<PathBuf>,
+    programs: Option<PathBuf>,
 }
 
 impl Site {
     /// Begins to describe a site of this many hosts: hosta, hostb, ...
     pub fn of(hosts: usize) -> Builder {
         let hosts = (0..hosts).map(|index| HostSpec::new(index, Init::Plain)).collect();
-        Builder { hosts, is_calm: false, users: String::new(), cluster: None, vcd: None, images: None }
+        Builder {
+            hosts,
+            is_calm: false,
+            users: String::new(),
+            cluster: None,
+            vcd: None,
+            images: None,
+            programs: None,
+        }
     }
 }
 
@@ -83,6 +92,11 @@ impl Builder {
         Self { images: Some(store.to_owned()), ..self }
     }
 
+    /// The hosts get Trimtab's programs from this directory, if one is given, instead of those beside the running program.
+    pub fn programs(self, dir: Option<&Path>) -> Self {
+        Self { programs: dir.map(Path::to_owned), ..self }
+    }
+
     /// Starts the hosts and their services, and waits until they are ready for guests.
     pub fn start(self) -> Result<Site> {
         let has_containers = self.vcd.as_ref().is_some_and(|(nodes, _)| *nodes != Nodes::Guests);
@@ -110,7 +124,10 @@ impl Builder {
     }
 
     fn install(&self, host: &Host) -> Result<()> {
-        let daemon = program("trimtabd")?;
+        let daemon = match self.programs.as_ref().map(|dir| dir.join("trimtabd")) {
+            Some(file) => file.canonicalize().map_err(Error::io(file.display().to_string()))?,
+            None => program("trimtabd")?,
+        };
         let programs = daemon.parent().ok_or_else(|| Error::NotBuilt("trimtabd".to_owned()))?;
         let files = concat!(env!("CARGO_MANIFEST_DIR"), "/../systemd");
         let mut install = host.command("sh");

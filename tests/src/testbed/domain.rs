@@ -51,6 +51,8 @@ pub struct GuestSpec {
     pub linux: bool,
     /// Initial load: a comma-separated list of `idle`, `cpu:N`, `ranks:N`, `io` and `mem:MiB`.
     pub load: String,
+    /// Further words on its kernel's command line.
+    pub kernel_options: &'static str,
     /// The disk vda.
     pub disk: Option<Disk>,
     /// The disk vdb.
@@ -90,6 +92,7 @@ impl GuestSpec {
             lends: false,
             linux: true,
             load: "idle".to_owned(),
+            kernel_options: "",
             disk: Some(Disk { mib: 16, place: Place::Local }),
             second_disk: None,
             iothreads: 1,
@@ -145,6 +148,16 @@ impl GuestSpec {
     #[must_use]
     pub fn disk_on(mut self, socket: &Path) -> Self {
         (self.disk, self.nbd) = (None, Some(socket.to_path_buf()));
+        self
+    }
+    /// Adds a raw image that other guests may use, too, as the disk `name`.
+    #[must_use]
+    pub fn read_only_disk(mut self, name: &str, image: &Path) -> Self {
+        self.devices += &format!(
+            "<disk type='file' device='disk'><driver name='qemu' type='raw'/><source file='{}'/>\
+             <target dev='{name}' bus='virtio'/><readonly/></disk>",
+            escape(&image.display().to_string())
+        );
         self
     }
     /// Sets the number of vCPUs.
@@ -237,13 +250,14 @@ impl GuestSpec {
              <memory unit='MiB'>{max_mem}</memory><currentMemory unit='MiB'>{mem}</currentMemory>\
              <vcpu current='{vcpus}'>{max_vcpus}</vcpu>{iothreads}{tune}\
              <os><type arch='x86_64' machine='pc'>hvm</type><kernel>{guest}/{kernel}</kernel><initrd>{guest}/initrd</initrd>\
-             <cmdline>console=ttyS0 quiet loglevel=4 panic=1 oops=panic mitigations=off no_timer_check cryptomgr.notests tb.load={load}{ip}</cmdline></os>\
+             <cmdline>console=ttyS0 quiet loglevel=4 panic=1 oops=panic mitigations=off no_timer_check cryptomgr.notests {options} tb.load={load}{ip}</cmdline></os>\
              <features><acpi/><apic/></features>{cpu}<clock offset='utc'/>\
              <on_poweroff>destroy</on_poweroff><on_reboot>restart</on_reboot><on_crash>destroy</on_crash>\
              <devices><emulator>/usr/bin/qemu-system-x86_64</emulator>{disks}{net}\
              <serial type='file'><source path='/run/guests/{name}.console' append='on'/><target port='0'/></serial>\
              <serial type='unix'><source mode='bind' path='/run/guests/{name}.ctl'/><target port='1'/></serial>\
              <memballoon model='virtio'{lends}><stats period='2'/></memballoon>{devices}</devices></domain>",
+            options = escape(self.kernel_options),
             devices = self.devices,
             kernel = if self.linux { "vmlinuz" } else { HEARTBEAT },
             lends = if self.lends { " autodeflate='on'" } else { "" },

@@ -216,12 +216,16 @@ impl Guest {
         })
     }
 
+    /// Connects to the serial port of its shell, which takes one connection at a time.
+    pub(crate) fn control(&self) -> Result<UnixStream> {
+        let path = self.host.dir().join("run/guests").join(format!("{}.ctl", self.spec.name));
+        UnixStream::connect(&path).map_err(Error::io(format!("connect {}", path.display())))
+    }
+
     /// Runs a shell command in the guest and returns its output.
     pub fn shell(&self, line: &str) -> Result<String> {
-        let path = self.host.dir().join("run/guests").join(format!("{}.ctl", self.spec.name));
         let what = format!("{}: {line}", self.name());
-        let mut socket =
-            UnixStream::connect(&path).map_err(Error::io(format!("connect {}", path.display())))?;
+        let mut socket = self.control()?;
         socket.set_read_timeout(Some(Duration::from_secs(60))).map_err(Error::io(what.clone()))?;
         socket.write_all(format!("{line}\n").as_bytes()).map_err(Error::io(what.clone()))?;
         let mut answer = Vec::new();

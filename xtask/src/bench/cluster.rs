@@ -57,11 +57,11 @@ fn simulated(part: Option<&str>) -> Result<(Vec<Value>, bool)> {
 }
 
 /// Runs a program with `--json` and reads the rows that it writes.
-fn measured(mut program: Command) -> Result<(Vec<Value>, bool)> {
+pub(super) fn measured(mut program: Command) -> Result<(Vec<Value>, bool)> {
     let rows = workspace::target_dir().join("bench-cluster.json");
     let status = cmd::shown(program.arg("--json").arg(&rows))?;
     match status.code() {
         Some(0 | 1) => Ok((super::read(&rows)?, status.success())),
-        _ => bail!("the cluster bench ended early ({status})"),
+        _ => bail!("the benchmark ended early ({status})"),
     }
 }

@@ -1,5 +1,6 @@
 //! `cargo xtask bench [GROUP]`: runs the benchmarks and prints each result beside its bound.
 
+mod apps;
 mod cluster;
 mod hosts;
 mod hpcc;
@@ -41,11 +42,12 @@ pub(crate) struct Args {
     /// or health-cost; lab: small, agents, lines, store, verdicts, equal, tune, agent or first;
     /// node: gang, disk, memory, not-full, lending, cpu-limit, beside, interval, named, job, rules, busy-neighbour,
     /// busy-gang, busy-disk or simulated; vcluster: spread, guests, crowd, thousand, slurm or survive;
+    /// apps: lammps-10, lammps-40, redis-40, postgres, batch, openmp or fio, or several with commas;
     /// jobs: turns or link; ranks: counts, growth, accept or threads;
     /// hpcc: avx512, avx2 or baseline, the newest instructions that both programs may use
     #[arg(long, value_name = "NAME")]
     part: Option<String>,
-    /// Pairs of runs in groups hpcc, ranks, libraries, npb and io
+    /// Pairs of runs in groups apps, hpcc, ranks, libraries, npb and io
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     pairs: u32,
     /// Order of HPL's matrix in group hpcc, from which its other sizes follow; the bounds are for 8000
@@ -66,12 +68,14 @@ pub(crate) struct Args {
     /// Simulated hosts in group hosts; the bounds are for 1000, which take half an hour
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..))]
     hosts: u32,
-    /// In group io: where the files are made, 1 GiB at a time (default: below target/)
+    /// In group io: where the files are made, 1 GiB at a time; in group apps: where the logs go (default: below target/)
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// In group lab: your JUBE, to compare with
     #[arg(long, value_name = "DIR")]
     jube: Option<PathBuf>,
+    #[command(flatten)]
+    apps: apps::Options,
 }
 
 /// Groups of benchmarks.
@@ -81,6 +85,8 @@ enum Group {
     Loop,
     /// The other knobs on a real libvirt host: MPI guests beside neighbours, a slow disk, lent memory; and how bottlenecks are named
     Node,
+    /// Real applications in unmarked guests, by their own figures: enforce against observe
+    Apps,
     /// An MPI job on two real hosts beside neighbours, and small messages on a full link
     Jobs,
     /// The page in Cockpit: how soon it can be used, and what it costs
@@ -147,6 +153,7 @@ impl Args {
         match group {
             Group::Loop => scenario(group, &[], consent),
             Group::Node => node::run(self.part.as_deref(), consent),
+            Group::Apps => self.apps.run(self.part.as_deref(), self.pairs, self.dir.as_deref(), consent),
             Group::Jobs => {
                 setup::ensure(&[Purpose::Mpi], consent)?;
                 cluster::live("jobs", self.part.as_deref(), consent)
@@ -302,6 +309,7 @@ mod tests {
             iozone: none.clone(),
             dir: none.clone(),
             jube: none,
+            apps: apps::Options::default(),
         }
     }
 
@@ -313,6 +321,7 @@ mod tests {
             [
                 Group::Loop,
                 Group::Node,
+                Group::Apps,
                 Group::Jobs,
                 Group::Page,
                 Group::Hosts,

@@ -90,8 +90,8 @@ fn no_other_page_repeats_a_figure() {
 #[test]
 fn a_benchmark_reports_each_figure_that_names_it() {
     /// Their ids are put together from the names that the original programs use.
-    const COMPOSED: [&str; 7] =
-        ["hpcc.", "npb.", "io.", "libraries.", "ranks.messages.", "ranks.bytes.", "ranks.growth."];
+    const COMPOSED: [&str; 8] =
+        ["apps.", "hpcc.", "npb.", "io.", "libraries.", "ranks.messages.", "ranks.bytes.", "ranks.growth."];
     let sources: String = tree::files(".", "rs").into_iter().map(|(_, text)| text).collect();
     let figures = recorded();
     let ids = figures

@@ -25,7 +25,7 @@ impl Periods {
 }
 
 /// Switches to `observe`, and waits until the guests are as they were.
-pub(super) fn observe(trimtab: &Trimtab) -> Result<()> {
+pub(crate) fn observe(trimtab: &Trimtab) -> Result<()> {
     trimtab.ctl(&["mode", "observe"])?;
     trimtab.given_back()?;
     std::thread::sleep(SETTLE);

@@ -24,6 +24,7 @@ use super::rig::{EQUAL, Rig, VCPUS};
 use super::{Result, ScenarioError, report};
 use crate::testbed::interrupt;
 use crate::trimtab::Decision;
+pub(crate) use alternate::observe;
 pub(crate) use sheet::Sheet;
 use std::num::NonZeroUsize;
 use std::path::Path;

@@ -46,8 +46,6 @@ impl Hosts {
             "[quota]\nurgent_nodes = 8\n[park]\ndir = '$WORK/parked'",
         );
         let site = if clusters { builder.vcd(Nodes::Guests, config) } else { builder }.start()?;
-        let programs = site.work().join("bin");
-        std::fs::create_dir_all(&programs).map_err(Error::io("make a directory"))?;
         let (mut cases, mut daemons) = (String::new(), Vec::new());
         for (host, guests) in site.hosts().iter().zip(GUESTS) {
             let guests = match load {
@@ -67,14 +65,7 @@ impl Hosts {
                 cases += &format!("{name}) {} ;;\n", shell(host, &guest));
             }
         }
-        let script = format!(
-            "#!/bin/sh\nexport XDG_CACHE_HOME={}\ncase $1 in\n{cases}*) echo \"there is no $1\" >&2; exit 1 ;;\nesac\n",
-            site.work().display()
-        );
-        write_program(&programs.join("node"), &script)?;
-        let path = std::env::var("PATH").unwrap_or_default();
-        let own = std::env::current_exe().ok().and_then(|exe| Some(exe.parent()?.display().to_string()));
-        let path = format!("{}:{}:{path}", programs.display(), own.unwrap_or_default());
+        let path = path_with_node(&site, &cases)?;
         Ok(Self { _daemons: daemons, site, path })
     }
 
@@ -103,8 +94,22 @@ fn spec((name, address): &(&str, u32)) -> GuestSpec {
     spec
 }
 
+/// Writes the program `node` from the `cases` of a shell's `case`, and returns a `PATH` with it and Trimtab's programs.
+pub(super) fn path_with_node(site: &Site, cases: &str) -> Result<String> {
+    let programs = site.work().join("bin");
+    std::fs::create_dir_all(&programs).map_err(Error::io("make a directory"))?;
+    let script = format!(
+        "#!/bin/sh\nexport XDG_CACHE_HOME={}\ncase $1 in\n{cases}*) echo \"there is no $1\" >&2; exit 1 ;;\nesac\n",
+        site.work().display()
+    );
+    write_program(&programs.join("node"), &script)?;
+    let path = std::env::var("PATH").unwrap_or_default();
+    let own = std::env::current_exe().ok().and_then(|exe| Some(exe.parent()?.display().to_string()));
+    Ok(format!("{}:{}:{path}", programs.display(), own.unwrap_or_default()))
+}
+
 /// The shell command that runs something inside a host.
-fn shell(host: &Host, what: &str) -> String {
+pub(super) fn shell(host: &Host, what: &str) -> String {
     let enter = host.work().join("scripts/enter.sh");
     format!("exec sh {} {} {} {what}", enter.display(), host.dir().display(), host.init_pid())
 }

@@ -1,0 +1,193 @@
+//! A running mix on a host of its own, with a daemon in its default configuration. It is measured in phases.
+
+use super::image::Image;
+use super::log::{Log, unix_s};
+use super::mix::Mix;
+use super::pairs::{Measured, Phase};
+use super::qemu::Knobs;
+use super::tenant::Tenant;
+use crate::scenario::others::{BUSY_CPUS, Others};
+use crate::scenario::progress::Progress;
+use crate::scenario::{Result, nbd, report, rig};
+use crate::testbed::util::mkdir;
+use crate::trimtab::{PROGRAMS, Start, Trimtab};
+use crate::{Error, Process, Site};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+use trimtab_stats::text::short;
+
+/// What the disk of the guests with fio delivers.
+pub(super) const DISK_BYTES_PER_S: u64 = 20 << 20;
+/// Time for caches to fill, qemu's translations among them.
+const WARM_UP: Duration = Duration::from_secs(6);
+/// The phase in the log of time that is not measured.
+const BETWEEN: &str = "-";
+
+/// A running mix.
+pub(super) struct Stage<'a> {
+    pub(super) mix: Mix,
+    pub(super) progress: &'a Progress,
+    /// The directory of its logs.
+    pub(super) out: PathBuf,
+    /// Each guest's knobs at the start.
+    pub(super) untouched: Vec<Knobs>,
+    tenants: Vec<Tenant>,
+    log: Log,
+    /// What `trimtabctl guests` has shown so far.
+    guests: String,
+    recorder: Process,
+    pub(super) trimtab: Trimtab,
+    disk: Option<Process>,
+    pub(super) site: Site,
+}
+
+impl<'a> Stage<'a> {
+    /// Returns once every application works. The daemon starts last, in `observe`, and so has never seen a guest run alone.
+    pub(super) fn start(
+        mix: Mix,
+        image: &Image,
+        programs: Option<&Path>,
+        out: &Path,
+        progress: &'a Progress,
+    ) -> Result<Self> {
+        let out = std::path::absolute(out).map_err(Error::io(out.display().to_string()))?;
+        mkdir(&out)?;
+        let log = Log::create(&out.join("seconds.tsv"))?;
+        progress.step(format!("{}: starting a private libvirt host and its guests", mix.name()));
+        let site = Site::of(1).cpus(&rig::cpus()?).programs(programs).start()?;
+        let (host, members) = (site.host(0), mix.members());
+        let serve = || nbd::serve(host, "rate", &[&format!("rate={}", 8 * DISK_BYTES_PER_S)]);
+        let disk = members.iter().any(|member| member.app.is_disk_bound()).then(serve).transpose()?;
+        let tenants = members.iter().map(|member| Tenant::boot(host, *member, image, &out));
+        let mut tenants = tenants.collect::<crate::Result<Vec<_>>>()?;
+        progress.step(format!("{}: starting the applications", mix.name()));
+        // Batch guests would slow down the start of the others.
+        for is_batch in [false, true] {
+            let is_due = |tenant: &Tenant| tenant.member.app.is_batch() == is_batch;
+            let now = Instant::now();
+            tenants.iter_mut().filter(|it| is_due(it)).try_for_each(Tenant::launch)?;
+            tenants.iter().filter(|it| is_due(it)).try_for_each(|tenant| tenant.wait_past(now))?;
+        }
+        let untouched = knobs(&tenants)?;
+        let mut start = Start::mode("observe");
+        start.log = std::env::var("TRIMTAB_LOG").unwrap_or(start.log);
+        let trimtab = Trimtab::start(host, &start)?;
+        let mut record = host.command(format!("{PROGRAMS}/trimtabctl"));
+        record.args(["record", "--force", "--for", "24h"]).arg(out.join("host.rec"));
+        let recorder = host.spawn(record, &host.dir().join("log/record.out"))?;
+        std::thread::sleep(WARM_UP);
+        progress.step(format!("{}: running, with logs in {}", mix.name(), out.display()));
+        Ok(Self {
+            mix,
+            progress,
+            out,
+            untouched,
+            tenants,
+            log,
+            guests: String::new(),
+            recorder,
+            trimtab,
+            disk,
+            site,
+        })
+    }
+
+    /// Measures from now on for some seconds, and prints the figures.
+    pub(super) fn measure(&mut self, name: &str, seconds: u32) -> Result<Phase> {
+        self.measure_until(name, |_, second| Ok(second >= seconds))
+    }
+
+    /// The same until `is_over`, which is asked after each second.
+    pub(super) fn measure_until(
+        &mut self,
+        name: &str,
+        mut is_over: impl FnMut(&Self, u32) -> Result<bool>,
+    ) -> Result<Phase> {
+        let first = self.log.sample(&self.tenants, BETWEEN)?;
+        let others = Others::watch(self.site.host(0))?;
+        let (mut second, mut turned) = (0, 0);
+        let last = loop {
+            second += 1;
+            std::thread::sleep(Duration::from_secs(second.into()).saturating_sub(first.at.elapsed()));
+            let now = self.log.sample(&self.tenants, name)?;
+            turned += u32::from(now.guests.iter().map(|guest| &guest.knobs).ne(&self.untouched));
+            if is_over(self, second)? {
+                break now;
+            }
+        };
+        let (mut phase, mut line) = (Vec::new(), format!("{} {name:<12}", self.mix.name()));
+        for (tenant, (was, is)) in self.tenants.iter().zip(first.guests.iter().zip(&last.guests)) {
+            tenant.wait_past(last.at)?;
+            let figure = tenant.figure(&(first.at..last.at));
+            let cpus = (is.cpu_s - was.cpu_s) / (last.at - first.at).as_secs_f64();
+            let shown = figure.map_or_else(|| "no".to_owned(), short);
+            line +=
+                &format!(" {} {shown} {} ({cpus:.2} CPUs);", tenant.member.name, tenant.member.app.unit());
+            phase.push(Measured { figure, cpus });
+        }
+        line += &format!(" CPU knobs turned in {turned} of {second} s");
+        if let Some(cpus) = others.taken().filter(|cpus| *cpus > BUSY_CPUS) {
+            line += &format!("; other programs took {cpus:.1} CPUs");
+        }
+        self.progress.say(&line);
+        self.guests += &format!("After {name}:\n{}\n", self.trimtab.ctl(&["guests"])?);
+        Ok(phase)
+    }
+
+    /// Each guest's knobs.
+    pub(super) fn knobs(&self) -> Result<Vec<Knobs>> {
+        knobs(&self.tenants)
+    }
+
+    /// Sets each guest's knobs as an admin would.
+    pub(super) fn set(&self, wanted: &[Knobs]) -> Result<()> {
+        for (tenant, wanted) in self.tenants.iter().zip(wanted) {
+            if tenant.sample()?.knobs != *wanted {
+                self.site.host(0).virsh(&[&wanted.commands(tenant.member.name).join("; ")])?;
+            }
+        }
+        // virsh reports only on the last of its commands.
+        match self.knobs()? {
+            found if found == wanted => Ok(()),
+            found => Err(Error::Guest(format!("the knobs are {found:?}, not {wanted:?}")).into()),
+        }
+    }
+
+    /// Does some work, then saves the logs and takes the host down, even if the work has failed.
+    pub(super) fn play<T>(mut self, work: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
+        let result = work(&mut self);
+        let saved = self.save();
+        drop((self.tenants, self.recorder, self.trimtab, self.disk));
+        let (result, ()) = (result?, saved?);
+        self.site.down()?;
+        Ok(result)
+    }
+
+    fn save(&mut self) -> Result<()> {
+        let write = |name: &str, text: &str| report::write(&self.out.join(name), text);
+        write("trimtabd.log", &self.trimtab.log())?;
+        write("guests.txt", &self.guests)?;
+        for tenant in &self.tenants {
+            let line = |(at, value): &(Instant, f64)| format!("{:.3}\t{value:.2}\n", unix_s(*at));
+            let lines: String = tenant.reports.all().iter().map(line).collect();
+            write(&format!("{}.tsv", tenant.member.name), &lines)?;
+        }
+        let ask = |words: &[&str]| self.trimtab.ctl(words).map(|answer| answer + "\n");
+        write("decisions.txt", &ask(&["decisions", "-n", "1000"])?)?;
+        write("notes.txt", &ask(&["notes", "-n", "1000"])?)?;
+        let decisions = self.trimtab.decisions()?;
+        let explained = decisions.iter().rev().map(|decision| ask(&["explain", &decision.id.to_string()]));
+        write("explain.txt", &explained.collect::<crate::Result<String>>()?)?;
+        let each = self.tenants.iter().map(|tenant| ask(&["guest", tenant.member.name]));
+        write("guest.txt", &each.collect::<crate::Result<String>>()?)?;
+        if !self.recorder.stop().is_ok_and(|status| status.success()) {
+            self.progress.say(&format!("The recording is not complete: {}", self.recorder.output()));
+        }
+        self.log.sample(&self.tenants, BETWEEN)?;
+        Ok(())
+    }
+}
+
+fn knobs(tenants: &[Tenant]) -> Result<Vec<Knobs>> {
+    tenants.iter().map(|tenant| Ok(tenant.sample()?.knobs)).collect()
+}

@@ -1,0 +1,51 @@
+//! `cargo xtask bench apps`: the tuner with real applications. The scenario program measures them.
+
+use super::cluster::measured;
+use crate::setup::{self, Consent, Purpose};
+use crate::{cmd, demo};
+use anyhow::Result;
+use clap::value_parser;
+use serde_json::Value;
+use std::path::Path;
+
+/// The options that only this group has.
+#[derive(Default, clap::Args)]
+pub(super) struct Options {
+    /// In group apps: length of a phase under `observe` or a static setting (default: 40)
+    #[arg(long, value_name = "SECONDS", value_parser = value_parser!(u32).range(1..=3600))]
+    observe: Option<u32>,
+    /// In group apps: length of a phase under `enforce` (default: 120)
+    #[arg(long, value_name = "SECONDS", value_parser = value_parser!(u32).range(1..=3600))]
+    enforce: Option<u32>,
+    /// In group apps: measure the static settings in every mix
+    #[arg(long)]
+    statics: bool,
+    /// In group apps: hold the mix while this command runs, instead of measuring pairs
+    #[arg(last = true, value_name = "COMMAND", requires = "part", conflicts_with_all = ["json", "record", "statics"])]
+    command: Vec<String>,
+}
+
+impl Options {
+    /// Returns the rows and whether every bound is met.
+    pub(super) fn run(
+        &self,
+        mixes: Option<&str>,
+        pairs: u32,
+        dir: Option<&Path>,
+        consent: Consent,
+    ) -> Result<(Vec<Value>, bool)> {
+        setup::ensure(&[Purpose::Host], consent)?;
+        let mut program = demo::scenario("apps")?;
+        program.arg(format!("--pairs={pairs}")).args(mixes.map(|mixes| format!("--part={mixes}")));
+        program.args(self.observe.map(|seconds| format!("--observe={seconds}")));
+        program.args(self.enforce.map(|seconds| format!("--enforce={seconds}")));
+        program.args(self.statics.then_some("--statics"));
+        if let Some(dir) = dir {
+            program.arg("--dir").arg(dir);
+        }
+        if self.command.is_empty() {
+            return measured(program);
+        }
+        Err(cmd::become_program(program.arg("--").args(&self.command)))
+    }
+}

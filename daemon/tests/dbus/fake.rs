@@ -1,5 +1,8 @@
 //! A scripted control loop behind a `Handle`: two guests, three decisions, and every request noted.
 
+mod rates;
+
+use rates::rates;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use tokio::sync::{mpsc, watch};
@@ -12,8 +15,6 @@ use trimtab_policy::family::placement::{self, EMULATOR, vcpu};
 use trimtab_policy::family::priority::{self, SHARES};
 use trimtab_policy::knob::{Knob, KnobValue};
 use trimtab_policy::model::{CpuLoad, CpuUse};
-use trimtab_policy::rates::{GuestRates, HostRates, Pressure, Rates, RoleRates};
-use trimtab_policy::sample::{PerfEvents, ThreadRole};
 use trimtab_policy::units::{GuestId, UnixMs};
 use trimtabd::handle::{ClusterView, Filter, Handle, MoveView, PeerView, Request, RequestError, View};
 use trimtabd::records::{
@@ -323,44 +324,6 @@ fn moves() -> Vec<MoveView> {
 fn moved(id: &str, guest: &str, from: &str, to: &str) -> MoveView {
     let [id, guest, from, to] = [id, guest, from, to].map(str::to_owned);
     MoveView { id, guest, from, to, began: UnixMs(NOON), ..MoveView::default() }
-}
-
-/// What was sensed of the host and of the writer; of the burner nothing.
-fn rates() -> Rates {
-    let role = |role, run, wait, last_cpu| RoleRates {
-        role,
-        run,
-        in_guest: (!ThreadRole::is_service(role)).then_some(0.9 * run),
-        wait,
-        slices_per_s: Some(250.0),
-        last_cpu,
-    };
-    let writer = GuestRates {
-        roles: vec![
-            role(ThreadRole::Vcpu(0), 0.21, 0.1, Some(1)),
-            role(ThreadRole::Emulator, 0.1, 0.125, Some(0)),
-            role(ThreadRole::Iothread(1), 0.0, 0.0, None),
-        ],
-        perf: PerfEvents {
-            instructions: Some(1.25e9),
-            context_switches: Some(812.5),
-            ..PerfEvents::default()
-        },
-        storage_bps: Some((0.0, 123_456_789.0)),
-        balloon_kib: Some(524_288),
-        pressure: Pressure { cpu: Some(0.25), ..Pressure::default() },
-        ..GuestRates::default()
-    };
-    Rates {
-        host: HostRates {
-            cpus: BTreeMap::from([(0, 1.0), (1, 0.75)]),
-            pressure: Pressure { io: Some(0.031), ..Pressure::default() },
-            memory_kib: Some((16 << 20, 10 << 20)),
-            ..HostRates::default()
-        },
-        guests: BTreeMap::from([(id(WRITER), writer)]),
-        ..Rates::default()
-    }
 }
 
 /// The writer as first seen.

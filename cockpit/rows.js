@@ -3,7 +3,7 @@
 import { Chart } from "./chart.js";
 import { cpuTime } from "./cpu-time.js";
 import { fill, h, setText, show } from "./dom.js";
-import { VERDICTS, duration, localTime, gain, heldBack, interval, losses, percent, rate } from "./text.js";
+import { VERDICTS, duration, figure, localTime, gain, heldBack, interval, losses, percent, rate } from "./text.js";
 
 /** @typedef {{ guest: Guest, points: Point[], events: import("./chart.js").Mark[], now: number }} GuestItem */
 /** @typedef {{ decision: Decision, allowed: boolean }} DecisionItem */
@@ -67,7 +67,7 @@ function describeGain(measured) {
     ];
 }
 
-/** How often an expanded row asks why nothing is being done for its guest and where its CPU time goes, in ms. */
+/** How often an expanded row asks why nothing is being done for its guest, how long it waits and where its CPU time goes, in ms. */
 const POLL_EVERY = 5000;
 
 /** @extends {Row<GuestItem>} */
@@ -93,7 +93,11 @@ export class GuestRow extends Row {
         if (this.details.open && this.item && Date.now() - this.polledAt > POLL_EVERY) {
             this.polledAt = Date.now();
             this.daemon.whyNothing(this.item.guest.Uuid).then(reason => { this.reason = reason });
-            this.daemon.counters(this.item.guest.Uuid).then(counters => fill(this.cpuTime, counters, cpuTime));
+            this.daemon.counters(this.item.guest.Uuid).then(counters => {
+                this.wait = counters.wait_per_slice_ms;
+                fill(this.cpuTime, counters, cpuTime);
+                super.drawDetails();
+            });
         }
         super.drawDetails();
     }
@@ -124,12 +128,14 @@ export class GuestRow extends Row {
             ["vCPUs", String(guest.Vcpus ?? "–")],
             ["Weight", String(guest.Weight)],
             ["Uses", guest.CpuCores === undefined ? "–" : `${guest.CpuCores.toFixed(2)} CPUs`],
+            ["Waits for a CPU", this.wait === undefined ? "–" : `${this.wait.toFixed(2)} ms before each time slice`],
             ["Reads", rate(guest.ReadBytesPerSecond)],
             ["Writes", rate(guest.WriteBytesPerSecond)],
             ["Receives", rate(guest.ReceivedBytesPerSecond)],
             ["Sends", rate(guest.SentBytesPerSecond)],
             ...(guest.Job || guest.JobState ? [["Job", [guest.Job, guest.JobState].filter(Boolean).join(": ")]] : []),
             ...(guest.Lost ? [["Loses of its speed", ...losses(guest.Lost)]] : []),
+            ...(guest.Figure ? [["Its own figure", ...figure(guest.Figure)]] : []),
             ["Gain by Trimtab", ...describeGain(guest.Gain)],
             ["Changed by Trimtab", ...(turned.length ? turned : ["nothing"])],
         ];

@@ -70,6 +70,19 @@ export function losses({ cpu, quota, disk, memory, cache, network = 0 }) {
 }
 
 /**
+ * Describes an application's own figure, or why it is ignored.
+ * @param {NonNullable<Guest["Figure"]>} supplied
+ */
+export function figure({ source, metric, work_per_s: work, latency_s: latency, problem }) {
+    if (problem)
+        return [`ignored: ${problem}`];
+    const origin = `${metric}, from ${source}`;
+    if (work !== undefined)
+        return [`${Number(work.toPrecision(3))} per second`, origin];
+    return [latency === undefined ? "nothing counted yet" : `${Number((latency * 1000).toPrecision(3))} ms per request`, origin];
+}
+
+/**
  * Formats a count with its noun: `1 guest`, `2 guests`.
  * @param {number} n
  * @param {string} word

@@ -84,6 +84,8 @@ pub enum Action {
     Orders,
     /// An action of another Trimtab service, by its polkit ID, and the group that may do it where polkit does not run.
     Other(&'static str, &'static str),
+    /// Supply an application's figure.
+    Figure,
 }
 
 impl Action {
@@ -96,6 +98,7 @@ impl Action {
             Self::Restore => "org.trimtab1.restore",
             Self::Reload => "org.trimtab1.reload",
             Self::Record => "org.trimtab1.record",
+            Self::Figure => "org.trimtab1.figure",
             Self::Cluster => "org.trimtab1.cluster",
             Self::Evacuate => "org.trimtab1.evacuate",
             Self::Adopt => "org.trimtab1.adopt",
@@ -145,8 +148,8 @@ impl Authorizer {
         let caller = caller(connection, header).await?;
         let uid = caller.unix_user_id();
         match self.verdict(connection, header, action, &caller).await {
-            // Services pass orders every second.
-            Ok(()) if action == Action::Orders => Ok(()),
+            // Orders and figures come every second.
+            Ok(()) if matches!(action, Action::Orders | Action::Figure) => Ok(()),
             Ok(()) => {
                 tracing::info!(target: LOG_TARGET, action = action.id(), uid, pid = caller.process_id(), "allowed");
                 Ok(())

@@ -7,6 +7,7 @@ pub mod auth;
 pub mod bus;
 mod client;
 mod exit;
+pub mod figure;
 pub mod gate;
 pub mod host;
 pub mod metadata;

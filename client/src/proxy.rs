@@ -113,6 +113,10 @@ pub trait Manager {
     #[zbus(allow_interactive_auth)]
     fn record(&self) -> Result<zbus::OwnedFd, Error>;
 
+    /// Supply a value of the figure of a guest (name or UUID): one metric in Prometheus's text format.
+    #[zbus(allow_interactive_auth)]
+    fn supply_figure(&self, guest: &str, text: &str) -> Result<(), Error>;
+
     /// The last interval's metrics for one guest (name or UUID) or for the host (empty string).
     fn counters(&self, guest: &str) -> Result<BTreeMap<String, f64>, Error>;
 

@@ -39,6 +39,7 @@ interface Guest {
     Speed?: number;
     Lost?: Record<"cpu" | "quota" | "disk" | "memory" | "cache", number> & { network?: number };
     Gain?: Gain;
+    Figure?: { source: string; metric?: string; work_per_s?: number; latency_s?: number; problem?: string };
     ReadBytesPerSecond?: number;
     WriteBytesPerSecond?: number;
     ReceivedBytesPerSecond?: number;

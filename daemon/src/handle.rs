@@ -6,6 +6,7 @@ pub use trimtab_policy::cluster::view::{ClusterView, EvacuationView, MoveView, P
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
+use trimtab_client::figure::Reading;
 use trimtab_client::records::{GuestRecord, ManagerRecord, NoteRecord, SpeedRecord};
 use trimtab_policy::advice::Advice;
 use trimtab_policy::cluster::peer::HostId;
@@ -81,6 +82,17 @@ pub struct Chunk {
     pub room: OwnedSemaphorePermit,
 }
 
+/// A value of a guest's figure, from a client.
+#[derive(Debug)]
+pub struct SuppliedFigure {
+    /// The guest.
+    pub guest: GuestId,
+    /// Whether the client gave the guest's name, not its UUID.
+    pub is_by_name: bool,
+    /// The value.
+    pub reading: Reading,
+}
+
 /// A request to the control loop.
 #[derive(Debug)]
 pub enum Request {
@@ -135,6 +147,8 @@ pub enum Request {
     Cancel(Option<String>, Reply<Vec<String>>),
     /// A request from another Trimtab service.
     Order(OrderRequest),
+    /// Take a value of a guest's figure.
+    Figure(SuppliedFigure, Reply<()>),
 }
 
 /// A request from another Trimtab service on this host.

@@ -10,6 +10,7 @@ pub mod cluster;
 pub mod config;
 pub mod control_loop;
 pub mod dbus;
+pub mod figures;
 pub mod handle;
 pub mod inspection;
 pub mod journal;

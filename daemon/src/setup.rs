@@ -9,6 +9,7 @@ use crate::control_loop::cluster::{self, Cluster};
 use crate::control_loop::legacy::Legacy;
 use crate::control_loop::{ControlLoop, LoopOptions};
 use crate::dbus::{self, AuthConfig};
+use crate::figures::Directory;
 use crate::handle::{Handle, View};
 use crate::inspection::Inspector;
 use crate::journal;
@@ -75,12 +76,7 @@ pub async fn run_daemon(cli: Cli, config: Config, registry: Registry) -> anyhow:
         tracing::warn!("journal: {line}");
     }
     let newest = decisions(&store, DecisionFilter { limit: RECENT_DECISIONS, ..DecisionFilter::default() });
-    let kept = DecisionFilter {
-        verdict: Some("kept".to_owned()),
-        limit: KEPT_DECISIONS,
-        ..DecisionFilter::default()
-    };
-    let mut former = decisions(&store, kept);
+    let mut former = kept_decisions(&store);
     let (legacy, pending) = unfinished_work(&loaded);
     former.extend(pending);
     let store = Arc::new(store);
@@ -111,10 +107,12 @@ pub async fn run_daemon(cli: Cli, config: Config, registry: Registry) -> anyhow:
     let control = ControlLoop::new(engine, sensors, options, newest, config.to_toml(), legacy, view);
     let control = control.with_cluster(cluster).with_machine(&config, Clock::wall());
     let control = control.with_gains(journal::decode_gains(&loaded.lessons));
-    let sockets = directories.runtime.unwrap_or_else(|| directories.state.clone());
+    let runtime = directories.runtime.unwrap_or_else(|| directories.state.clone());
+    let interval = Duration::from_millis(config.sensors.interval_ms);
+    let figures = Directory::start(runtime.join("figures"), interval).context("cannot start a thread")?;
     let (state, libvirt) = (directories.state.clone(), hypervisor.clone());
     let guests = move || count_guests(libvirt.clone());
-    let machine = Machine::start(bus.clone(), state, sockets.join("wake"), config.sensors.health, guests);
+    let machine = Machine::start(bus.clone(), state, runtime.join("wake"), config.sensors.health, guests);
     let auth = AuthConfig::for_bus(&bus, &config.dbus.group);
     let server = dbus::serve(bus, Handle { requests, view: seen }, auth).await?;
     let (files, states) = mpsc::unbounded_channel();
@@ -127,11 +125,11 @@ pub async fn run_daemon(cli: Cli, config: Config, registry: Registry) -> anyhow:
         store,
         machine,
         requests: asked,
-        interval: Duration::from_millis(config.sensors.interval_ms),
-        cluster: ClusterParts { socket: sockets.join("link"), files, link: None },
+        interval,
+        cluster: ClusterParts { socket: runtime.join("link"), files, link: None },
         reload: reload(cli, config),
     };
-    let result = run(control, parts).await;
+    let result = run(control.with_figures(figures), parts).await;
     // The queue has closed with `parts`; what is in it must still reach the disk.
     if tokio::time::timeout(SAVE_TIMEOUT, saving).await.is_err() {
         tracing::error!("this host's state in the cluster is not saved: the disk does not answer");
@@ -285,6 +283,15 @@ fn decisions(store: &Store, filter: DecisionFilter) -> Vec<Decision> {
         Vec::new()
     });
     rows.iter().filter_map(|row| log_skipped(journal::decode_decision(row))).collect()
+}
+
+fn kept_decisions(store: &Store) -> Vec<Decision> {
+    let kept = DecisionFilter {
+        verdict: Some("kept".to_owned()),
+        limit: KEPT_DECISIONS,
+        ..DecisionFilter::default()
+    };
+    decisions(store, kept)
 }
 
 fn log_skipped<T>(row: Result<T, String>) -> Option<T> {

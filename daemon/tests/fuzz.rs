@@ -9,6 +9,8 @@ mod configuration;
 mod cpu_list;
 #[path = "../../fuzz/bodies/domain_stats.rs"]
 mod domain_stats;
+#[path = "../../fuzz/bodies/figure.rs"]
+mod figure;
 #[path = "../../fuzz/bodies/guest_metadata.rs"]
 mod guest_metadata;
 #[path = "../../fuzz/bodies/kernel_text.rs"]
@@ -119,6 +121,20 @@ proptest! {
     #[test]
     fn recordings_of_hosts(bytes in damaged(recordings())) {
         recording::run(&bytes);
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 1000, rng_seed: prop::test_runner::RngSeed::Fixed(2026), ..ProptestConfig::default() })]
+
+    #[test]
+    fn figures_of_applications(bytes in damaged(texts(&[
+        "# TYPE steps counter\nsteps 1.5e3 1700000000000\n",
+        "# q_total{code=\"200\"}\nq_total{code=\"200\",path=\"/\\\"{ä}\\\\\"} 7\nq_total{code=\"500\"} 1\nup NaN\n",
+        "# t_seconds\nt_seconds_bucket{le=\"+Inf\"} 3\nt_seconds_sum 0.25\nt_seconds_count 3\n",
+        "p90_ms 12.5\r\n",
+    ]))) {
+        figure::run(&bytes);
     }
 }
 

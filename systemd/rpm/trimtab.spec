@@ -29,6 +29,7 @@ cp -a %{stage}/. %{buildroot}
 
 %post
 systemd-sysusers trimtab.conf || :
+systemd-tmpfiles --create trimtab.conf || :
 # An unchanged copy of release 0.1.0's permission to move guests lacks the calls with which disks are copied.
 moves=/etc/dbus-1/system.d/trimtab-moves.conf
 if [ -f $moves ] && sha256sum $moves | grep -q ^365d9ed53fb0246a9f63117d9b7b5e9f981792aa9875349582c606c304995f7e; then

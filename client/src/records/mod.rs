@@ -137,6 +137,10 @@ record! {
         pub cpu_cores: Option<f64>,
         /// Fraction of its runnable time spent waiting in a run queue, 0 to 1, rounded to 0.001. Missing while it needs less than 0.01 CPUs.
         pub run_delay: Option<f64>,
+        /// Its wait in a run queue before each time slice, in ms, rounded to 0.001: that of its vCPUs plus that of its other threads. It
+        /// changes at every tick, even for an idle guest, so no signal announces it.
+        #[emits_changed_signal = "false"]
+        pub wait_per_slice_ms: Option<f64>,
         /// Bytes read per second from all disks, rounded to 1.
         #[dbus(rename = "ReadBytesPerSecond")]
         pub read_bytes_per_s: Option<f64>,
@@ -158,6 +162,9 @@ record! {
         /// it. Keys: mean (d: 0.1 is 10 % more), low and high (d: the 95 % confidence interval), all rounded to 0.001; since (x: its
         /// first trial, in ms since the Unix epoch), seconds (d: the time since then in which it worked and the daemon ran).
         pub gain: Option<GainRecord>,
+        /// Its application's own figure; missing unless one is supplied. Keys, of which all but the first may be missing: source (s: a
+        /// file, or trimtabctl figure), metric (s), work_per_s (d) or latency_s (d), problem (s: why it is ignored).
+        pub figure: Option<FigureRecord>,
         /// What limits its speed: none, cpu, io-service, ...
         pub bottleneck: String,
         /// Workload profile, under which Trimtab files what it learns.
@@ -180,6 +187,22 @@ record! {
         /// the guest or for a retry; NotTuned, Notes and the decision's outcome have details.
         #[json(skip)]
         pub going_back: BTreeMap<String, String>,
+    }
+}
+
+record! {
+    /// What the application in a guest says about its own speed.
+    pub struct FigureRecord {
+        /// The path of its file, or `trimtabctl figure`.
+        pub source: String,
+        /// The name of the metric, once one has been read.
+        pub metric: Option<String>,
+        /// The latest growth of a counter.
+        pub work_per_s: Option<f64>,
+        /// The latest time per request.
+        pub latency_s: Option<f64>,
+        /// Why it is ignored, with its source and line.
+        pub problem: Option<String>,
     }
 }
 

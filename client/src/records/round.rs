@@ -26,6 +26,7 @@ impl GuestRecord {
         Self {
             cpu_cores: self.cpu_cores.map(cpus),
             run_delay: self.run_delay.map(share),
+            wait_per_slice_ms: self.wait_per_slice_ms.map(|ms| rounded(ms, 1000.0)),
             read_bytes_per_s: self.read_bytes_per_s.map(f64::round),
             write_bytes_per_s: self.write_bytes_per_s.map(f64::round),
             received_bytes_per_s: self.received_bytes_per_s.map(f64::round),

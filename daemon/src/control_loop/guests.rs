@@ -1,5 +1,6 @@
 //! The state that the control loop keeps for each guest between ticks.
 
+use crate::figures::Feed;
 use crate::libvirt::held::Saved;
 use crate::libvirt::metadata;
 use crate::libvirt::{GuestRef, GuestStats, LibvirtError, Metadata, trace_volumes};
@@ -61,6 +62,8 @@ pub struct TrackedGuest {
     pub places: Vec<DiskPlace>,
     /// The paths of its disks by target name, according to its statistics. Either these or `places` may arrive first.
     pub paths: BTreeMap<String, String>,
+    /// Its application's own figure, if one is supplied.
+    pub feed: Option<Box<Feed>>,
 }
 
 impl TrackedGuest {

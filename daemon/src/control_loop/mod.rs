@@ -8,6 +8,7 @@
 //! statistics. Nothing here waits or reads a clock; `run` passes the time in and performs the work.
 
 pub mod cluster;
+mod figures;
 mod gains;
 pub mod guests;
 mod jobs;
@@ -23,6 +24,7 @@ mod view;
 
 use crate::actuators::Turned;
 use crate::cluster::member::Member;
+use crate::figures::Directory;
 use crate::handle::{MoveView, Reply, View};
 use crate::libvirt::LibvirtEvent;
 use crate::local_time::utc_offset_s;
@@ -160,6 +162,8 @@ pub struct ControlLoop {
     /// Recent decisions, newest first. In `Arc`s because every view shares them.
     decisions: Vec<Arc<Decision>>,
     gains: Gains,
+    figures_dir: Option<Directory>,
+    figures_status: Option<String>,
     alignments: BTreeMap<GuestId, jobs::Alignment>,
     restore_waiters: Vec<undo::RestoreWaiter>,
     recordings: Recordings,
@@ -209,6 +213,8 @@ impl ControlLoop {
             rates: Arc::default(),
             decisions: newest.into_iter().map(Arc::new).collect(),
             gains: Gains::default(),
+            figures_dir: None,
+            figures_status: None,
             alignments: BTreeMap::new(),
             restore_waiters: Vec::new(),
             recordings: Recordings::default(),
@@ -252,6 +258,7 @@ impl ControlLoop {
             guest.tick();
             self.query_queue.enqueue(id, guest, []);
         }
+        self.tick_figures(at, wall);
         self.tick_cluster(at, wall, &mut work);
         let host = HostSample {
             utc_offset_s: utc_offset_s(wall),

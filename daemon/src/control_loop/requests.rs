@@ -116,6 +116,11 @@ impl ControlLoop {
             Request::Place(guest, reply) => {
                 ask_cluster(controller::Request::Place(guest), Waiting::Plan(reply));
             }
+            Request::Figure(supplied, reply) => {
+                drop(reply.send(self.supply_figure(now, wall, supplied)));
+                // The next tick shows it. A view for each guest's figure would cost more than the tick.
+                return work;
+            }
             Request::Order(request) => self.on_order(now, wall, request, &mut work),
         }
         self.publish(wall);

@@ -73,6 +73,7 @@ impl ControlLoop {
             None => ("off: by configuration".to_owned(), "off: by configuration"),
         };
         status.extend([("hardware".to_owned(), hardware), ("drives".to_owned(), drives.to_owned())]);
+        status.extend(self.figures_status.clone().map(|files| ("figures".to_owned(), files)));
         // For a family that another tuner has disabled, the reason replaces the sensors' entry.
         status.extend(
             self.engine.host().disabled.iter().map(|(of, why)| (of.to_string(), format!("off: {why}"))),
@@ -97,6 +98,7 @@ impl ControlLoop {
             job_state: self.engine.job_state(id).or_else(|| may_be_job(known?)),
             cpu_cores: value("cpu_cores"),
             run_delay: value("run_delay"),
+            wait_per_slice_ms: value("wait_per_slice_ms"),
             write_bytes_per_s: value("disk_written_bytes_per_s"),
             read_bytes_per_s: value("disk_read_bytes_per_s"),
             received_bytes_per_s: value("net_received_bytes_per_s"),
@@ -104,6 +106,7 @@ impl ControlLoop {
             speed: value("speed"),
             lost: found.filter(|f| f.speed.is_some()).map(|f| f.lost.into()),
             gain: self.gains.of(id).map(Into::into),
+            figure: guest.feed.as_ref().map(|feed| feed.record()),
             bottleneck: found.map(|f| f.bottleneck.to_string()).unwrap_or_default(),
             profile: found.map(|f| f.role.to_string()).unwrap_or_default(),
             anomaly: self.engine.anomaly(id),

@@ -6,10 +6,11 @@ use super::doc::{ExportedInterface, Values, to_values};
 use super::record::{cpu_load, find_guest, guest_path, parse_mode};
 use super::request::{LONG, QUICK, ask};
 use super::{Shared, recording};
-use crate::handle::{Filter, Request, View};
+use crate::handle::{Filter, Request, SuppliedFigure, View};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use trimtab_client::auth::Action;
+use trimtab_client::figure::Reading;
 use trimtab_client::proxy::{Error, MAX_DECISIONS, MAX_POINTS};
 use trimtab_client::records::round::share;
 use trimtab_client::records::{
@@ -209,6 +210,24 @@ impl Manager {
         let socket =
             recording::stream(chunks).map_err(|error| Error::Failed(format!("no socket: {error}")))?;
         Ok(socket.into())
+    }
+
+    /// Supply a value of the application's own figure for a guest (UUID or name): one counter or latency in Prometheus's text format.
+    /// Call it at least every 5 s. A node whose name a user of trimtab-vc has chosen needs its UUID.
+    /// Needs org.trimtab1.figure. Errors: NotFound, InvalidArgs, Conflict, Failed, NotAuthorized.
+    async fn supply_figure(
+        &self,
+        guest: &str,
+        text: &str,
+        #[zbus(connection)] connection: &Connection,
+        #[zbus(header)] header: Header<'_>,
+    ) -> Result<(), Error> {
+        self.allow(connection, &header, Action::Figure).await?;
+        let id = find_guest(&self.view(), guest)?;
+        let reading =
+            Reading::parse(text.as_bytes(), None).map_err(|it| Error::InvalidArgs(it.in_source("text")))?;
+        let supplied = SuppliedFigure { guest: id, is_by_name: guest.parse::<GuestId>() != Ok(id), reading };
+        ask(&self.shared.handle, QUICK, |reply| Request::Figure(supplied, reply)).await
     }
 
     /// The last interval's metrics for one guest (UUID or name) or for the host (empty string); unavailable ones are omitted. Metrics

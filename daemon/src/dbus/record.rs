@@ -22,9 +22,10 @@ pub(super) fn peer_path(id: HostId) -> String {
     format!("{CLUSTER_PATH}/{id}")
 }
 
-/// Whether a client would see a difference.
+/// Whether a signal would announce a difference.
 pub(super) fn differ(a: &GuestRecord, b: &GuestRecord) -> bool {
-    a != b && a.rounded() != b.rounded()
+    let announced = |it: &GuestRecord| GuestRecord { wait_per_slice_ms: None, ..it.rounded() };
+    a != b && announced(a) != announced(b)
 }
 
 /// Parses a mode argument.
@@ -120,6 +121,7 @@ mod tests {
     fn an_idle_guest_looks_the_same_at_every_tick() {
         let guest = |cores, bps| GuestRecord {
             cpu_cores: Some(cores),
+            wait_per_slice_ms: Some(bps),
             write_bytes_per_s: Some(bps),
             ..GuestRecord::default()
         };

@@ -2,6 +2,7 @@
 
 use crate::api::World;
 use crate::bus::PrivateBus;
+use crate::ctl::input;
 use crate::fake::FakeLoop;
 use crate::polkit::{Polkit, missing};
 use std::collections::BTreeSet;
@@ -16,7 +17,7 @@ fn policy_file() -> &'static Path {
 }
 
 /// Every mutating command and its action.
-const MUTATING: [(&[&str], &str); 12] = [
+const MUTATING: [(&[&str], &str); 13] = [
     (&["mode", "observe"], "org.trimtab1.set-mode"),
     (&["pause"], "org.trimtab1.pause"),
     (&["pause", "--restore"], "org.trimtab1.pause"),
@@ -25,11 +26,15 @@ const MUTATING: [(&[&str], &str); 12] = [
     (&["restore", "--all"], "org.trimtab1.restore"),
     (&["reload"], "org.trimtab1.reload"),
     (&["record", "never-written.rec"], "org.trimtab1.record"),
+    (&["figure", "writer"], "org.trimtab1.figure"),
     (&["cluster", "leave"], "org.trimtab1.cluster"),
     (&["cordon"], "org.trimtab1.evacuate"),
     (&["moves", "--cancel"], "org.trimtab1.evacuate"),
     (&["adopt", "writer"], "org.trimtab1.adopt"),
 ];
+
+/// The input of `figure`.
+const FIGURE: &str = "steps_total 1\n";
 
 /// A group that every Debian has, standing for `trimtab`.
 const GROUP: &str = "daemon";
@@ -73,6 +78,7 @@ fn program(w: &World) -> PathBuf {
 async fn as_nobody(w: &World, group: &str, args: &[&str]) -> (i32, String) {
     let mut command = tokio::process::Command::new("setpriv");
     command.args(["--reuid=nobody", &format!("--regid={group}"), "--clear-groups"]).arg(program(w));
+    command.stdin(input(FIGURE));
     let output = command.args(["--bus", &w.bus.address()]).args(args).output().await.unwrap();
     (output.status.code().unwrap(), String::from_utf8(output.stderr).unwrap())
 }
@@ -80,6 +86,7 @@ async fn as_nobody(w: &World, group: &str, args: &[&str]) -> (i32, String) {
 /// Runs it as root.
 async fn as_root(w: &World, args: &[&str]) -> i32 {
     let mut command = tokio::process::Command::new(program(w));
+    command.stdin(input(FIGURE));
     command.args(["--bus", &w.bus.address()]).args(args).output().await.unwrap().status.code().unwrap()
 }
 

@@ -26,6 +26,13 @@ pub(crate) async fn on(bus: &PrivateBus, args: &[&str]) -> (i32, String, String)
     (output.status.code().unwrap(), text(output.stdout), text(output.stderr))
 }
 
+/// A standard input with this text.
+pub(crate) fn input(text: &str) -> Stdio {
+    let file = tempfile::tempfile().unwrap();
+    std::os::unix::fs::FileExt::write_all_at(&file, text.as_bytes(), 0).unwrap();
+    file.into()
+}
+
 /// `(292d 22h ago)` depends on the day.
 fn without_ages(text: &str) -> String {
     let mut out = String::new();

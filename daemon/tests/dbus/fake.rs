@@ -18,7 +18,7 @@ use trimtab_policy::model::{CpuLoad, CpuUse};
 use trimtab_policy::units::{GuestId, UnixMs};
 use trimtabd::handle::{ClusterView, Filter, Handle, MoveView, PeerView, Request, RequestError, View};
 use trimtabd::records::{
-    GainRecord, GuestRecord, LostRecord, ManagerRecord, NoteRecord, OriginalRecord, SpeedRecord,
+    FigureRecord, GainRecord, GuestRecord, LostRecord, ManagerRecord, NoteRecord, OriginalRecord, SpeedRecord,
 };
 
 /// The guest that writes.
@@ -101,6 +101,10 @@ async fn answer(
             Request::Record(reply) => {
                 note("record".to_owned());
                 let _ = reply.send(Err(RequestError::InvalidArgs("there is nothing to record".to_owned())));
+            }
+            Request::Figure(supplied, reply) => {
+                note(format!("{supplied:?}"));
+                let _ = reply.send(Ok(()));
             }
             Request::Revert(id, reply) => {
                 note(format!("revert {id}"));
@@ -338,6 +342,7 @@ pub(crate) fn writer() -> GuestRecord {
         job: Some("lammps".to_owned()),
         cpu_cores: Some(0.31),
         run_delay: Some(0.4201),
+        wait_per_slice_ms: Some(0.650_2),
         write_bytes_per_s: Some(123_456_789.4),
         read_bytes_per_s: Some(0.0),
         received_bytes_per_s: Some(150_000.0),
@@ -351,6 +356,12 @@ pub(crate) fn writer() -> GuestRecord {
             high: 0.75,
             since: NOON - 7_200_000,
             seconds: 5400.2,
+        }),
+        figure: Some(FigureRecord {
+            source: "/run/trimtab/figures/writer.prom".to_owned(),
+            metric: Some("steps_total".to_owned()),
+            work_per_s: Some(41.5),
+            ..FigureRecord::default()
         }),
         bottleneck: "io-service".to_owned(),
         profile: "w1-io".to_owned(),

@@ -96,6 +96,11 @@ impl Desk {
         self.blkio_weights.lock().unwrap().clone()
     }
 
+    /// Gives a guest this metadata.
+    pub(crate) fn carry(&self, number: u8, xml: String) {
+        self.carried.lock().unwrap().insert(number, xml);
+    }
+
     /// Nobody hangs any more.
     fn mend(&self) {
         self.hung.store(0, SeqCst);
@@ -235,7 +240,7 @@ fn path(number: u8) -> String {
     format!("{ROOT}/domain/_{}", id(number).to_string().replace('-', "_"))
 }
 
-fn id(number: u8) -> GuestId {
+pub(crate) fn id(number: u8) -> GuestId {
     GuestId([number + 1; 16])
 }
 

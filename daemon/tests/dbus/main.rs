@@ -10,6 +10,7 @@ mod ctl;
 mod daemon;
 mod fake;
 mod faults;
+mod figure;
 mod golden;
 mod introspection;
 mod libvirt;

@@ -33,6 +33,10 @@
     <property name="RunDelay" type="d" access="read">
       <annotation name="org.gtk.GDBus.DocString" value="Fraction of its runnable time spent waiting in a run queue, 0 to 1, rounded to 0.001. Missing while it needs less than 0.01 CPUs."/>
     </property>
+    <property name="WaitPerSliceMs" type="d" access="read">
+      <annotation name="org.freedesktop.DBus.Property.EmitsChangedSignal" value="false"/>
+      <annotation name="org.gtk.GDBus.DocString" value="Its wait in a run queue before each time slice, in ms, rounded to 0.001: that of its vCPUs plus that of its other threads. It changes at every tick, even for an idle guest, so no signal announces it."/>
+    </property>
     <property name="ReadBytesPerSecond" type="d" access="read">
       <annotation name="org.gtk.GDBus.DocString" value="Bytes read per second from all disks, rounded to 1."/>
     </property>
@@ -53,6 +57,9 @@
     </property>
     <property name="Gain" type="a{sv}" access="read">
       <annotation name="org.gtk.GDBus.DocString" value="Its work under Trimtab relative to untouched, with failed trials and probation as cost; missing until a trial has measured it. Keys: mean (d: 0.1 is 10 % more), low and high (d: the 95 % confidence interval), all rounded to 0.001; since (x: its first trial, in ms since the Unix epoch), seconds (d: the time since then in which it worked and the daemon ran)."/>
+    </property>
+    <property name="Figure" type="a{sv}" access="read">
+      <annotation name="org.gtk.GDBus.DocString" value="Its application's own figure; missing unless one is supplied. Keys, of which all but the first may be missing: source (s: a file, or trimtabctl figure), metric (s), work_per_s (d) or latency_s (d), problem (s: why it is ignored)."/>
     </property>
     <property name="Bottleneck" type="s" access="read">
       <annotation name="org.gtk.GDBus.DocString" value="What limits its speed: none, cpu, io-service, ..."/>

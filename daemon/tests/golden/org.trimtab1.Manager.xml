@@ -49,6 +49,11 @@
       <arg name="socket" type="h" direction="out"/>
       <annotation name="org.gtk.GDBus.DocString" value="Record what the daemon senses and finds, tick by tick. Returns a socket from which the recording is read as MessagePack, until the caller closes it. At most 4 run at once, and one whose reader is 16 MiB or 60 s behind is ended. Needs org.trimtab1.record. Errors: Conflict, Failed, NotAuthorized."/>
     </method>
+    <method name="SupplyFigure">
+      <arg name="guest" type="s" direction="in"/>
+      <arg name="text" type="s" direction="in"/>
+      <annotation name="org.gtk.GDBus.DocString" value="Supply a value of the application's own figure for a guest (UUID or name): one counter or latency in Prometheus's text format. Call it at least every 5 s. A node whose name a user of trimtab-vc has chosen needs its UUID. Needs org.trimtab1.figure. Errors: NotFound, InvalidArgs, Conflict, Failed, NotAuthorized."/>
+    </method>
     <method name="Counters">
       <arg name="guest" type="s" direction="in"/>
       <arg name="counters" type="a{sd}" direction="out"/>

@@ -90,7 +90,7 @@ macro_rules! lost {
 }
 
 /// The built-in metrics.
-pub static METRICS: [Metric; 70] = [
+pub static METRICS: [Metric; 71] = [
     metric("cpu_cores", "cores", "CPU time that the guest's threads got.", Get::Guest(|r, _| r.run)),
     metric(
         "cpu_guest_cores",
@@ -127,6 +127,12 @@ pub static METRICS: [Metric; 70] = [
         "share",
         "Part of the wanted CPU time that was spent waiting for a CPU.",
         Get::Guest(|r, _| run_delay(r)),
+    ),
+    metric(
+        "wait_per_slice_ms",
+        "ms",
+        "Time that the guest's threads waited for a CPU before each time slice.",
+        Get::Guest(|r, _| Some(1e3 * r.wait_per_slice_s()?)),
     ),
     metric(
         "throttled",

@@ -19,6 +19,7 @@ const MAY_SEE: &[(&str, Option<&[&str]>)] = &[
     ("cluster", Some(&[])),
     ("machine", Some(&["cluster"])),
     ("recording", Some(&["config"])),
+    ("figures", Some(&[])),
     ("handle", Some(&[])),
     ("libvirt", Some(&["absent"])),
     ("sensors", Some(&["absent", "libvirt"])),

@@ -1,6 +1,7 @@
 //! The command line. Help texts double as the man page and the completions.
 
 use crate::cluster::ClusterCommand;
+use crate::figure::FigureArgs;
 use crate::history::HistoryArgs;
 use crate::plan::PlanArgs;
 use crate::power::PowerCommand;
@@ -33,7 +34,7 @@ A value that cannot be measured is shown as '-', in JSON as null; it is never sh
 shares of 1: a speed of 1 is that of the guest running alone. Rates are in MB/s (10^6 bytes). Times are local; in JSON \
 they are RFC 3339 in UTC.
 
-Reading needs no privilege. revert, restore, mode, pause, resume, reload, record, cluster, cordon, uncordon, evacuate, moves --cancel, power and adopt ask polkit; where no polkit runs, \
+Reading needs no privilege. revert, restore, mode, pause, resume, reload, record, figure, cluster, cordon, uncordon, evacuate, moves --cancel, power and adopt ask polkit; where no polkit runs, \
 root and the members of group trimtab may use them.";
 
 /// See what trimtabd sees, why it turned a knob, and undo it
@@ -72,6 +73,12 @@ pub(crate) enum Command {
         /// Name or UUID
         guest: String,
     },
+    /// Supply a counter or a latency of a guest's application, from standard input
+    ///
+    /// The input is in Prometheus's text format. A counter is work. The _sum and _count of a summary or histogram are a latency, and so is
+    /// a gauge whose name ends in _seconds. Trials and gains use the figure while a new value comes at least every 5 s. `guest` shows it,
+    /// or why it is ignored.
+    Figure(FigureArgs),
     /// List decisions, newest first
     Decisions(HistoryArgs),
     /// List events other than decisions, newest first: knobs changed externally or not restorable, guest restarts, CPUs going offline,

@@ -35,6 +35,7 @@ fn table(guests: &[GuestRecord]) -> Table {
         ("WEIGHT", Right),
         ("CPU", Right),
         ("RUN-DELAY %", Right),
+        ("WAIT ms", Right),
         ("SPEED %", Right),
         ("READ MB/s", Right),
         ("WRITE MB/s", Right),
@@ -51,6 +52,7 @@ fn table(guests: &[GuestRecord]) -> Table {
             g.weight.to_string().into(),
             number(g.cpu_cores, 2).into(),
             percent(g.run_delay).into(),
+            number(g.wait_per_slice_ms, 2).into(),
             percent(g.speed).into(),
             mb_per_s(g.read_bytes_per_s).into(),
             mb_per_s(g.write_bytes_per_s).into(),
@@ -101,6 +103,7 @@ fn summary(g: &GuestRecord, counters: &BTreeMap<String, f64>) -> Vec<(&'static s
         ("CPU", format!("{} CPUs", number(g.cpu_cores, 2))),
         ("CPU time", cpu_time(counters)),
         ("Run delay", format!("{} % of the CPU time it wanted", percent(g.run_delay))),
+        ("Wait", format!("{} ms for a CPU before each time slice", number(g.wait_per_slice_ms, 2))),
         (
             "Disks",
             format!(
@@ -118,6 +121,7 @@ fn summary(g: &GuestRecord, counters: &BTreeMap<String, f64>) -> Vec<(&'static s
             ),
         ),
         ("Speed", format!("{} % of running alone (estimated)", percent(g.speed))),
+        ("Figure", or_absent(g.figure.as_ref().map(crate::figure::describe))),
         ("Loses", or_absent(g.lost.as_ref().map(losses))),
         ("Bottleneck", g.bottleneck.clone()),
         ("Gain", gain.unwrap_or_else(|| "no trial has measured it".to_owned())),

@@ -10,6 +10,7 @@ mod cli;
 mod cluster;
 mod cpus;
 mod decisions;
+mod figure;
 mod gains;
 #[cfg(test)]
 mod golden;
@@ -74,6 +75,7 @@ async fn run(cli: &Cli, output: &Output) -> Result<(), Failure> {
         Command::Metrics { http } => metrics::show(&cli.bus, output, *http).await,
         Command::Report(args) => report::show(&connect().await?, output, args).await,
         Command::Record(args) => record::run(&connect().await?, output, args).await,
+        Command::Figure(args) => figure::supply(&cli.bus, output, args).await,
         Command::Replay(args) => replay::show(output, args),
         Command::Cluster(command) => cluster::run(&connect().await?, output, command).await,
         Command::Moves { history, cancel: None } => moves::list(&connect().await?, output, history).await,

@@ -31,11 +31,15 @@ const ENVIRONMENT: [(&str, &str); 3] = [
     ("DBUS_SESSION_BUS_ADDRESS", "Address of the session bus."),
 ];
 
-const EXAMPLES: [(&str, &str); 10] = [
+const EXAMPLES: [(&str, &str); 11] = [
     ("trimtabctl guests", "What each guest gets, and what holds it back."),
     ("trimtabctl decisions --since 1h --guest db1", "What was decided for guest db1 in the last hour."),
     ("trimtabctl explain 42", "Why decision 42 was made, what came of it, and how to undo it."),
     ("trimtabctl revert 42", "Undo it."),
+    (
+        "curl -s http://web1:8080/metrics | trimtabctl figure web1 http_request_duration_seconds",
+        "Repeated every second, this has web1 judged by its own latency.",
+    ),
     ("trimtabctl report --since 7d --html report.html", "What the last week brought, also as a page."),
     (
         "trimtabctl record --for 10m --anonymize host.rec",

@@ -194,6 +194,7 @@ fn with_base_unit(name: &str, unit: &str) -> (String, f64) {
         "share" | "s/s" => ("", "_ratio", 1.0),
         "cores" => ("_cores", "_cores", 1.0),
         "KiB" => ("_kib", "_bytes", 1024.0),
+        "ms" => ("_ms", "_seconds", 1e-3),
         "%" => ("_pct", "_ratio", 0.01),
         _ if name.ends_with("_per_s") => ("_per_s", "_per_second", 1.0),
         _ => ("", "", 1.0),
@@ -241,6 +242,7 @@ mod tests {
             all.add_counter(&catalogue, whose, metric.name, [].into(), 1.0);
         }
         assert_eq!(all.0.len(), METRICS.len());
+        assert_eq!(all.0["trimtab_guest_wait_per_slice_seconds"].samples[0].value, 0.001);
         let fits =
             |name: &String| name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'_');
         assert!(all.0.keys().all(fits), "{:?}", all.0.keys());

@@ -162,6 +162,7 @@ fn live_the_service_is_confined_asks_polkit_and_runs_its_helpers() {
         asks_polkit(machine);
         enters_a_cluster(machine);
         runs_the_admins_programs(machine);
+        reads_a_figure(machine);
         refuses_a_bad_configuration(machine);
     });
 }
@@ -184,6 +185,17 @@ fn loaded_the_service_sees_tunes_and_feeds_prometheus() {
         work::sees_and_tunes(machine);
         work::feeds_prometheus(machine);
     });
+}
+
+/// The service can read a file that is closed to other users.
+fn reads_a_figure(machine: &Machine<'_>) {
+    machine.ok(&["sh", "-c", "umask 027; echo steps_total 1 >/run/trimtab/figures/web.prom"]);
+    wait_for("a figure that the service has read", SOON, || {
+        let guests = machine.ok(&["trimtabctl", "--json", "guests"]);
+        if guests.contains("steps_total") { Ok(()) } else { Err(guests) }
+    })
+    .unwrap();
+    machine.ok(&["rm", "/run/trimtab/figures/web.prom"]);
 }
 
 fn installs(machine: &Machine<'_>, deb: &Path) {

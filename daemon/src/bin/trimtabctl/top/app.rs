@@ -31,11 +31,12 @@ pub(super) enum Sort {
     RunDelay,
     Speed,
     Write,
+    Wait,
 }
 
 impl Sort {
     /// The order in which the `s` key cycles.
-    const ALL: [Self; 5] = [Self::Name, Self::Cpu, Self::RunDelay, Self::Speed, Self::Write];
+    const ALL: [Self; 6] = [Self::Name, Self::Cpu, Self::RunDelay, Self::Speed, Self::Write, Self::Wait];
 
     /// For the title of the table.
     pub(super) fn text(self) -> &'static str {
@@ -45,6 +46,7 @@ impl Sort {
             Self::RunDelay => "run delay",
             Self::Speed => "speed",
             Self::Write => "write rate",
+            Self::Wait => "wait per time slice",
         }
     }
 
@@ -60,6 +62,7 @@ impl Sort {
             Self::RunDelay => high(a.run_delay, b.run_delay),
             Self::Speed => high(a.speed.map(|s| -s), b.speed.map(|s| -s)),
             Self::Write => high(a.write_bytes_per_s, b.write_bytes_per_s),
+            Self::Wait => high(a.wait_per_slice_ms, b.wait_per_slice_ms),
         };
         by.then_with(|| (&a.name, &a.uuid).cmp(&(&b.name, &b.uuid)))
     }

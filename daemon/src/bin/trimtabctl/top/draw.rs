@@ -114,18 +114,19 @@ fn spark(history: &VecDeque<Option<f64>>, width: usize) -> String {
 }
 
 /// The guest table's columns: heading, width, alignment, and the minimum screen width at which the column is shown.
-const COLUMNS: [(&str, Constraint, Alignment, u16); 12] = [
+const COLUMNS: [(&str, Constraint, Alignment, u16); 13] = [
     ("NAME", Fill(1), Alignment::Left, 0),
-    ("STATE", Length(8), Alignment::Left, 90),
+    ("STATE", Length(8), Alignment::Left, 98),
     ("CPU", Length(6), Alignment::Right, 0),
-    ("OF VCPUS", Length(BAR as u16 + 2), Alignment::Left, 80),
+    ("OF VCPUS", Length(BAR as u16 + 2), Alignment::Left, 88),
     ("DELAY %", Length(7), Alignment::Right, 0),
+    ("WAIT ms", Length(7), Alignment::Right, 70),
     ("SPEED %", Length(7), Alignment::Right, 0),
-    ("SPEED SO FAR", Length(SPARK as u16), Alignment::Left, 115),
-    ("READ MB/s", Length(9), Alignment::Right, 100),
+    ("SPEED SO FAR", Length(SPARK as u16), Alignment::Left, 118),
+    ("READ MB/s", Length(9), Alignment::Right, 128),
     ("WRITE MB/s", Length(10), Alignment::Right, 60),
-    ("RECV MB/s", Length(9), Alignment::Right, 135),
-    ("SEND MB/s", Length(9), Alignment::Right, 125),
+    ("RECV MB/s", Length(9), Alignment::Right, 148),
+    ("SEND MB/s", Length(9), Alignment::Right, 138),
     ("BOTTLENECK", Length(12), Alignment::Left, 50),
 ];
 
@@ -140,6 +141,7 @@ fn guest_cells(app: &App, g: &GuestRecord) -> [Cell<'static>; COLUMNS.len()] {
         right(number(g.cpu_cores, 2)),
         bar(g.cpu_cores.zip(vcpus).map(|(cores, vcpus)| cores / f64::from(vcpus))).into(),
         right(percent(g.run_delay)),
+        right(number(g.wait_per_slice_ms, 2)),
         right(percent(g.speed)),
         app.speeds.get(&g.uuid).map(|history| spark(history, SPARK)).unwrap_or_default().into(),
         right(mb_per_s(g.read_bytes_per_s)),
@@ -235,6 +237,7 @@ mod tests {
             let share = f64::from(step) / 12.0;
             let mut burner = guest("burner", Some(2.0), Some(1.0 - share));
             burner.run_delay = Some(0.25);
+            burner.wait_per_slice_ms = Some(1.5);
             let mut writer = guest("writer", Some(0.3), (step != 5).then_some(share));
             writer.write_bytes_per_s = Some(12_345_678.0);
             writer.bottleneck = "io-service".to_owned();

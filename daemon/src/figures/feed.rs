@@ -1,0 +1,194 @@
+//! Turns the successive readings of one guest's metric into figures, and keeps why they are ignored.
+
+use super::files::File;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use trimtab_client::figure::{MetricType, Problem, Reading};
+use trimtab_client::records::{FigureRecord, rfc3339};
+use trimtab_policy::figure::{Figure, FigureKind};
+use trimtab_policy::units::{MonoNs, UnixMs};
+
+/// A value has to come at least this often.
+const EVERY_MS: i64 = 5_000;
+/// How far a time stamp may be ahead of the host's clock.
+const AHEAD_MS: i64 = 1_000;
+/// A problem is logged only after this long without any, so that one that comes and goes is logged once.
+const CALM_MS: i64 = 60_000;
+/// A client that has sent nothing for this long has stopped for good.
+const ABANDONED_MS: i64 = 600_000;
+
+/// The present by both clocks.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Moment {
+    pub(crate) mono: MonoNs,
+    pub(crate) wall: UnixMs,
+    /// The time between two ticks, by which a value may be seen late.
+    pub(crate) interval_ms: u64,
+}
+
+impl Moment {
+    /// The monotonic time. It has a sign, because a file may be older than the daemon.
+    fn ms(self) -> i64 {
+        (self.mono.0 / 1_000_000).cast_signed()
+    }
+
+    fn is_stale(self, age_ms: i64) -> bool {
+        age_ms > EVERY_MS + self.interval_ms.cast_signed()
+    }
+}
+
+/// A reading, and when it was taken.
+#[derive(Clone, Debug)]
+struct Point {
+    reading: Arc<Reading>,
+    taken: UnixMs,
+    /// The same on the monotonic clock.
+    at_ms: i64,
+}
+
+/// What has come since the last tick. Its figure is `amount / per`.
+#[derive(Clone, Copy, Debug)]
+struct Interval {
+    from_ms: i64,
+    amount: f64,
+    per: f64,
+}
+
+/// The figure of one guest, from a file or from a client.
+#[derive(Clone, Debug, Default)]
+pub struct Feed {
+    file: Option<Arc<File>>,
+    last: Option<Point>,
+    interval: Option<Interval>,
+    value: Option<f64>,
+    problem: Option<Problem>,
+    /// When a reading last came, and when a tick last found a problem.
+    fed_ms: i64,
+    troubled_ms: Option<i64>,
+}
+
+impl Feed {
+    /// The file that it comes from.
+    pub(crate) fn path(&self) -> Option<&str> {
+        self.file.as_ref().map(|file| file.path.as_str())
+    }
+
+    /// Takes the reading of a file, unless it has had this version.
+    pub(crate) fn read(&mut self, file: &Arc<File>, now: Moment) {
+        if self.file.replace(file.clone()).is_some_and(|known| Arc::ptr_eq(&known, file)) {
+            return;
+        }
+        match &file.reading {
+            Ok(reading) => drop(self.add(reading.clone(), file.written, now)),
+            // The last reading stays: a counter has counted on.
+            Err(problem) => self.problem = Some(problem.clone()),
+        }
+    }
+
+    /// Takes a reading, which is from `written` unless it has a time stamp. Fails if that time is not recent.
+    pub(crate) fn add(&mut self, reading: Arc<Reading>, written: UnixMs, now: Moment) -> Result<(), Problem> {
+        self.fed_ms = now.ms();
+        let taken = reading.time_ms.map_or(written, UnixMs);
+        let age_ms = now.wall.0.saturating_sub(taken.0);
+        if now.is_stale(age_ms) || age_ms < -AHEAD_MS {
+            let what = if age_ms > 0 { "is stale" } else { "is ahead of this host's clock" };
+            let problem = Problem::new(format!("{what}: its value is from {}", rfc3339(taken.0)));
+            return Err(self.problem.insert(problem).clone());
+        }
+        let point = Point { reading, taken, at_ms: now.ms() - age_ms };
+        if self.last.as_ref().is_some_and(|last| last.taken == taken || last.at_ms >= point.at_ms) {
+            return Ok(());
+        }
+        self.problem = None;
+        let Some(last) = self.last.replace(point.clone()) else { return Ok(()) };
+        match between(&last, &point, now) {
+            Ok((amount, per)) => {
+                let interval =
+                    self.interval.get_or_insert(Interval { from_ms: last.at_ms, amount: 0.0, per: 0.0 });
+                interval.amount += amount;
+                interval.per += per;
+            }
+            Err(problem) => (self.interval, self.problem) = (None, Some(problem)),
+        }
+        Ok(())
+    }
+
+    /// The figure, if a new value has come since the last tick. Logs a new problem.
+    pub(crate) fn tick(&mut self, guest: &str, now: Moment) -> Option<Figure> {
+        if self.last.as_ref().is_some_and(|last| now.is_stale(now.ms() - last.at_ms)) {
+            self.problem.get_or_insert_with(stale);
+        }
+        let interval = self.interval.take();
+        if let Some(problem) = &self.problem {
+            if self.troubled_ms.replace(now.ms()).is_none_or(|before| now.ms() - before > CALM_MS) {
+                tracing::warn!(guest, problem = problem.in_source(self.source()), "figure is ignored");
+            }
+            self.value = None;
+            return None;
+        }
+        let Interval { from_ms, amount, per } = interval?;
+        // Without a request there is no latency.
+        self.value = Some(amount / per).filter(|value| value.is_finite());
+        let from = MonoNs(0).after_ms(u64::try_from(from_ms).ok()?).min(now.mono);
+        Some(Figure { kind: self.kind()?, value: self.value?, from })
+    }
+
+    /// Whether it came from a client that has long stopped.
+    pub(crate) fn is_abandoned(&self, now: Moment) -> bool {
+        self.file.is_none() && now.ms() - self.fed_ms > ABANDONED_MS
+    }
+
+    /// What clients see of it.
+    pub(crate) fn record(&self) -> FigureRecord {
+        let value = |kind| self.value.filter(|_| self.kind() == Some(kind) && self.problem.is_none());
+        FigureRecord {
+            source: self.source().to_owned(),
+            metric: self.last.as_ref().map(|last| last.reading.metric.clone()),
+            work_per_s: value(FigureKind::Work),
+            latency_s: value(FigureKind::Latency),
+            problem: self.problem.as_ref().map(|problem| problem.in_source(self.source())),
+        }
+    }
+
+    fn source(&self) -> &str {
+        self.path().unwrap_or("trimtabctl figure")
+    }
+
+    fn kind(&self) -> Option<FigureKind> {
+        Some(match self.last.as_ref()?.reading.metric_type {
+            MetricType::Counter => FigureKind::Work,
+            MetricType::Summary | MetricType::Gauge => FigureKind::Latency,
+        })
+    }
+}
+
+fn stale() -> Problem {
+    Problem::new(format!("is stale: a new value has to come at least every {} s", EVERY_MS / 1000))
+}
+
+/// The `amount` and `per` of the [`Interval`] between two points.
+fn between(begin: &Point, end: &Point, now: Moment) -> Result<(f64, f64), Problem> {
+    let (old, new, ms) = (&begin.reading, &end.reading, end.at_ms - begin.at_ms);
+    if now.is_stale(ms) {
+        return Err(stale());
+    }
+    if (&old.metric, old.metric_type) != (&new.metric, new.metric_type)
+        || !old.values.keys().eq(new.values.keys())
+    {
+        return Err(Problem::new("has other series than before; counting begins again"));
+    }
+    let seconds = ms as f64 / 1e3;
+    Ok(match new.metric_type {
+        MetricType::Counter => (growth(&old.values, &new.values)?, seconds),
+        MetricType::Summary => {
+            (growth(&old.values, &new.values)? * new.unit_s(), growth(&old.counts, &new.counts)?)
+        }
+        MetricType::Gauge => (new.values.values().sum::<f64>() * new.unit_s() * seconds, seconds),
+    })
+}
+
+/// By how much the same series have grown in all. What one had counted before its reset is unknown, so that interval has no figure.
+fn growth(old: &BTreeMap<String, f64>, new: &BTreeMap<String, f64>) -> Result<f64, Problem> {
+    let each = old.values().zip(new.values()).map(|(old, new)| (new >= old).then_some(new - old));
+    each.sum::<Option<f64>>().ok_or_else(|| Problem::new("a counter has fallen; counting begins again"))
+}

@@ -153,6 +153,8 @@ enum Scenario {
     /// A writer next to two burners, compared with the best static configuration; up to 10 minutes
     #[default]
     Neighbour,
+    /// LAMMPS beside xz and Redis, none of them marked; 3 minutes
+    Apps,
     /// An MPI guest beside a burner; 2 minutes
     Gang,
     /// An MPI job on two hosts, each node beside a burner; 4 minutes
@@ -197,6 +199,7 @@ fn main() -> ExitCode {
             let default = testbed::image::target_dir().join("demo/report.html");
             let run = match scenario {
                 Scenario::Neighbour => demo::run,
+                Scenario::Apps => apps::demo::run,
                 Scenario::Gang => turns::run,
                 Scenario::Job => job::demo::run,
                 Scenario::Disk => shares::run,

@@ -3,10 +3,12 @@
 mod app;
 pub mod bench;
 mod client;
+pub mod demo;
 mod hold;
 mod image;
 mod log;
 mod mix;
+mod outcome;
 mod pairs;
 mod qemu;
 mod reports;

@@ -1,6 +1,7 @@
 //! trimtab-lab as a user runs it: real processes, real sessions, a store in a temporary directory.
 
 mod faults;
+mod fuzz;
 mod mine;
 mod nodes;
 mod overhead;

@@ -7,7 +7,7 @@
 //! children. But a name counts for the module that defines it, so a circle cannot hide behind the parent's imports. A `pub use` that only
 //! offers a path is no use. Code under `#[cfg(test)]` is left out, and a method call names no module, so it is not seen.
 
-use crate::imports::{Arrow, Crate, ModulePath};
+use crate::imports::{Arrow, Crate};
 use crate::{crates, tree};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

@@ -117,6 +117,21 @@ fn crates_depend_only_on_what_they_may() {
     tree::none(&violations(&all), "dependencies between crates (xtask/tests/rules/crates.rs)");
 }
 
+/// `test = false` saves building an empty test program, but would hide a test that is added later.
+#[test]
+fn targets_that_are_not_tested_have_no_tests() {
+    let (metadata, sources, mut findings) = (metadata(), tree::files(".", "rs"), Vec::new());
+    let packages = metadata["packages"].as_array().expect("packages").iter();
+    let targets = packages.flat_map(|package| package["targets"].as_array().expect("targets"));
+    for target in targets.filter(|target| target["test"] == false) {
+        let first = Path::new(target["src_path"].as_str().expect("a path"));
+        let scope = if first.ends_with("lib.rs") { first.parent().expect("a directory") } else { first };
+        let own = sources.iter().filter(|(path, _)| tree::root().join(path).starts_with(scope));
+        findings.extend(own.filter(|(_, text)| text.contains("#[cfg(test)]")).map(|(path, _)| path.clone()));
+    }
+    tree::none(&findings, "tests that never run: remove `test = false` from their Cargo.toml");
+}
+
 /// A plain `cargo test` needs no system packages, and says what it leaves out for that.
 #[test]
 fn default_members_build_without_system_packages() {

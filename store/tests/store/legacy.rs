@@ -1,8 +1,6 @@
 //! Journals and mirrors of earlier daemons: everything in them is found again, and what only the next start needed is handed
 //! out until it is safe elsewhere.
 
-#![expect(clippy::unwrap_used, reason = "a step that fails fails the test")]
-
 use serde_json::{Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -19,7 +17,7 @@ fn earlier(dir: &Path) -> Options {
     fs::create_dir_all(dir.join("run")).unwrap();
     let journal = rusqlite::Connection::open(options.state_dir.join("journal.db")).unwrap();
     journal.pragma_update_and_check(None, "journal_mode", "WAL", |_| Ok(())).unwrap();
-    journal.execute_batch(include_str!("schema4.sql")).unwrap();
+    journal.execute_batch(include_str!("../schema4.sql")).unwrap();
     options
 }
 

@@ -1,6 +1,6 @@
 //! Runs this crate's fuzz target on stable Rust, with mutations of real input.
 
-#[path = "../../fuzz/bodies/vcluster_text.rs"]
+#[path = "../../../fuzz/bodies/vcluster_text.rs"]
 mod vcluster_text;
 
 use proptest::prelude::*;
@@ -27,7 +27,7 @@ proptest! {
             "needs:openmpi>=4, libhdf5",
             "mpi@3",
             "[    0.1] Linux\r\ntrimtab: failed munged\r\ntrimtab: up 5.3 1 2\r\n",
-            include_str!("../../systemd/vcluster.toml"),
+            include_str!("../../../systemd/vcluster.toml"),
             "bridge = \"br0\"\ncount = 7\n[quota]\nnodes = 3\n",
         ]),
         wounds in proptest::collection::vec((any::<prop::sample::Index>(), any::<Option<u8>>()), 0..6),

@@ -1,11 +1,7 @@
 //! Real full and hanging file systems: control goes on, the loss is said, nothing is corrupted, and it heals by itself.
 //! Mounts need root; each test makes its own in a mount namespace of its own, so that nothing stays whatever happens.
 
-#![expect(clippy::unwrap_used, reason = "a step that fails fails the test")]
-
-mod common;
-
-use common::{decision, decision_because, lesson, sample};
+use crate::rows::{decision, decision_because, lesson, sample};
 use std::fs;
 use std::io::Write as _;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
@@ -43,7 +39,10 @@ fn isolated(test: &str, body: impl FnOnce()) {
     }
     let mut command = Command::new("unshare");
     command.args(["--mount", "--propagation", "private", "--kill-child", "--fork", "--"]);
-    command.arg(std::env::current_exe().unwrap()).args(["--exact", test, "--nocapture"]).env(INSIDE, "1");
+    command
+        .arg(std::env::current_exe().unwrap())
+        .args(["--exact", &format!("disk::{test}"), "--nocapture"])
+        .env(INSIDE, "1");
     let output = command.output().unwrap();
     let text = [output.stdout, output.stderr].concat();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&text));
@@ -209,7 +208,7 @@ fn an_earlier_journal_on_a_full_disk() {
         fs::create_dir(mount.state()).unwrap();
         let path = mount.state().join("journal.db");
         let journal = rusqlite::Connection::open(&path).unwrap();
-        journal.execute_batch(include_str!("schema4.sql")).unwrap();
+        journal.execute_batch(include_str!("../schema4.sql")).unwrap();
         drop(journal);
         let mirror = run.path().join("originals.json");
         let text = format!(r#"{{"journal":{path:?},"run":5,"originals":[]}}"#);

@@ -1,6 +1,6 @@
 //! The body of the fuzz target of this crate, fed on stable with real input that was damaged.
 
-#[path = "../../fuzz/bodies/lab_text.rs"]
+#[path = "../../../fuzz/bodies/lab_text.rs"]
 mod lab_text;
 
 use proptest::prelude::*;
@@ -28,8 +28,8 @@ proptest! {
     #[test]
     fn damaged_input(
         seed in prop::sample::select(vec![
-            include_str!("../examples/local.toml"),
-            include_str!("../examples/pinning.toml"),
+            include_str!("../../examples/local.toml"),
+            include_str!("../../examples/pinning.toml"),
             SYSSTAT,
             OTHERS,
             "start 7 whole 11\nsleep 1; ls\nping 5\nsignal 7 15\n",

@@ -2,11 +2,7 @@
 //!
 //! The writer is this test binary, run again with an environment variable.
 
-#![expect(clippy::unwrap_used, reason = "a step that fails fails the test")]
-
-mod common;
-
-use common::{decision, lesson, sample};
+use crate::rows::{decision, lesson, sample};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -44,7 +40,7 @@ fn writer() {
 /// Lets a writer run until it has said a few numbers and then some, kills it, returns the last.
 fn killed_writer(dir: &Path, first: u64, lines: usize, then: Duration) -> u64 {
     let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["--exact", "writer", "--nocapture"]);
+    command.args(["--exact", "kill::writer", "--nocapture"]);
     command.env(DIR, dir).env(FIRST, first.to_string()).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut child = command.spawn().unwrap();
     let mut warnings: Vec<u64> = Vec::new();
@@ -102,7 +98,7 @@ fn a_second_process_is_refused_and_the_dead_one_is_not_in_the_way() {
     let dir = tempfile::tempdir().unwrap();
     let (store, _) = Store::open(options(dir.path())).unwrap();
     let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["--exact", "writer", "--nocapture"]).env(DIR, dir.path()).env(FIRST, "1");
+    command.args(["--exact", "kill::writer", "--nocapture"]).env(DIR, dir.path()).env(FIRST, "1");
     let refused = command.output().unwrap();
     let text = String::from_utf8_lossy(&refused.stderr).into_owned();
     assert!(!refused.status.success());

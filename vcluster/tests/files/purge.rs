@@ -6,9 +6,9 @@ use std::process::Command;
 #[test]
 fn purging_a_package_removes_only_its_own_files() {
     let packages = [
-        (include_str!("../../systemd/debian/postrm"), ["/etc/trimtab/trimtab.toml", "/var/lib/trimtab"]),
+        (include_str!("../../../systemd/debian/postrm"), ["/etc/trimtab/trimtab.toml", "/var/lib/trimtab"]),
         (
-            include_str!("../../systemd/debian/trimtab-vc.postrm"),
+            include_str!("../../../systemd/debian/trimtab-vc.postrm"),
             ["/etc/trimtab/vcluster.toml", "/var/lib/trimtab-vc"],
         ),
     ];

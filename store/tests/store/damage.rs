@@ -1,10 +1,6 @@
 //! Damaged files: found, moved aside, said, and what could still be read goes on.
 
-#![expect(clippy::unwrap_used, reason = "a step that fails fails the test")]
-
-mod common;
-
-use common::{decision, decision_because, lesson, sample};
+use crate::rows::{decision, decision_because, lesson, sample};
 use std::fs;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};

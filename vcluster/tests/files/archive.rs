@@ -1,6 +1,6 @@
 //! A node's results are unpacked as they are, and only inside their place. Also runs that fuzz target on stable Rust.
 
-#[path = "../../fuzz/bodies/vcluster_archive.rs"]
+#[path = "../../../fuzz/bodies/vcluster_archive.rs"]
 mod vcluster_archive;
 
 use proptest::prelude::*;

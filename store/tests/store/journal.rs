@@ -1,10 +1,6 @@
 //! The journal without faults: what goes in comes out, across restarts, within its bounds.
 
-#![expect(clippy::unwrap_used, reason = "a step that fails fails the test")]
-
-mod common;
-
-use common::{decision, decision_because, lesson, sample};
+use crate::rows::{decision, decision_because, lesson, sample};
 use std::sync::mpsc::channel;
 use std::sync::{Arc, Barrier};
 use trimtab_store::{

@@ -1,0 +1,5 @@
+//! What trimtab-vc reads, unpacks and removes.
+
+mod archive;
+mod fuzz;
+mod purge;

@@ -1,9 +1,12 @@
 //! Runs a fault with many seeds, and says how to run again the one that fails.
 
+use std::num::NonZeroU64;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 /// Names the only seed to run. Sites then print all that happens.
 const VARIABLE: &str = "TRIMTAB_SEED";
+/// Limits the number of seeds, for a quick run.
+const LIMIT_VARIABLE: &str = "TRIMTAB_SEEDS";
 
 /// The number of seeds that each fault is played with.
 pub const SEEDS: u64 = 200;
@@ -43,11 +46,13 @@ impl Trace {
     }
 }
 
-/// Plays a fault once for each of `count` seeds.
+/// Plays a fault once for each of `count` seeds, or of the first `TRIMTAB_SEEDS`.
 ///
 /// # Panics
 /// At the first seed for which `play` does.
 pub fn for_seeds(fault: &str, count: u64, mut play: impl FnMut(u64)) {
+    let limit = std::env::var(LIMIT_VARIABLE).ok().and_then(|text| text.parse::<NonZeroU64>().ok());
+    let count = limit.map_or(count, |limit| count.min(limit.get()));
     for seed in chosen().map_or(0..count, |seed| seed..seed + 1) {
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| play(seed))) {
             // The test harness names its thread after the test.

@@ -97,7 +97,7 @@ macro_rules! live {
     };
 }
 
-/// `assert_eq!` for one of Trimtab's promises: no data lost, one copy of a guest, no knob left. The test gets no second try.
+/// `assert_eq!` for one of Trimtab's promises: no data lost, one copy of a guest, no knob left.
 #[macro_export]
 macro_rules! promise_eq {
     ($left:expr, $right:expr $(,)?) => {

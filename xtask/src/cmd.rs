@@ -3,7 +3,7 @@
 //! While a visible child runs, signals are forwarded to it instead of ending this process, so that cleanup code still runs.
 
 use anyhow::{Context, Result, bail};
-use std::io;
+use std::io::{self, BufRead, BufReader, Write};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
@@ -68,6 +68,31 @@ pub(crate) fn shown_ok(command: &mut Command) -> Result<()> {
         bail!("{} failed ({status})", line(command));
     }
     Ok(())
+}
+
+/// Like [`shown`], and hands each line of both output streams to `read` as it comes. An error of `read` is returned when the program ends.
+pub(crate) fn each_line(
+    mut command: Command,
+    mut read: impl FnMut(&str) -> Result<()>,
+) -> Result<ExitStatus> {
+    let text = line(&command);
+    let _guard = SignalGuard::take();
+    let (reader, writer) = io::pipe()?;
+    command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
+    let mut child = command.spawn().with_context(|| format!("cannot run {text}"))?;
+    // It holds the pipe open.
+    drop(command);
+    watch(child.id());
+    let mut result = Ok(());
+    for bytes in BufReader::new(reader).split(b'\n').map_while(io::Result::ok) {
+        let line = String::from_utf8_lossy(&bytes);
+        result = result.and_then(|()| read(&line));
+        // The program still has to clean up when the terminal is gone.
+        let _ = writeln!(io::stdout(), "{line}");
+    }
+    let status = child.wait().with_context(|| format!("cannot wait for {text}"));
+    unwatch();
+    result.and(status)
 }
 
 /// A background program whose standard error is held back.

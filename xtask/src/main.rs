@@ -11,7 +11,9 @@ mod figures;
 mod ground;
 mod hosts;
 mod mpi;
+mod qualify;
 mod setup;
+mod suite;
 mod test;
 mod workspace;
 
@@ -30,8 +32,10 @@ struct Cli {
 enum Command {
     /// Install the system packages that the other commands need (Debian 12/13, Ubuntu 24.04)
     Setup(setup::Args),
-    /// Run every check: format, lints, licences, dependency rules, unit and live tests
+    /// Run the gate: format, lints, unit and rule tests, and a few simulated and live tests
     Test(test::Args),
+    /// Run everything that the gate leaves out, by area. Can be stopped and continued
+    Qualify(qualify::Args),
     /// Show Trimtab at work on a private, real libvirt host: the noisy-neighbour scenario
     Demo(demo::Args),
     /// Run the benchmarks, and compare each result with its bound
@@ -50,6 +54,7 @@ fn main() -> ExitCode {
     let result = match Cli::parse().command {
         Command::Setup(args) => setup::run(&args),
         Command::Test(args) => test::run(&args),
+        Command::Qualify(args) => qualify::run(&args),
         Command::Demo(args) => demo::run(&args),
         Command::Bench(args) => bench::run(&args),
         Command::Figures(args) => figures::run(&args),

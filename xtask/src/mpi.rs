@@ -1,6 +1,6 @@
 //! The two MPI libraries that trimtab-bench is built with.
 //!
-//! Each has its own build directory, because the bindings are generated from its headers.
+//! Each has its own build directory, because the bindings are generated from its headers. Tests with Open MPI share the workspace's.
 
 use crate::workspace;
 use std::path::PathBuf;
@@ -45,9 +45,14 @@ impl Library {
         workspace::target_dir().join(self.dir)
     }
 
-    /// Makes `command` build with this library. The build records the matching launcher.
+    /// Makes `command` build with this library, in the library's build directory.
     pub(crate) fn apply(&self, command: &mut Command) {
-        command.env("MPICC", self.compiler).env("CARGO_TARGET_DIR", self.target_dir());
+        self.select(command.env("CARGO_TARGET_DIR", self.target_dir()));
+    }
+
+    /// Makes `command` build with this library. The build records the matching launcher.
+    pub(crate) fn select(&self, command: &mut Command) {
+        command.env("MPICC", self.compiler);
         self.as_root(command);
     }
 

@@ -80,7 +80,7 @@ pub enum Error {
     /// A guest is not running, or not behaving as expected.
     #[error("{0}")]
     Guest(String),
-    /// Trimtab has lost data, doubled a guest or left a knob turned. `cargo xtask test` gives such a test no second try.
+    /// Trimtab has lost data, doubled a guest or left a knob turned.
     #[error("BROKEN PROMISE: {0}")]
     Broken(String),
 }

@@ -72,8 +72,6 @@ pub fn program(name: &str) -> Result<PathBuf> {
         .skip(1)
         .take(2)
         .map(|dir| dir.join(name))
-        // trimtab-bench has a build directory for each MPI library.
-        .chain(exe.ancestors().nth(3).map(|target| target.join("openmpi/debug").join(name)))
         .find(|file| file.is_file())
         .ok_or_else(|| Error::NotBuilt(name.to_owned()))
 }

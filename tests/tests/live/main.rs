@@ -2,8 +2,10 @@
 //!
 //! - `live_`: has a site of its own that is mostly idle, and runs beside others.
 //! - `loaded_`: needs real contention for CPUs, or the machine to itself, and runs alone.
-//! - `heavy_`: keeps two cores busy for minutes, and runs alone. CI runs as many of them as its time allows.
-//! - `long_`: more rounds or kinds of the same, for `cargo xtask test --long`.
+//! - `heavy_`: keeps two cores busy for minutes, and runs alone.
+//! - `long_`: more rounds or kinds of the same.
+//!
+//! That file also names the tests of the gate, and gives each module here to an area of the qualification.
 #![expect(clippy::unwrap_used, reason = "a step that fails fails the test")]
 
 mod balance;

@@ -1,36 +1,38 @@
-//! `cargo xtask test`: runs the project's checks, quietly unless one fails.
+//! `cargo xtask test`: the gate that every change has to pass, or the tests that its options choose. No test gets a second try.
 //!
 //! Cheap checks come first, and a failure among them ends the run. Live tests start real hosts and come last. A test that cannot run is
 //! reported as skipped, with the reason; `--require-live` makes that a failure.
 
-mod leftovers;
-mod nextest;
-mod report;
 mod resume;
 mod steps;
 
 use crate::setup::{self, Consent, Purpose};
+use crate::suite::leftovers;
+use crate::suite::nextest::Profile;
+use crate::suite::report::{Case, Totals};
 use crate::{cmd, workspace};
 use anyhow::{Result, bail};
-use report::Totals;
 use resume::PassedSteps;
 use std::io::IsTerminal;
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 use std::time::Instant;
 use steps::{Kind, Step};
+
+/// How many of a step's slowest tests are named.
+const SLOWEST: usize = 3;
 
 /// Arguments of `cargo xtask test`.
 #[derive(Default, clap::Args)]
 pub(crate) struct Args {
-    /// Run the tests in the full suite whose name contains this (skips doc tests, and format, lint and licence checks)
+    /// Run the tests in the full suite whose name contains this (skips doc tests, format and lints)
     filter: Option<String>,
-    /// Every live test but the long ones, and trimtab-bench with both MPI libraries (an hour on two cores)
+    /// Every test but the long live ones, and trimtab-bench with both MPI libraries (an hour on two cores)
     #[arg(long)]
     all: bool,
-    /// Run only live tests: one per component, or all with --all
+    /// Run only live tests: the gate's, or all with --all
     #[arg(long, conflicts_with = "no_live")]
     live: bool,
-    /// Run only the long live tests: more rounds and kinds of faults (an hour on two cores)
+    /// Run only the long live tests: more rounds and kinds of faults (hours on two cores)
     #[arg(long, conflicts_with = "no_live")]
     long: bool,
     /// A live or MPI test that lacks something here is a failure, not a skip
@@ -64,8 +66,8 @@ impl Args {
         !self.live && !self.long && !self.mpich && self.filter.is_none()
     }
 
-    /// Whether only the short set of live tests is wanted.
-    fn is_short(&self) -> bool {
+    /// Whether only the gate's tests are wanted.
+    fn is_gate(&self) -> bool {
         !self.all && !self.long && self.filter.is_none()
     }
 }
@@ -87,10 +89,12 @@ pub(crate) fn live(filter: &str, no_install: bool) -> Result<bool> {
 }
 
 fn run_steps(args: &Args) -> Result<Totals> {
+    let started = Instant::now();
     // Compile while packages are installed. These programs need none of them.
     let build =
         cmd::Beside::start(workspace::build_as_for_tests(&["trimtabd", "trimtab-lab"]).arg("--quiet"))?;
     install_packages(args)?;
+    println!("ok     system packages ({:.1} s)", started.elapsed().as_secs_f64());
     let (passed, mut totals) = (PassedSteps::open(), Totals::default());
     let before = leftovers::Before::now();
     let signals = cmd::SignalGuard::take();
@@ -109,8 +113,9 @@ fn run_steps(args: &Args) -> Result<Totals> {
     if run_all(steps::cheap(args))? {
         println!("Building");
         build.show()?;
+        println!("ok     first programs ({:.1} s, beside the steps above)", started.elapsed().as_secs_f64());
         if run_all(steps::lints(args))? {
-            run_all(steps::tests(args))?;
+            run_all(steps::tests(args)?)?;
         }
         let left = before.left();
         totals.check(&format!("nothing is left behind, but:\n{}", left.join("\n")), left.is_empty());
@@ -120,11 +125,8 @@ fn run_steps(args: &Args) -> Result<Totals> {
     }
     totals.skipped.iter().for_each(|(name, why)| println!("skipped {name}: {why}"));
     let cause = |name| totals.causes.get(name).map_or("", String::as_str);
-    for name in &totals.flaky {
-        print!("FLAKY  {name}: it has failed, and then passed alone\n{}", cause(name));
-    }
     totals.failed.iter().for_each(|name| print!("FAILED {name}\n{}", cause(name)));
-    println!("{totals}");
+    println!("{:.1} min in all\n{totals}", started.elapsed().as_secs_f64() / 60.0);
     Ok(totals)
 }
 
@@ -134,13 +136,12 @@ fn install_packages(args: &Args) -> Result<()> {
     if !args.no_live || args.require_live {
         purposes.extend([Purpose::Host, Purpose::Lab, Purpose::Page, Purpose::Dist]);
     }
-    if !args.no_live && !args.is_short() {
+    if !args.no_live && !args.is_gate() {
         purposes.push(Purpose::Vcluster);
     }
     if args.has_checks() {
         purposes.push(Purpose::Lint);
     }
-    // The virtual cluster's live test needs MPI too.
     if !args.no_mpi {
         purposes.push(Purpose::Mpi);
     }
@@ -163,7 +164,7 @@ fn run_step(step: Step, resume: bool, passed: &PassedSteps) -> Result<Totals> {
     };
     if let Some(count) = passed.get(&command).filter(|_| resume && kind != Kind::Build) {
         println!("ok     {name} (passed earlier)");
-        let tests = if kind == Kind::Check { 0 } else { count };
+        let tests = if matches!(kind, Kind::Tests(_)) { count } else { 0 };
         return Ok(Totals { passed: count, tests, ..Totals::default() });
     }
     let started = Instant::now();
@@ -172,14 +173,14 @@ fn run_step(step: Step, resume: bool, passed: &PassedSteps) -> Result<Totals> {
         eprint!("...    {name}");
     }
     let (totals, text) = match kind {
-        Kind::Tests(lane) => nextest::run(&name, lane, &mut command)?,
-        Kind::Build | Kind::Check => {
+        Kind::Tests(profile) => run_tests(&name, profile, &mut command)?,
+        Kind::Build | Kind::Check | Kind::Findings => {
             let (output, mut totals) = (cmd::capture(&mut command)?, Totals::default());
-            if kind == Kind::Check || !output.ok {
-                totals.check(&name, output.ok);
+            let ok = output.ok && (kind != Kind::Findings || output.out.is_empty());
+            if kind != Kind::Build || !ok {
+                totals.check(&name, ok);
             }
-            let text =
-                (!output.ok).then(|| format!("$ {}\n{}{}", cmd::line(&command), output.out, output.err));
+            let text = (!ok).then(|| format!("$ {}\n{}{}", cmd::line(&command), output.out, output.err));
             (totals, text.unwrap_or_default())
         }
     };
@@ -192,4 +193,26 @@ fn run_step(step: Step, resume: bool, passed: &PassedSteps) -> Result<Totals> {
     print!("{verdict} {name} ({:.1} s{tests})\n{text}", started.elapsed().as_secs_f64());
     passed.set(&command, (totals.failed.is_empty() && totals.skipped.is_empty()).then_some(totals.passed))?;
     Ok(totals)
+}
+
+/// Runs a profile's command as the step `name`. Returns its count, and what there is to tell of it.
+fn run_tests(name: &str, profile: Profile, command: &mut Command) -> Result<(Totals, String)> {
+    profile.remove_report();
+    let output = cmd::capture(command)?;
+    let mut cases = if output.ok { profile.cases()? } else { profile.cases().unwrap_or_default() };
+    let (mut totals, mut text) = (Totals::default(), String::new());
+    if !output.ok && !cases.iter().any(Case::has_failed) {
+        totals.check(name, false);
+        text = format!("$ {}\n{}{}", cmd::line(command), output.out, output.err);
+    }
+    for case in &cases {
+        // The testbed restarts a guest that hangs while it boots.
+        if case.has_failed() || case.output.contains("RESTARTED: ") {
+            text += &format!("--- {} ({:.1} s)\n{}\n", case.name, case.seconds, case.output);
+        }
+        totals.test(case);
+    }
+    cases.sort_by(|a, b| b.seconds.total_cmp(&a.seconds));
+    text.extend(cases.iter().take(SLOWEST).map(|case| format!("{:>12.1} s {}\n", case.seconds, case.name)));
+    Ok((totals, text))
 }

@@ -3,27 +3,26 @@
 //! No test runner can skip a test at run time. A test that cannot run writes `SKIPPED NAME: WHY` to stderr and returns.
 
 use anyhow::{Context, Result};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// What a test prints if Trimtab has lost data, doubled a guest or left a knob turned (`trimtab_tests::Error::Broken`).
-const BROKEN: &str = "BROKEN PROMISE";
 /// How much of a failure the summary repeats.
 const CAUSE_LINES: usize = 5;
 
 /// One test of a run.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Case {
-    pub(super) name: String,
-    pub(super) seconds: f64,
-    pub(super) outcome: Outcome,
+pub(crate) struct Case {
+    pub(crate) name: String,
+    pub(crate) seconds: f64,
+    pub(crate) outcome: Outcome,
     /// Its standard output and standard error.
-    pub(super) output: String,
+    pub(crate) output: String,
 }
 
 impl Case {
-    pub(super) fn has_failed(&self) -> bool {
-        matches!(self.outcome, Outcome::Failed | Outcome::Broken)
+    pub(crate) fn has_failed(&self) -> bool {
+        self.outcome == Outcome::Failed
     }
 
     /// The beginning of its first panic, or else the end of its output, in a few short lines.
@@ -39,28 +38,29 @@ impl Case {
 }
 
 /// How a test has ended.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Outcome {
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+pub(crate) enum Outcome {
     Passed,
     /// It has said why.
     Skipped(String),
     Failed,
-    /// It has failed in a way that no second try excuses.
-    Broken,
+}
+
+/// The reason, if a test says in this line that it is skipped.
+pub(crate) fn why_skipped(line: &str) -> Option<&str> {
+    Some(line.strip_prefix("SKIPPED ")?.split_once(": ")?.1)
 }
 
 /// The tests in a JUnit file.
-pub(super) fn cases(xml: &str) -> Result<Vec<Case>> {
+pub(crate) fn cases(xml: &str) -> Result<Vec<Case>> {
     let document = roxmltree::Document::parse(xml).context("nextest's report is not XML")?;
     let case = |node: roxmltree::Node<'_, '_>| {
         let of = |names: [&'static str; 2]| {
             node.children().filter(move |it| names.contains(&it.tag_name().name()))
         };
         let output: String = of(["system-out", "system-err"]).filter_map(|it| it.text()).collect();
-        let skipped =
-            output.lines().find_map(|line| Some(line.strip_prefix("SKIPPED ")?.split_once(": ")?.1));
+        let skipped = output.lines().find_map(why_skipped);
         let outcome = match (of(["failure", "error"]).next(), skipped) {
-            (Some(_), _) if output.contains(BROKEN) => Outcome::Broken,
             (Some(_), _) => Outcome::Failed,
             (None, Some(why)) => Outcome::Skipped(why.to_owned()),
             (None, None) => Outcome::Passed,
@@ -79,65 +79,60 @@ pub(super) fn cases(xml: &str) -> Result<Vec<Case>> {
 
 /// Tests and checks counted so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Totals {
+pub(crate) struct Totals {
     /// Tests with any outcome, without checks.
-    pub(super) tests: usize,
-    /// Ran and succeeded, be it at the second try.
-    pub(super) passed: usize,
+    pub(crate) tests: usize,
+    /// Ran and succeeded.
+    pub(crate) passed: usize,
     /// The names of what has failed, or could not be built.
-    pub(super) failed: Vec<String>,
+    pub(crate) failed: Vec<String>,
     /// Could not run: name and why.
-    pub(super) skipped: Vec<(String, String)>,
-    /// The names of those that have passed only at the second try.
-    pub(super) flaky: Vec<String>,
-    /// Why each failed or flaky test has failed, by name. The whole output is far up in a long log.
-    pub(super) causes: BTreeMap<String, String>,
+    pub(crate) skipped: Vec<(String, String)>,
+    /// Why each failed test has failed, by name. The whole output is far up in a long log.
+    pub(crate) causes: BTreeMap<String, String>,
 }
 
 impl fmt::Display for Totals {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} passed, {} failed, {} skipped", self.passed, self.failed.len(), self.skipped.len())?;
-        if self.flaky.is_empty() { Ok(()) } else { write!(f, ", {} flaky", self.flaky.len()) }
+        write!(f, "{} passed, {} failed", self.passed, self.failed.len())
     }
 }
 
 impl Totals {
     /// Counts the result of one check.
-    pub(super) fn check(&mut self, name: &str, ok: bool) {
+    pub(crate) fn check(&mut self, name: &str, ok: bool) {
         if ok { self.passed += 1 } else { self.failed.push(name.to_owned()) }
     }
 
-    /// Counts a test. If it has failed without breaking a promise, `again` may give it a second try, and tell whether that has passed.
-    pub(super) fn test(&mut self, case: &Case, again: impl FnOnce() -> Result<bool>) -> Result<()> {
-        self.tests += 1;
+    /// Counts a test, and keeps the cause of its failure.
+    pub(crate) fn test(&mut self, case: &Case) {
         if case.has_failed() {
             self.causes.insert(case.name.clone(), case.cause());
         }
-        match &case.outcome {
-            Outcome::Skipped(why) => self.skipped.push((case.name.clone(), why.clone())),
-            Outcome::Failed if again()? => {
-                self.passed += 1;
-                self.flaky.push(case.name.clone());
-            }
-            outcome => self.check(&case.name, *outcome == Outcome::Passed),
+        self.count(&case.name, &case.outcome);
+    }
+
+    /// Counts a test.
+    pub(crate) fn count(&mut self, name: &str, outcome: &Outcome) {
+        self.tests += 1;
+        match outcome {
+            Outcome::Skipped(why) => self.skipped.push((name.to_owned(), why.clone())),
+            outcome => self.check(name, *outcome == Outcome::Passed),
         }
-        Ok(())
     }
 
     /// Counts the skipped ones as failed, but for those that are meant for another kind of system.
-    pub(super) fn require(&mut self) {
+    pub(crate) fn require(&mut self) {
         let missing = self.skipped.extract_if(.., |(_, why)| !why.starts_with("only with "));
-        self.failed
-            .extend(missing.map(|(name, why)| format!("{name}, which --require-live requires: {why}")));
+        self.failed.extend(missing.map(|(name, why)| format!("{name}, which may not be skipped: {why}")));
     }
 
     /// Adds another count to this one.
-    pub(super) fn add(&mut self, other: Totals) {
+    pub(crate) fn add(&mut self, other: Totals) {
         self.tests += other.tests;
         self.passed += other.passed;
         self.failed.extend(other.failed);
         self.skipped.extend(other.skipped);
-        self.flaky.extend(other.flaky);
         self.causes.extend(other.causes);
     }
 }
@@ -159,37 +154,33 @@ stack backtrace:
         <testcase name="ignored" time="0"><skipped/></testcase>
         </testsuite></testsuites>"#;
 
-    fn counted(second_try: bool) -> Totals {
+    fn counted() -> Totals {
         let mut totals = Totals::default();
-        cases(REPORT).unwrap().iter().for_each(|case| totals.test(case, || Ok(second_try)).unwrap());
+        cases(REPORT).unwrap().iter().for_each(|case| totals.test(case));
         totals
     }
 
     #[test]
-    fn a_second_try_excuses_a_failure_but_no_broken_promise() {
-        let totals = counted(true);
-        assert_eq!(
-            (&totals.flaky[..], &totals.failed[..]),
-            (&["late".to_owned()][..], &["lost".to_owned()][..])
-        );
-        assert_eq!(totals.to_string(), "2 passed, 1 failed, 2 skipped, 1 flaky");
-        assert_eq!(totals.tests, 5);
-        assert_eq!(counted(false).to_string(), "1 passed, 2 failed, 2 skipped");
+    fn every_test_that_has_run_is_counted() {
+        let totals = counted();
+        assert_eq!(totals.failed, ["late", "lost"]);
+        assert_eq!(totals.to_string(), "1 passed, 2 failed");
+        assert_eq!((totals.tests, totals.skipped.len()), (5, 2));
         assert_eq!(cases(REPORT).unwrap()[0].seconds, 1.5);
     }
 
     #[test]
     fn the_cause_is_the_panic_or_else_the_last_words() {
-        let causes = Vec::from_iter(counted(true).causes.into_values().map(|it| it.replace("       ", "")));
+        let causes = Vec::from_iter(counted().causes.into_values().map(|it| it.replace("       ", "")));
         let panic = "thread 'lost' panicked at a.rs:7:\nBROKEN PROMISE: 4096 bytes\n";
         assert_eq!(causes, ["did not happen within 60 s\n", panic]);
     }
 
     #[test]
     fn only_a_test_for_another_system_may_be_skipped_when_all_are_required() {
-        let mut totals = counted(true);
+        let mut totals = counted();
         totals.require();
         assert_eq!(totals.skipped, [("old".to_owned(), "only with cgroup v1".to_owned())]);
-        assert_eq!(totals.failed[1], "bare, which --require-live requires: no root");
+        assert_eq!(totals.failed[2], "bare, which may not be skipped: no root");
     }
 }

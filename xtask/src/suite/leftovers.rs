@@ -15,20 +15,20 @@ const GRACE: Duration = Duration::from_secs(5);
 const STEP: Duration = Duration::from_millis(250);
 
 /// A snapshot of the resources that existed before the tests.
-pub(super) struct Before {
+pub(crate) struct Before {
     things: BTreeSet<String>,
 }
 
 impl Before {
     /// Takes the snapshot and makes this process a child subreaper.
-    pub(super) fn now() -> Before {
+    pub(crate) fn now() -> Before {
         // SAFETY: this prctl takes an integer and has no memory preconditions.
         unsafe { libc::prctl(libc::PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) };
         Before { things: things(true) }
     }
 
     /// Lists the resources leaked since the snapshot.
-    pub(super) fn left(&self) -> Vec<String> {
+    pub(crate) fn left(&self) -> Vec<String> {
         let mut waited = Duration::ZERO;
         loop {
             let mut left = children();

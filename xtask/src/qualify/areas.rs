@@ -1,0 +1,103 @@
+//! The areas of the qualification: what each runs, on which system, and which sources its results depend on.
+
+use crate::suite::Crates;
+use crate::suite::nextest::Profile;
+use clap::ValueEnum;
+use std::fmt;
+
+/// A part of Trimtab that is qualified as a whole.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum Area {
+    /// The tuner on simulated hosts, and the faults of simulated clusters with every seed
+    Simulator,
+    /// trimtab-bench with Open MPI and with MPICH
+    Bench,
+    /// The daemon, its sensors and its knobs, and the test hosts themselves
+    Tuner,
+    /// Clusters of hosts: moves, balance, health and power
+    Moves,
+    /// Virtual clusters and their jobs
+    Vcluster,
+    /// Virtual nodes under Slurm
+    Slurm,
+    /// trimtab-lab over ssh and under faults
+    Lab,
+    /// The installed packages, the release build and the licences of dependencies (needs cargo-deny)
+    Packages,
+    /// Release 0.1.0 beside today's programs
+    Versions,
+    /// The packages on a booted host with KVM guests
+    Kvm,
+}
+
+/// One command of an area.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Part {
+    /// Tests on this system.
+    Here(Profile, Crates),
+    /// Tests on Debian 13, with cgroup v2 and a qemu that can migrate an emulated Linux.
+    Debian13(Profile),
+    /// A shell command that counts as one test.
+    Script(&'static str),
+}
+
+impl Area {
+    pub(super) fn parts(self) -> &'static [Part] {
+        use Part::{Debian13, Here, Script};
+        match self {
+            Self::Simulator => &[Here(Profile("simulator"), Crates::Simulators)],
+            Self::Bench => &[Here(Profile("openmpi"), Crates::All), Here(Profile("mpich"), Crates::Mpich)],
+            Self::Tuner => &[Here(Profile("cgroup1"), Crates::All), Debian13(Profile("tuner"))],
+            Self::Moves => &[Debian13(Profile("moves"))],
+            Self::Vcluster => &[Debian13(Profile("vcluster"))],
+            Self::Slurm => &[Debian13(Profile("slurm"))],
+            Self::Lab => &[Debian13(Profile("lab"))],
+            Self::Packages => &[
+                Script("cargo deny check bans licenses sources"),
+                Debian13(Profile("packages")),
+                Script("cargo xtask dist | grep '[.]rpm$'"),
+            ],
+            Self::Versions => &[Debian13(Profile("versions"))],
+            // These tests have to pass in one boot. Only that of the cards needs another host.
+            Self::Kvm => &[Script("cargo xtask ground kvm"), Script("cargo xtask ground kvm -- cards")],
+        }
+    }
+
+    /// The paths on which its results do not depend, besides documents. Any other file, also a new one, is an input.
+    pub(super) fn independent_of(self) -> &'static [&'static str] {
+        match self {
+            Self::Simulator => &["cockpit", "daemon", "lab", "link", "mpi-bench", "tests/src", "tests/tests"],
+            Self::Bench => {
+                &["client", "cockpit", "daemon", "lab", "link", "policy", "sim", "tests", "vcluster"]
+            }
+            Self::Lab | Self::Packages | Self::Kvm => {
+                &["mpi-bench/src", "mpi-bench/tests", "policy/tests", "sim"]
+            }
+            Self::Tuner | Self::Moves | Self::Vcluster | Self::Slurm | Self::Versions => {
+                &["lab", "mpi-bench", "policy/tests", "sim"]
+            }
+        }
+    }
+}
+
+impl fmt::Display for Area {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&format!("{self:?}").to_lowercase())
+    }
+}
+
+impl Part {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Here(Profile(name), _) | Self::Debian13(Profile(name)) | Self::Script(name) => name,
+        }
+    }
+}
+
+/// The profiles that the qualification runs.
+pub(crate) fn profiles() -> impl Iterator<Item = Profile> {
+    Area::value_variants().iter().flat_map(|area| area.parts()).filter_map(|part| match *part {
+        Part::Here(profile, _) | Part::Debian13(profile) => Some(profile),
+        Part::Script(_) => None,
+    })
+}

@@ -67,7 +67,7 @@ pub(crate) fn run(args: &Args) -> Result<ExitCode> {
     Err(cmd::become_program(&mut scenario))
 }
 
-fn need_root() -> Result<()> {
+pub(crate) fn need_root() -> Result<()> {
     if !cmd::is_root() {
         bail!("a private libvirt host needs root for its namespaces: run this as root");
     }

@@ -4,9 +4,9 @@
 //! Nothing here may need cleanup after the exec.
 
 use crate::setup::{self, Consent, Purpose};
-use crate::{cmd, demo, workspace};
+use crate::{cmd, demo, mpi, workspace};
 use anyhow::Result;
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 
 /// Arguments of `cargo xtask hosts`.
 #[derive(clap::Args)]
@@ -20,7 +20,10 @@ pub(crate) struct Args {
     /// Start guests that can run trimtab-bench: a1, a2, a3, and with a flaw each quota, old-cpu and old-devices
     #[arg(long, conflicts_with = "clusters")]
     mpi: bool,
-    /// The command to run. It can call `trimtab-lab`, and `node NAME` for a shell on hosta, hostb or a guest (a1, a2,
+    /// Use optimised programs, as measurements with trimtab-bench need. They take several times as long to build
+    #[arg(long)]
+    release: bool,
+    /// The command to run, whose exit status is passed on. It can call `trimtab-lab`, and `node NAME` for a shell on hosta, hostb or a guest (a1, a2,
     /// a3, b1)
     #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<String>,
@@ -28,19 +31,24 @@ pub(crate) struct Args {
 
 /// Starts the hosts and runs the command. Returns only on error.
 pub(crate) fn run(args: &Args) -> Result<ExitCode> {
+    demo::need_root()?;
+    let release = args.release.then_some("--release");
     let consent = Consent { no_install: args.no_install, ..Consent::default() };
     setup::ensure(&[Purpose::Host], consent)?;
     if args.mpi {
         setup::ensure(&[Purpose::Mpi], consent)?;
         let mut build = workspace::cargo();
-        cmd::shown_ok(
-            build
-                .args(["build", "--release", "--locked", "-p", "trimtab-bench"])
-                .env("MPICC", "mpicc.openmpi"),
-        )?;
+        mpi::LIBRARIES[0].select(&mut build);
+        cmd::shown_ok(build.args(["build", "--locked", "-p", "trimtab-bench"]).args(release))?;
     }
-    cmd::shown_ok(workspace::cargo().args(["build", "--release", "--locked", "-p", "trimtab-lab"]))?;
-    let mut scenario = demo::scenario("hosts")?;
+    let mut programs = vec!["trimtabd", "trimtabctl", "trimtab-lab", "trimtab-scenario"];
+    if args.clusters {
+        programs.extend(["trimtab-link", "trimtab-vc", "trimtab-vcd"]);
+    }
+    cmd::shown_ok(workspace::build_as_for_tests(&programs).args(release))?;
+    let dir = workspace::target_dir().join(if args.release { "release" } else { "debug" });
+    let mut scenario = Command::new(dir.join("trimtab-scenario"));
+    scenario.arg("hosts");
     scenario.args(args.clusters.then_some("--clusters")).args(args.mpi.then_some("--mpi"));
     Err(cmd::become_program(scenario.arg("--").args(&args.command)))
 }

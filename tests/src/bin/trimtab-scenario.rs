@@ -4,6 +4,7 @@
 
 use clap::{Parser, Subcommand, ValueEnum};
 use std::num::NonZeroUsize;
+use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use trimtab_tests::scenario::{
@@ -167,6 +168,15 @@ enum Scenario {
     Survive,
 }
 
+/// Returns the command's exit status, or as a shell does, 128 plus the signal that has ended it.
+fn run_beside_hosts(command: &[String], load: hosts::Load) -> ExitCode {
+    let result = hosts::run(command, load);
+    testbed::interrupt::wait_if_interrupted();
+    let status = result.inspect_err(|error| eprintln!("error: {error}")).ok();
+    let code = status.and_then(|status| status.code().or_else(|| Some(128 + status.signal()?)));
+    ExitCode::from(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(2))
+}
+
 fn main() -> ExitCode {
     let cli = Cli::parse();
     if let Command::Stranger { address } = &cli.command {
@@ -214,7 +224,7 @@ fn main() -> ExitCode {
                 (_, true) => hosts::Load::Mpi,
                 _ => hosts::Load::Guests,
             };
-            hosts::run(command, load).map(|status| status.success())
+            return run_beside_hosts(command, load);
         }
         Command::Apps(options) => apps::bench::run(options),
         Command::Cluster { json } => cluster::run(json.as_deref()),

@@ -3,7 +3,7 @@
 use super::{Inspector, Result, explain};
 use crate::libvirt::lookups::{Listed, Lookups};
 use std::collections::{BTreeMap, BTreeSet};
-use trimtab_policy::cluster::safety::{Found, Role, Source, Stamp};
+use trimtab_policy::cluster::safety::{Role, Source, Stamp};
 use trimtab_policy::units::GuestId;
 
 /// The paths that definitions and images name.
@@ -11,8 +11,6 @@ use trimtab_policy::units::GuestId;
 pub(super) struct Claims {
     /// The guests whose definition, or one of whose images, names each path.
     by_path: BTreeMap<String, BTreeSet<GuestId>>,
-    /// A guest that is shut off has an image whose backing files cannot be read.
-    pub(super) is_incomplete: bool,
 }
 
 impl Claims {
@@ -51,10 +49,7 @@ impl<L: Lookups> Inspector<L> {
                     .filter(|it| matches!(it, Source::File(_) | Source::Volume(..)));
                 let Some(last) = last else { continue };
                 let Some(path) = self.path(last).await? else { continue };
-                match self.backing_files(&path).await? {
-                    Some(found) => paths.extend(found),
-                    None => claims.is_incomplete |= self.look(&path).await?.1 != Found::Nothing,
-                }
+                paths.extend(self.backing_files(&path).await?.into_iter().flatten());
             }
             for path in paths {
                 claims.by_path.entry(path).or_default().insert(guest);

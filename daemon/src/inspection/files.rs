@@ -104,6 +104,21 @@ fn on_this_kernel(number: &str) -> String {
     format!("{} {number}", boot.trim())
 }
 
+/// Whether this host serves a file to others.
+pub(super) async fn is_exported(path: &str) -> Result<bool, String> {
+    patiently(path, |path| disks::is_exported(fs::canonicalize(path).as_deref().unwrap_or(path))).await
+}
+
+/// Whether a directory is known to hold no XML file.
+pub(super) fn has_no_xml(dir: &Path) -> bool {
+    match fs::read_dir(dir) {
+        Ok(mut all) => {
+            all.all(|file| file.is_ok_and(|it| it.path().extension().is_none_or(|it| it != "xml")))
+        }
+        Err(error) => error.kind() == ErrorKind::NotFound,
+    }
+}
+
 /// The size of a directory's file system and the space that is free on it, if the daemon may look.
 pub(super) async fn space(dir: &str) -> Result<Option<(u64, u64)>, String> {
     patiently(dir, |dir| {

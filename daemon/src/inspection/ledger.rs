@@ -1,6 +1,6 @@
 //! `copies.json` in the state directory: the files that moves have made or left on this host.
 //!
-//! It is the only proof that a file is a guest's own old copy, or was made for a move. Without it no file is reused or deleted.
+//! It is the only proof that a file was made for a move. Without it no file is deleted.
 
 use crate::cluster::member::replace;
 use serde::{Deserialize, Serialize};
@@ -31,8 +31,11 @@ pub(super) struct Entry {
     /// The guest's name.
     pub(super) name: String,
     pub(super) copy: OldCopy,
-    /// The file under it, if it is an overlay. Such a file is not reused, since it would go on naming that.
+    /// The file under it, if it is an overlay.
     pub(super) backing: Option<String>,
+    /// The file on the move's target, if that has another path.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) successor: Option<String>,
     /// How it looked when it was made or left.
     pub(super) stamp: Option<Stamp>,
     pub(super) state: State,
@@ -46,11 +49,11 @@ pub(super) enum State {
     Leaving(MoveId),
     /// It is an old copy.
     Left,
-    /// It was being written for a move that failed.
+    /// It was being written for a move that failed. Without a stamp, it is not shown to be that file.
     Spoilt,
     /// It was created for this incoming move.
     Made(MoveId),
-    /// It was an old copy, and this incoming move writes to it.
+    /// It was an old copy, and an older daemon has let this incoming move write to it.
     Reused(MoveId),
 }
 
@@ -100,8 +103,19 @@ impl Entry {
         let Self { name, copy: OldCopy { disk, path, .. }, .. } = self;
         let what = if disk.is_empty() { "the UEFI variables".to_owned() } else { format!("disk {disk}") };
         let under = self.backing.as_ref().map(|path| format!(", an overlay of {path}")).unwrap_or_default();
+        let next = self
+            .successor
+            .as_ref()
+            .map(|path| format!("; the move has given it the new file {path}"))
+            .unwrap_or_default();
         match self.state {
-            State::Leaving(_) | State::Left => format!("an old copy of {what} of {name} is in {path}{under}"),
+            State::Left => format!("an old copy of {what} of {name} is in {path}{under}{next}"),
+            State::Leaving(id) => format!(
+                "what may be the only copy of {what} of {name} is in {path}{under}: move {id} is not known to have finished"
+            ),
+            _ if self.stamp.is_none() => {
+                format!("{path} may be an unfinished copy of {what} of {name}, or somebody else's file")
+            }
             State::Spoilt => format!("an unfinished and unusable copy of {what} of {name} is in {path}"),
             State::Made(id) | State::Reused(id) => {
                 format!("a copy of {what} of {name}, which move {id} may not have finished, is in {path}")

@@ -24,8 +24,8 @@ impl<L: Lookups> Inspector<L> {
     /// The record cannot be written.
     pub async fn record_departure(&self, id: MoveId, guest: &Inventory, passage: &Passage) -> Result<()> {
         let mut files = Vec::new();
-        for disk in guest.disks.iter().filter(|disk| passage.copies.iter().any(|copy| copy.disk == disk.name))
-        {
+        for disk in &guest.disks {
+            let Some(new) = passage.copies.iter().find(|copy| copy.disk == disk.name) else { continue };
             let [top, under @ ..] = &disk.chain[..] else { continue };
             let copy = OldCopy {
                 disk: disk.name.clone(),
@@ -34,17 +34,20 @@ impl<L: Lookups> Inspector<L> {
                 capacity_bytes: disk.capacity_bytes.unwrap_or_default(),
                 used_bytes: disk.used_bytes.first().copied().unwrap_or_default(),
             };
-            files.push((copy, under.first().map(|it| it.source.to_string())));
+            files.push((copy, under.first().map(|it| it.source.to_string()), &new.path));
         }
-        let nvram = guest.nvram.as_ref().filter(|_| passage.nvram.is_some());
-        files.extend(nvram.map(|it| (OldCopy { path: it.source.to_string(), ..OldCopy::default() }, None)));
+        let nvram = guest.nvram.as_ref().zip(passage.nvram.as_ref());
+        files.extend(
+            nvram.map(|(it, new)| (OldCopy { path: it.source.to_string(), ..OldCopy::default() }, None, new)),
+        );
         if files.is_empty() {
             return Ok(());
         }
         let mut ledger = self.ledger.lock().await;
-        for (copy, backing) in files {
+        for (copy, backing, new) in files {
+            let successor = (*new != copy.path).then(|| new.clone());
             let (name, state) = (guest.name.clone(), State::Leaving(id));
-            ledger.put(Entry { guest: guest.guest, name, copy, backing, stamp: None, state });
+            ledger.put(Entry { guest: guest.guest, name, copy, backing, successor, stamp: None, state });
         }
         ledger.save().await
     }
@@ -66,7 +69,6 @@ impl<L: Lookups> Inspector<L> {
         for entry in
             ledger.files.iter_mut().filter(|it| it.state == State::Leaving(id) && ending == Ending::Moved)
         {
-            // Without a stamp it is only named.
             (entry.stamp, entry.state) =
                 (self.stamp(&entry.copy.path).await.unwrap_or_default(), State::Left);
             lines.push(entry.describe());
@@ -114,13 +116,20 @@ impl<L: Lookups> Inspector<L> {
         let (claimed, mut spent) = (self.claims().await?.all(), Vec::new());
         for entry in &ledger.files {
             // A file that a guest uses again must not be called old.
-            let is_used = match self.look(&entry.copy.path).await?.1 {
-                Found::Nothing => true,
-                Found::Hidden => claimed.contains(&entry.copy.path),
+            let (mount, found) = self.look(&entry.copy.path).await?;
+            let is_used = match found {
+                Found::Nothing if mount.is_local() => true,
+                Found::Nothing | Found::Hidden => claimed.contains(&entry.copy.path),
                 Found::File(stamp) => self.is_among(&entry.copy.path, stamp, &claimed).await?,
             };
             if !is_used {
-                lines.push(entry.describe());
+                let has_changed = matches!((found, entry.stamp), (Found::File(now), Some(before)) if !now.is_unchanged(&before));
+                let warning = if has_changed && entry.state.is_at_rest() {
+                    " (changed since, so it may be in use)"
+                } else {
+                    ""
+                };
+                lines.push(entry.describe() + warning);
             } else if entry.state.is_at_rest() {
                 spent.push(entry.clone());
             }

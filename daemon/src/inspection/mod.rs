@@ -1,7 +1,8 @@
 //! Finds out what a guest has and what a host offers, for `trimtab_policy::cluster::safety` to judge, and keeps account of the files
 //! that moves make and leave.
 //!
-//! Must not: delete a file, unless this host created it for a move whose source says that the guest has stayed.
+//! Must not: have a disk copied into a file that was there before; delete a file, unless this host created it for a move whose
+//! source says that the guest has stayed.
 
 mod claims;
 pub mod domain;
@@ -20,7 +21,7 @@ pub use trimtab_client::host::{Cpu, host_cpu};
 pub use trimtab_policy::cluster::domain::{Conditions, Ending};
 
 use crate::libvirt::LibvirtError;
-use crate::libvirt::lookups::Lookups;
+use crate::libvirt::lookups::{Lookups, Network};
 use domain::Domain;
 use ledger::Ledger;
 use std::collections::BTreeMap;
@@ -90,7 +91,7 @@ impl<L: Lookups> Inspector<L> {
     /// What this host has in the place of a source.
     async fn sight(&self, source: &Source) -> Result<Sight> {
         Ok(match (source, self.path(source).await?) {
-            (Source::Network(_, servers), _) => files::servers(servers),
+            (Source::Network(_, servers), _) if !servers.is_empty() => files::servers(servers),
             (Source::Volume(..), None) => Sight::Absent,
             (_, Some(path)) if path.starts_with("/dev/") && !path.starts_with("/dev/shm/") => {
                 files::device(&path)
@@ -109,16 +110,18 @@ impl<L: Lookups> Inspector<L> {
         if found != Found::Hidden {
             return Ok((mount, found));
         }
-        let pools = self.libvirt.pools().await.map_err(explain)?;
+        // Whatever libvirt fails to tell stays hidden.
+        let pools = self.libvirt.pools().await.unwrap_or_default();
         let Some(pool) = pool_of(&pools, path) else { return Ok((mount, found)) };
-        let mut volume = self.libvirt.volume(path).await.map_err(explain)?;
-        // Another host may have created the file since the pool was last read.
-        if volume.is_none() && !mount.is_local() {
+        let mut volume = self.libvirt.volume(path).await;
+        // The file may have come or gone since the pool was last read.
+        if !matches!(volume, Ok(Some(_))) {
             if self.libvirt.refresh(&pool.name).await.is_err() {
                 return Ok((mount, found));
             }
-            volume = self.libvirt.volume(path).await.map_err(explain)?;
+            volume = self.libvirt.volume(path).await;
         }
+        let Ok(volume) = volume else { return Ok((mount, found)) };
         let stamp = |changed_ns| Found::File(Stamp { changed_ns, ..Stamp::default() });
         Ok((mount, volume.map_or(Found::Nothing, |it| it.changed_ns.map_or(Found::Hidden, stamp))))
     }
@@ -134,7 +137,10 @@ impl<L: Lookups> Inspector<L> {
         while let Some(last) = chain.last().filter(|path| path.starts_with('/') && chain.len() <= MAX_CHAIN) {
             let next = match files::backing(last).await? {
                 Some(next) => Some(next),
-                None => self.libvirt.volume(last).await.map_err(explain)?.map(|it| it.backing),
+                None => match self.libvirt.volume(last).await {
+                    Err(LibvirtError::Refused { .. }) => None,
+                    volume => volume.map_err(explain)?.map(|it| it.backing),
+                },
             };
             match next {
                 Some(Some(next)) => chain.push(next),
@@ -145,11 +151,22 @@ impl<L: Lookups> Inspector<L> {
         Ok(None)
     }
 
+    /// The active networks. The call also fails where the network driver is not installed, which keeps a status file for each.
+    async fn networks(&self) -> Result<Vec<Network>> {
+        match self.libvirt.networks().await {
+            Err(LibvirtError::Refused { .. })
+                if files::has_no_xml(&self.pid_dir.with_file_name("network")) =>
+            {
+                Ok(Vec::new())
+            }
+            answer => answer.map_err(explain),
+        }
+    }
+
     /// What this host has for each need.
     async fn presences(&self, needs: &BTreeMap<Need, Presence>) -> Result<BTreeMap<Need, Presence>> {
         let is_networked = needs.keys().any(|need| matches!(need, Need::Network(_) | Need::Port(_)));
-        let networks =
-            if is_networked { self.libvirt.networks().await.map_err(explain)? } else { Vec::new() };
+        let networks = if is_networked { self.networks().await? } else { Vec::new() };
         let mut all = BTreeMap::new();
         for need in needs.keys() {
             let network = networks.iter().find(|it| match need {

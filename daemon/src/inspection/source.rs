@@ -2,7 +2,8 @@
 
 use super::domain::{Domain, layer};
 use super::poison::SAFE_QEMU;
-use super::{Conditions, Inspector, Result, explain, host_cpu};
+use super::{Conditions, Inspector, Result, explain, files, host_cpu};
+use crate::libvirt::disks;
 use crate::libvirt::lookups::{Listed, Lookups};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -42,11 +43,35 @@ impl<L: Lookups> Inspector<L> {
         if conditions.disks == Disks::Copied {
             self.measure(&mut it).await?;
         }
+        self.restrict(&mut it).await?;
         if !it.fits_frame() {
-            let why = "it has too many images to describe to another host: merge its overlays".to_owned();
+            let why =
+                "it has too many images to describe to another host: shorten its chains with virsh blockpull"
+                    .to_owned();
             it.ties.push(Tie { token: None, why });
         }
         Ok((it, domain))
+    }
+
+    /// Rules out what this host alone can tell to be unsafe, in terms that an older target heeds too. That one would create
+    /// its copy before the source could object.
+    async fn restrict(&self, it: &mut Inventory) -> Result<()> {
+        for disk in it.disks.iter_mut().filter(|disk| disk.role != Role::ReadOnly) {
+            let Some(top) = disk.chain.first() else { continue };
+            let Some(path) = self.path(&top.source).await? else { continue };
+            // The token says that the disk is shared.
+            if top.sight.mount().is_none() && disks::is_internal(&path) {
+                it.allowed.remove(&format!("disk:{}", disk.name));
+            }
+            let Some(mount) = top.sight.mount().filter(|_| disk.role == Role::Writable) else { continue };
+            if !mount.is_local() {
+                disk.role =
+                    Role::Special(format!("on a file system that may be missing there ({})", mount.kind));
+            } else if files::is_exported(&path).await? {
+                disk.role = Role::Special("in an NFS export that may not be mounted there".to_owned());
+            }
+        }
+        Ok(())
     }
 
     /// Checks that nobody has changed a guest since its inventory was taken. Once the migration runs, libvirt lets nobody.
@@ -64,11 +89,11 @@ impl<L: Lookups> Inspector<L> {
     async fn bookkeeping(&self, guest: GuestId) -> Result<Vec<Tie>> {
         let mut ties = Vec::new();
         for (which, token, why) in [
-            (Listed::WithSnapshots, None, "libvirt moves no guest that has snapshots: virsh snapshot-delete"),
+            (Listed::WithSnapshots, None, "libvirt moves no guest that has snapshots"),
             (
                 Listed::WithCheckpoints,
                 Some("checkpoints"),
-                "its backup checkpoints would be lost, and its next backup would have to be a full one: virsh checkpoint-delete",
+                "its backup checkpoints would be lost, and its next backup would have to be a full one",
             ),
         ] {
             if self.libvirt.list(which).await.map_err(explain)?.contains(&guest) {

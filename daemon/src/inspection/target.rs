@@ -2,13 +2,17 @@
 
 use super::ledger::{Entry, Ledger, State};
 use super::{Inspector, Result, explain, files, host_cpu, pool_of};
+use crate::libvirt::LibvirtError;
 use crate::libvirt::lookups::{Listed, Lookups};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use trimtab_policy::cluster::migration::Disks;
 use trimtab_policy::cluster::promise::MoveId;
 use trimtab_policy::cluster::safety::{
-    self, DiskCopy, Findings, Found, Inventory, OldCopy, Passage, Pool, Source, Twin, file_names,
+    self, DiskCopy, Findings, Found, Inventory, OldCopy, Passage, Pool, Sight, Source, Twin, file_names,
 };
+
+/// How many vacant names are found for each disk. Other disks, and the definitions of other guests, may take some.
+const VACANT_NAMES: usize = 10;
 
 impl<L: Lookups> Inspector<L> {
     /// Judges a guest for planning. That changes nothing, and does not read the definitions of this host's guests.
@@ -26,9 +30,9 @@ impl<L: Lookups> Inspector<L> {
     /// Why the guest cannot come. Files that were created all the same are deleted by [`Self::abandon`].
     pub async fn prepare(&self, id: MoveId, guest: &Inventory) -> Result<Passage> {
         let mut ledger = self.ledger.lock().await;
-        let mut left = self.left_by(guest, &ledger);
+        let (left, mut unread) = (self.left_by(guest, &ledger), BTreeMap::new());
         // libvirt finds and creates volumes by what it last read of a pool.
-        for pool in self.libvirt.pools().await.map_err(explain)? {
+        for pool in self.pools_for(guest).await? {
             let holds = |source: &Source| match source {
                 Source::Volume(name, _) => *name == pool.name,
                 Source::File(path) => {
@@ -37,10 +41,9 @@ impl<L: Lookups> Inspector<L> {
                 _ => false,
             };
             if guest.layers().any(|layer| holds(&layer.source))
-                && self.libvirt.refresh(&pool.name).await.is_err()
+                && let Err(error) = self.libvirt.refresh(&pool.name).await
             {
-                // A new overlay on an old copy would be missed.
-                left.retain(|it| it.copy.disk.is_empty());
+                unread.insert(pool.name, explain(error));
             }
         }
         let mut found = self.findings(guest, left).await?;
@@ -48,20 +51,24 @@ impl<L: Lookups> Inspector<L> {
         if passage.copies.is_empty() && passage.nvram.is_none() {
             return Ok(passage);
         }
-        self.add_claims(guest, &mut found).await?;
+        found.claimed = self.claims().await?.of_others(guest.guest);
         passage = safety::judge(guest, Some(&found))?;
-        let reused =
-            passage.copies.iter().filter(|copy| !copy.is_new).map(|copy| &copy.path).chain(&passage.nvram);
-        let reused: Vec<&String> = reused.collect();
-        for entry in
-            ledger.files.iter_mut().filter(|it| it.guest == guest.guest && reused.contains(&&it.copy.path))
-        {
-            entry.state = State::Reused(id);
+        if let Some((pool, why)) = passage.copies.iter().find_map(|copy| unread.get_key_value(&copy.pool)) {
+            return Err(format!("storage pool {pool} cannot be read there: {why}"));
         }
-        for copy in passage.copies.iter().filter(|copy| copy.is_new) {
+        for copy in &passage.copies {
             self.create(id, guest, copy, &mut ledger).await?;
         }
-        ledger.save().await.map(|()| passage)
+        Ok(passage)
+    }
+
+    /// The pools, if the guest may need one. Other guests can come to a host whose storage driver fails or is not installed.
+    async fn pools_for(&self, guest: &Inventory) -> Result<Vec<Pool>> {
+        let needs_one = guest.disks.iter().flat_map(|disk| &disk.chain).any(|layer| {
+            matches!(layer.source, Source::Volume(..))
+                || guest.setting == Disks::Copied && layer.sight.is_local()
+        });
+        if needs_one { self.libvirt.pools().await.map_err(explain) } else { Ok(Vec::new()) }
     }
 
     /// Creates a file. Its entry is written first, so that a crash leaves it named, and gets its stamp only once the file is
@@ -76,15 +83,24 @@ impl<L: Lookups> Inspector<L> {
         let DiskCopy { disk, path, format, capacity_bytes, .. } = copy.clone();
         let old = OldCopy { disk, path, format, capacity_bytes, used_bytes: 0 };
         let (name, state) = (guest.name.clone(), State::Made(id));
-        let entry = Entry { guest: guest.guest, name, copy: old, backing: None, stamp: None, state };
+        let entry =
+            Entry { guest: guest.guest, name, copy: old, backing: None, successor: None, stamp: None, state };
         ledger.put(entry.clone());
         ledger.save().await?;
         if let Err(error) = self.libvirt.create_volume(copy).await {
-            ledger.files.pop();
-            ledger.save().await?;
+            // A call that has got no answer may still create the file.
+            if matches!(error, LibvirtError::Refused { .. }) {
+                ledger.files.pop();
+                ledger.save().await?;
+            }
             return Err(format!("{} cannot be created there: {}", copy.path, explain(error)));
         }
-        ledger.put(Entry { stamp: self.stamp(&copy.path).await?, ..entry });
+        match self.look(&copy.path).await? {
+            (mount, Found::File(stamp)) if mount.is_local() => {
+                ledger.put(Entry { stamp: Some(stamp), ..entry });
+            }
+            _ => return Err(format!("{} was created there, but is not found on local storage", copy.path)),
+        }
         ledger.save().await
     }
 
@@ -103,13 +119,23 @@ impl<L: Lookups> Inspector<L> {
         let (claimed, mut lines) = (self.claims().await?.all(), Vec::new());
         for entry in entries {
             let path = entry.copy.path.clone();
-            let now = self.stamp(&path).await?;
-            let ours = now.filter(|now| entry.stamp.is_some_and(|before| now.may_be(&before)));
+            let (mount, found) = self.look(&path).await?;
+            // On a share, an older daemon may have taken the guest's own disk for the file that it made.
+            let ours = match found {
+                Found::File(now) if mount.is_local() && entry.stamp.is_some_and(|it| now.is_surely(&it)) => {
+                    Some(now)
+                }
+                _ => None,
+            };
             match (ours, entry.state) {
                 (Some(_), State::Reused(_)) => {
-                    ledger.put(Entry { stamp: now, state: State::Spoilt, ..entry });
+                    ledger.put(Entry { stamp: ours, state: State::Spoilt, ..entry });
                 }
-                (Some(stamp), _) if !self.is_among(&path, stamp, &claimed).await? => {
+                (Some(stamp), _)
+                    if !self
+                        .is_among(&path, stamp, &(&claimed | &self.bases_beside(&path).await?))
+                        .await? =>
+                {
                     self.libvirt.delete_volume(&path).await.map_err(explain)?;
                     ledger.files.retain(|it| it.copy.path != path);
                     lines.push(format!(
@@ -117,15 +143,25 @@ impl<L: Lookups> Inspector<L> {
                         entry.name
                     ));
                 }
-                (None, _) if now.is_none() && entry.state == State::Made(id) => {
+                (None, _) if found == Found::Nothing && mount.is_local() && entry.stamp.is_some() => {
                     ledger.files.retain(|it| it.copy.path != path);
                 }
-                // Not provably ours: it stays, is named, and is never reused.
-                _ => ledger.put(Entry { stamp: None, state: State::Left, ..entry }),
+                // Not provably ours: it stays, and is named.
+                _ => ledger.put(Entry { stamp: None, state: State::Spoilt, ..entry }),
             }
             ledger.save().await?;
         }
         Ok(lines)
+    }
+
+    /// The backing files of the volumes in the pool that holds a path.
+    async fn bases_beside(&self, path: &str) -> Result<BTreeSet<String>> {
+        let pools = self.libvirt.pools().await.map_err(explain)?;
+        let pool =
+            pool_of(&pools, path).ok_or_else(|| format!("the storage pool of {path} is not active there"))?;
+        self.libvirt.refresh(&pool.name).await.map_err(explain)?;
+        let volumes = self.libvirt.volumes(&pool.name).await.map_err(explain)?;
+        Ok(volumes.into_iter().filter_map(|it| it.backing).collect())
     }
 
     /// Whether files are waiting for this move's guest, or are being filled.
@@ -139,7 +175,8 @@ impl<L: Lookups> Inspector<L> {
     }
 
     fn left_by(&self, guest: &Inventory, ledger: &Ledger) -> Vec<Entry> {
-        let is_left = |it: &&Entry| it.guest == guest.guest && it.state.is_at_rest() && it.backing.is_none();
+        let is_left =
+            |it: &&Entry| it.guest == guest.guest && it.state.is_at_rest() && !it.copy.disk.is_empty();
         ledger.files.iter().filter(is_left).cloned().collect()
     }
 
@@ -155,54 +192,49 @@ impl<L: Lookups> Inspector<L> {
         for layer in guest.layers() {
             found.sights.insert(layer.source.clone(), self.sight(&layer.source).await?);
         }
-        let mut paths: BTreeSet<String> =
-            guest.nvram.iter().chain(&guest.tpm).map(|it| it.source.to_string()).collect();
-        if guest.setting == Disks::Copied {
-            for pool in self.libvirt.pools().await.map_err(explain)? {
-                let names = names_in(&pool, guest);
-                if !names.is_empty() {
-                    paths.extend(names);
-                    found.pools.push(measured(pool).await?);
-                }
+        for layer in guest.nvram.iter().chain(&guest.tpm) {
+            if matches!(found.sights.get(&layer.source), Some(Sight::Path(mount, Found::Nothing)) if mount.is_local())
+            {
+                found.vacant.insert(layer.source.to_string());
             }
         }
-        for path in paths.into_iter().filter(|path| path.starts_with('/')) {
-            if self.look(&path).await?.1 == Found::Nothing {
-                found.vacant.insert(path);
+        for pool in self.pools_for(guest).await? {
+            let images = images_for(&pool, guest);
+            if guest.setting == Disks::Copied
+                && !images.is_empty()
+                && files::look(&pool.dir).await?.0.is_local()
+            {
+                for image in images {
+                    found.vacant.extend(self.vacant(&pool, file_names(&guest.name, image)).await?);
+                }
+                found.pools.push(measured(pool).await?);
             }
         }
-        for Entry { copy, stamp, .. } in left {
-            // On shared storage, a guest of a third host may rest on it.
-            let is_ours = match self.look(&copy.path).await? {
-                (mount, Found::File(now)) => {
-                    mount.is_local() && stamp.is_some_and(|before| now.is_unchanged(&before))
-                }
-                (_, found) => found == Found::Hidden && copy.disk.is_empty() && stamp.is_none(),
-            };
-            found.old_copies.extend(is_ours.then_some(copy));
+        for Entry { copy, .. } in left {
+            if pool_of(&found.pools, &copy.path).is_some() && self.stamp(&copy.path).await?.is_some() {
+                found.old_copies.push(copy);
+            }
         }
         Ok(found)
     }
 
-    /// Adds what other guests claim, and drops the old copies on which another guest or an overlay rests.
-    async fn add_claims(&self, guest: &Inventory, found: &mut Findings) -> Result<()> {
-        let claims = self.claims().await?;
-        found.claimed = claims.of_others(guest.guest);
-        let (mut used, old_copies) = (found.claimed.clone(), std::mem::take(&mut found.old_copies));
-        if old_copies.iter().any(|old| !old.disk.is_empty()) {
-            for pool in self.libvirt.pools().await.map_err(explain)? {
-                let volumes = self.libvirt.volumes(&pool.name).await.map_err(explain)?;
-                used.extend(volumes.into_iter().filter_map(|it| it.backing));
-            }
-        }
-        for old in old_copies.into_iter().filter(|old| old.disk.is_empty() || !claims.is_incomplete) {
-            let is_used = match self.stamp(&old.path).await? {
-                Some(stamp) => self.is_among(&old.path, stamp, &used).await?,
-                None => !old.disk.is_empty(),
+    /// The paths of the first of these names that are vacant in a pool. A closed one is taken as libvirt has last read it.
+    async fn vacant(&self, pool: &Pool, mut names: impl Iterator<Item = String>) -> Result<Vec<String>> {
+        let mut paths = Vec::new();
+        while paths.len() < VACANT_NAMES
+            && let Some(name) = names.next()
+        {
+            let path = format!("{}/{name}", pool.dir);
+            let is_vacant = match files::look(&path).await?.1 {
+                Found::Hidden => match self.libvirt.volume(&path).await {
+                    Err(LibvirtError::Refused { .. }) => false,
+                    volume => volume.map_err(explain)?.is_none(),
+                },
+                found => found == Found::Nothing,
             };
-            found.old_copies.extend((!is_used).then_some(old));
+            paths.extend(is_vacant.then_some(path));
         }
-        Ok(())
+        Ok(paths)
     }
 
     async fn twin(&self, guest: &Inventory) -> Result<Option<Twin>> {
@@ -230,8 +262,8 @@ pub async fn nearly_full(copies: &[DiskCopy]) -> Option<&str> {
     None
 }
 
-/// The paths in a pool that copies of the guest's disks might get.
-fn names_in(pool: &Pool, guest: &Inventory) -> Vec<String> {
+/// The file names of the guest's disks that might be copied into a pool.
+fn images_for<'a>(pool: &Pool, guest: &'a Inventory) -> Vec<&'a str> {
     let is_here = |source: &Source| match source {
         Source::File(path) => path.rsplit_once('/').is_some_and(|(dir, _)| dir == pool.dir),
         Source::Volume(name, _) => *name == pool.name,
@@ -242,7 +274,7 @@ fn names_in(pool: &Pool, guest: &Inventory) -> Vec<String> {
         Source::File(path) | Source::Volume(_, path) => path.rsplit('/').next(),
         _ => None,
     });
-    files.flat_map(|file| file_names(&guest.name, file)).map(|name| format!("{}/{name}", pool.dir)).collect()
+    files.collect()
 }
 
 /// A pool with the space that it has now, if the daemon may look.

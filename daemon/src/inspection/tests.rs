@@ -79,7 +79,7 @@ fn what_is_tied_to_a_host_or_unknown_keeps_a_guest_until_it_is_allowed() {
     ] {
         for guest in [read(&xml, None), read("", Some(&xml))] {
             let why = judge_alone(&guest).unwrap_err();
-            assert!(why.ends_with(&format!("<allow>{token}</allow>)")) && !why.contains(';'), "{why}");
+            assert!(why.contains("<allow>") == (token == "network:user") && !why.contains(';'), "{why}");
         }
         let allowed = format!("<metadata><t:guest><t:allow>{token}</t:allow></t:guest></metadata>{xml}");
         assert_eq!(judge_alone(&read(&allowed, None)), Ok(()));
@@ -154,7 +154,11 @@ impl Host {
         let passage = host.daemon().judge(&guest).await.unwrap();
         host.daemon().record_departure(id(1), &guest, &passage).await.unwrap();
         let lines = host.daemon().record_end(id(1), Ending::Moved).await.unwrap();
-        assert_eq!(lines, [format!("an old copy of disk vda of g is in {}", host.path("a.raw"))]);
+        let [old, new] = ["a.raw", "a-g.raw"].map(|name| host.path(name));
+        assert_eq!(
+            lines,
+            [format!("an old copy of disk vda of g is in {old}; the move has given it the new file {new}")]
+        );
         (host, guest)
     }
 }
@@ -197,45 +201,49 @@ async fn a_file_is_not_deleted_once_it_may_be_somebodys() {
 }
 
 #[tokio::test]
-async fn an_old_copy_is_named_reused_and_never_deleted() {
+async fn an_old_copy_is_named_and_neither_rewritten_nor_deleted() {
     let (host, guest) = Host::with_old_copy().await;
-    for (count, called) in [(2, "an old copy"), (3, "an unfinished and unusable copy")] {
-        let named = host.daemon().leftovers().await.unwrap();
-        assert_eq!(named, [format!("{called} of disk vda of g is in {}", host.path("a.raw"))]);
-        assert_eq!(target(&host.daemon().prepare(id(count), &guest).await.unwrap()), ("a.raw", false));
-        fs::write(host.path("a.raw"), "half of the new").unwrap();
-        host.daemon().abandon(id(count)).await.unwrap();
+    assert_eq!(target(&host.daemon().prepare(id(2), &guest).await.unwrap()), ("a-g.raw", true));
+    host.daemon().abandon(id(2)).await.unwrap();
+    assert_eq!(fs::read(host.path("a.raw")).unwrap(), b"old");
+    for has_changed in [false, true] {
+        let named = host.daemon().leftovers().await.unwrap().concat();
+        assert!(
+            named.starts_with("an old copy") && named.contains("changed since") == has_changed,
+            "{named}"
+        );
+        // Linux stamps files by a clock that ticks every few milliseconds.
+        std::thread::sleep(std::time::Duration::from_millis(20));
+        fs::write(host.path("a.raw"), "new").unwrap();
     }
     host.define(OTHER, disk(&host.path("a.raw")));
     assert_eq!(host.daemon().leftovers().await.unwrap(), ["off is shut off, and was not moved"]);
 }
 
 #[tokio::test]
-async fn an_old_copy_that_somebody_has_taken_is_left_alone() {
-    for case in ["written", "defined", "linked", "under an overlay", "another guest comes"] {
-        let (host, mut guest) = Host::with_old_copy().await;
-        let (old, new) = (host.path("a.raw"), host.path("b"));
-        // Linux stamps files by a clock that ticks every few milliseconds.
-        std::thread::sleep(std::time::Duration::from_millis(20));
-        match case {
-            "written" => fs::write(&old, "new").unwrap(),
-            "defined" => host.define(OTHER, disk(&old)),
-            "linked" => std::os::unix::fs::symlink(&old, &new).unwrap(),
-            "under an overlay" => {
-                let length = (old.len() as u32).to_be_bytes();
-                fs::write(
-                    &new,
-                    [&b"QFI\xfb\0\0\0\x03"[..], &20u64.to_be_bytes(), &length, old.as_bytes()].concat(),
-                )
-                .unwrap();
-            }
-            _ => guest.guest = OTHER,
-        }
-        if Path::new(&new).exists() {
-            host.define(OTHER, disk(&new).replace("'raw'", "'qcow2'"));
-        }
-        assert_eq!(target(&host.daemon().prepare(id(2), &guest).await.unwrap()), ("a-g.raw", true), "{case}");
+async fn an_older_daemons_record_deletes_nothing_that_it_does_not_identify() {
+    for state in ["made", "reused"] {
+        let host = Host::new();
+        let path = host.path("a.raw");
+        fs::write(&path, "somebody's").unwrap();
+        let ledger = serde_json::json!({ "files": [{
+            "guest": G, "name": "g", "backing": null, "state": { state: id(2) },
+            "copy": { "disk": "vda", "path": path, "format": "raw", "capacity_bytes": 1, "used_bytes": 0 },
+            "stamp": { "inode": null, "born_ns": null, "changed_ns": 5 },
+        }] });
+        fs::write(host.path("copies.json"), ledger.to_string()).unwrap();
+        assert!(host.daemon().abandon(id(2)).await.unwrap().is_empty());
+        assert!(host.daemon().leftovers().await.unwrap()[0].ends_with("or somebody else's file"));
     }
+}
+
+#[tokio::test]
+async fn no_target_is_offered_a_copy_of_a_file_that_is_not_local() {
+    let host = Host::new();
+    host.libvirt.add(G, FakeGuest::new("g", 1, 1));
+    host.define(G, disk("/proc/version"));
+    let (guest, _) = host.daemon().inventory(G, COPIED).await.unwrap();
+    assert!(matches!(guest.disks[0].role, Role::Special(_)), "{guest:?}");
 }
 
 #[tokio::test]

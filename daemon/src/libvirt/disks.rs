@@ -51,10 +51,35 @@ pub(crate) fn trace_volumes(places: &[DiskPlace], paths: &BTreeMap<String, Strin
 /// The file system on which a path is, as the process `1` or `self` sees it. Its number is only the device's.
 pub(crate) fn mount_of(process: &str, path: &Path) -> Option<safety::Mount> {
     let table = std::fs::read_to_string(format!("/proc/{process}/mountinfo")).ok()?;
+    mount_in(&table, &std::fs::read_to_string("/etc/fstab").unwrap_or_default(), path)
+}
+
+/// Under a mount point of `fstab` that is not mounted, the type is none that counts as local: mounting it would hide a copy.
+fn mount_in(table: &str, fstab: &str, path: &Path) -> Option<safety::Mount> {
     let mounts = table.lines().filter_map(Mount::read).filter(|mount| path.starts_with(&mount.point));
     let Mount { number, root, point, kind, source } = mounts.max_by_key(|mount| mount.point.len())?;
+    let entries = fstab.lines().filter(|line| !line.trim_start().starts_with('#'));
+    let mut points = entries.filter_map(|line| line.split_whitespace().nth(1).map(plain));
+    let awaited = points.find(|it| path.starts_with(it) && !Path::new(&point).starts_with(it));
+    let kind = awaited.map_or(kind, |point| format!("the unmounted {point}"));
     let inner = Path::new(&root).join(path.strip_prefix(point).ok()?).to_str()?.to_owned();
     Some(safety::Mount { kind, number, origin: source, inner })
+}
+
+/// Whether this host's NFS server lets others write to a path, by the table that exportfs(8) keeps.
+pub(crate) fn is_exported(path: &Path) -> bool {
+    Host { root: "/".into() }.is_exported(path)
+}
+
+/// Whether a block device is known to be one that no other host can have.
+pub(crate) fn is_internal(path: &str) -> bool {
+    let host = Host { root: "/".into() };
+    host.device_number(path).is_some_and(|number| host.is_internal(&host.at("sys/dev/block").join(number), 0))
+}
+
+/// A path from a table of mounts or exports, without its escapes.
+fn plain(text: &str) -> String {
+    text.replace("\\040", " ").replace("\\011", "\t").replace("\\134", "\\")
 }
 
 /// The number of a block device, and a name that it has on every host, if there is one.
@@ -177,6 +202,37 @@ impl Host {
         ["naa.", "eui.", "uuid."].iter().any(|kind| name.starts_with(kind)).then(|| name + &serial)
     }
 
+    fn is_exported(&self, path: &Path) -> bool {
+        let table = std::fs::read_to_string(self.at("var/lib/nfs/etab")).unwrap_or_default();
+        let mut exports = table.lines().filter_map(|line| line.split_once(char::is_whitespace));
+        exports.any(|(dir, client)| {
+            path.starts_with(plain(dir)) && client.split(['(', ',', ')']).any(|it| it == "rw")
+        })
+    }
+
+    /// `dir` is the device's directory in sysfs. Only LVM and RAID are followed down: DRBD makes shared storage of internal disks.
+    fn is_internal(&self, dir: &Path, depth: usize) -> bool {
+        let Some(dir) = std::fs::canonicalize(dir).ok().filter(|_| depth < DEPTH_MAX) else { return false };
+        let read = |file: &str| Some(std::fs::read_to_string(dir.join(file)).ok()?.trim_end().to_owned());
+        if read("partition").is_some() {
+            return self.is_internal(&dir.join(".."), depth + 1);
+        }
+        let name = dir.file_name().unwrap_or_default().to_string_lossy();
+        match name.trim_end_matches(|c: char| c.is_ascii_digit()) {
+            "dm-" | "md" => {
+                let mut slaves = std::fs::read_dir(dir.join("slaves")).into_iter().flatten().flatten();
+                slaves.any(|slave| self.is_internal(&slave.path(), depth + 1))
+            }
+            "loop" => read("loop/backing_file")
+                .and_then(|file| mount_of("1", Path::new(&file)))
+                .is_some_and(|it| it.is_local()),
+            "zd" | "ram" | "zram" => true,
+            _ => {
+                dir.to_string_lossy().contains("/ata") || read("device/transport").as_deref() == Some("pcie")
+            }
+        }
+    }
+
     /// The backing device of a file, following symlinks on local file systems.
     fn file_device(&self, file: &str, depth: usize) -> String {
         let mounts = std::fs::read_to_string(self.at("proc/1/mountinfo")).unwrap_or_default();
@@ -237,7 +293,6 @@ impl Mount {
     fn read(line: &str) -> Option<Self> {
         let (mount, system) = line.split_once(" - ")?;
         let (mut mount, mut system) = (mount.split(' ').skip(2), system.split(' '));
-        let plain = |text: &str| text.replace("\\040", " ").replace("\\011", "\t").replace("\\134", "\\");
         let number = mount.next()?.to_owned();
         let (root, point) = (plain(mount.next()?), plain(mount.next()?));
         Some(Self { number, root, point, kind: system.next()?.to_owned(), source: plain(system.next()?) })
@@ -363,6 +418,36 @@ mod tests {
             symlink(target, link).unwrap();
             assert_eq!(host.backing_device(source, 0), device, "{source}");
         }
+    }
+
+    #[test]
+    fn a_volume_is_internal_only_if_a_disk_under_it_is_known_to_be() {
+        let (_dir, host) = host();
+        let found = || {
+            ["zd0", "dm-2", "md0", "dm-1"]
+                .map(|name| host.is_internal(&host.at("sys/class/block").join(name), 0))
+        };
+        assert_eq!(found(), [true, false, false, false]);
+        std::fs::create_dir(host.at("sys/class/block/sda/device")).unwrap();
+        std::fs::write(host.at("sys/class/block/sda/device/transport"), "pcie\n").unwrap();
+        assert_eq!(found(), [true, true, true, false]);
+    }
+
+    #[test]
+    fn an_empty_mount_point_is_not_local() {
+        let table = "22 1 8:1 / / rw - ext4 /dev/sda1 rw\n23 22 8:2 / /data rw - xfs /dev/sda2 rw";
+        let fstab = "LABEL=a / ext4\nLABEL=b /data/ xfs\nLABEL=c none swap\n#nas:/ /old nfs\nnas:/ /data/my\\040vms nfs";
+        let found = ["/a", "/data/a", "/old/a", "/data/my vms/a"]
+            .map(|path| mount_in(table, fstab, Path::new(path)).unwrap().is_local());
+        assert_eq!(found, [true, true, true, false]);
+    }
+
+    #[test]
+    fn only_a_writable_export_counts() {
+        let (_dir, host) = host();
+        std::fs::create_dir_all(host.at("var/lib/nfs")).unwrap();
+        std::fs::write(host.at("var/lib/nfs/etab"), "/vms\t*(rw,sync)\n/\tbackup(ro,sync)\n").unwrap();
+        assert_eq!(["/vms/a", "/vms2/a"].map(|path| host.is_exported(Path::new(path))), [true, false]);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The libvirt calls with which a move is checked and its files are made: definitions, storage pools, networks and secrets.
 //!
-//! Must not: write to a volume, or create one over an existing file. libvirt refuses that (`virStorageBackendVolCreateLocal`).
+//! Must not: write to a volume, create one over an existing file, or take a driver that fails for one that has nothing.
 
 use super::client::LibvirtDbus;
 use super::definition::child;
@@ -118,12 +118,21 @@ macro_rules! proxy {
     };
 }
 
-/// Takes an error of libvirt's for "there is none". It has no code, and its text is localised.
-fn found<T>(answer: zbus::Result<T>) -> zbus::Result<Option<T>> {
-    match answer {
+/// Looks something up. libvirt's "there is none" is an error without a code and with a localised text, like that of a driver whose
+/// daemon has restarted. So it counts only if that driver then answers `list`, and the lookup fails again.
+async fn found<T, F: Future<Output = zbus::Result<T>>>(
+    lookup: impl Fn() -> F,
+    list: impl Future<Output = zbus::Result<Vec<OwnedObjectPath>>>,
+) -> zbus::Result<Option<T>> {
+    let optional = |answer: zbus::Result<T>| match answer {
         Err(zbus::Error::MethodError(..)) => Ok(None),
         other => other.map(Some),
+    };
+    if let Some(it) = optional(lookup().await)? {
+        return Ok(Some(it));
     }
+    list.await?;
+    optional(lookup().await)
 }
 
 impl LibvirtDbus {
@@ -142,9 +151,9 @@ impl LibvirtDbus {
         self.link.call(call, Subject::Host, self.link.config.write_timeout, work).await
     }
 
-    async fn read_volume(&self, path: OwnedObjectPath) -> Result<Option<Volume>> {
-        let read = |bus, _| async move { found(proxy!(StorageVolProxy, &bus, path).get_xml_desc(0).await) };
-        Ok(self.look_up("GetXMLDesc", read).await?.and_then(|xml| parse(&xml, volume)))
+    async fn read_volume(&self, path: OwnedObjectPath) -> Result<Volume> {
+        let read = |bus, _| async move { proxy!(StorageVolProxy, &bus, path).get_xml_desc(0).await };
+        Ok(parse(&self.look_up("GetXMLDesc", read).await?, volume).unwrap_or_default())
     }
 }
 
@@ -166,7 +175,7 @@ impl Lookups for LibvirtDbus {
     async fn named(&self, name: &str) -> Result<Option<GuestId>> {
         let name = name.to_owned();
         let path = self.look_up("DomainLookupByName", |_, host| async move {
-            found(host.domain_lookup_by_name(&name).await)
+            found(|| host.domain_lookup_by_name(&name), host.list_domains(0)).await
         });
         Ok(path.await?.and_then(|path| guest_of(path.as_str())))
     }
@@ -199,8 +208,7 @@ impl Lookups for LibvirtDbus {
     async fn networks(&self) -> Result<Vec<Network>> {
         let read = |bus, host: ConnectProxy<'static>| async move {
             let mut all = Vec::new();
-            // The call fails where libvirt's network driver is not installed.
-            for path in found(host.list_networks(LIST_STARTED).await)?.unwrap_or_default() {
+            for path in host.list_networks(LIST_STARTED).await? {
                 all.extend(parse(&proxy!(NetworkProxy, &bus, path).get_xml_desc(0).await?, network));
             }
             Ok(all)
@@ -212,8 +220,12 @@ impl Lookups for LibvirtDbus {
         let need = need.clone();
         let read = |_, host: ConnectProxy<'static>| async move {
             match &need {
-                Need::Secret(uuid) => Ok(found(host.secret_lookup_by_uuid(uuid).await)?.is_some()),
-                Need::Filter(name) => Ok(found(host.filter_lookup_by_name(name).await)?.is_some()),
+                Need::Secret(uuid) => {
+                    Ok(found(|| host.secret_lookup_by_uuid(uuid), host.list_secrets(0)).await?.is_some())
+                }
+                Need::Filter(name) => {
+                    Ok(found(|| host.filter_lookup_by_name(name), host.list_filters(0)).await?.is_some())
+                }
                 _ => Ok(true),
             }
         };
@@ -223,7 +235,7 @@ impl Lookups for LibvirtDbus {
     async fn pools(&self) -> Result<Vec<Pool>> {
         let read = |bus, host: ConnectProxy<'static>| async move {
             let mut all = Vec::new();
-            for path in found(host.list_storage_pools(LIST_STARTED).await)?.unwrap_or_default() {
+            for path in host.list_storage_pools(LIST_STARTED).await? {
                 all.extend(parse(&proxy!(StoragePoolProxy, &bus, path).get_xml_desc(0).await?, pool));
             }
             Ok(all)
@@ -243,22 +255,26 @@ impl Lookups for LibvirtDbus {
     async fn volume_path(&self, pool: &str, name: &str) -> Result<Option<String>> {
         let (pool, name) = (pool.to_owned(), name.to_owned());
         let read = |bus, host: ConnectProxy<'static>| async move {
-            let path = host.storage_pool_lookup_by_name(&pool).await?;
-            let path = proxy!(StoragePoolProxy, &bus, path).storage_vol_lookup_by_name(&name).await?;
-            proxy!(StorageVolProxy, &bus, path).get_xml_desc(0).await
+            let lookup = || async {
+                let path = host.storage_pool_lookup_by_name(&pool).await?;
+                proxy!(StoragePoolProxy, &bus, path).storage_vol_lookup_by_name(&name).await
+            };
+            let Some(path) = found(lookup, host.list_storage_pools(LIST_STARTED)).await? else {
+                return Ok(None);
+            };
+            proxy!(StorageVolProxy, &bus, path).get_xml_desc(0).await.map(Some)
         };
-        let xml =
-            self.look_up("StorageVolLookupByName", |bus, host| async move { found(read(bus, host).await) });
+        let xml = self.look_up("StorageVolLookupByName", read);
         Ok(xml.await?.and_then(|xml| parse(&xml, |volume| text(volume, &["target", "path"]))))
     }
 
     async fn volume(&self, path: &str) -> Result<Option<Volume>> {
         let path = path.to_owned();
         let find = |_, host: ConnectProxy<'static>| async move {
-            found(host.storage_vol_lookup_by_path(&path).await)
+            found(|| host.storage_vol_lookup_by_path(&path), host.list_storage_pools(LIST_STARTED)).await
         };
         let Some(path) = self.look_up("StorageVolLookupByPath", find).await? else { return Ok(None) };
-        self.read_volume(path).await
+        self.read_volume(path).await.map(Some)
     }
 
     async fn volumes(&self, pool: &str) -> Result<Vec<Volume>> {
@@ -269,16 +285,25 @@ impl Lookups for LibvirtDbus {
         };
         let mut all = Vec::new();
         for path in self.look_up("ListStorageVolumes", list).await? {
-            all.extend(self.read_volume(path).await?);
+            all.push(self.read_volume(path).await?);
         }
         Ok(all)
     }
 
     async fn create_volume(&self, copy: &DiskCopy) -> Result<()> {
         let (pool, xml) = (copy.pool.clone(), volume_xml(copy));
+        // libvirt opens only a raw file with O_EXCL (`storageBackendCreateRaw`). For others it trusts access(2), which a cache
+        // can answer, and runs qemu-img, which truncates. So a raw file has to win the name first.
+        let raw = DiskCopy { format: "raw".to_owned(), capacity_bytes: 512, ..copy.clone() };
+        let probe = (copy.format != raw.format).then(|| volume_xml(&raw));
         let work = |bus, host: ConnectProxy<'static>| async move {
             let path = host.storage_pool_lookup_by_name(&pool).await?;
-            proxy!(StoragePoolProxy, &bus, path).storage_vol_create_xml(&xml, 0).await.map(drop)
+            let pool = proxy!(StoragePoolProxy, &bus, path);
+            if let Some(probe) = probe {
+                let path = pool.storage_vol_create_xml(&probe, 0).await?;
+                proxy!(StorageVolProxy, &bus, path).delete(0).await?;
+            }
+            pool.storage_vol_create_xml(&xml, 0).await.map(drop)
         };
         self.look_up("StorageVolCreateXML", work).await
     }

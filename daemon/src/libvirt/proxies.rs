@@ -28,6 +28,9 @@ pub(crate) trait Connect {
     #[zbus(property)]
     fn version(&self) -> zbus::Result<u64>;
     fn list_networks(&self, flags: u32) -> zbus::Result<Vec<OwnedObjectPath>>;
+    fn list_secrets(&self, flags: u32) -> zbus::Result<Vec<OwnedObjectPath>>;
+    #[zbus(name = "ListNWFilters")]
+    fn list_filters(&self, flags: u32) -> zbus::Result<Vec<OwnedObjectPath>>;
     fn list_storage_pools(&self, flags: u32) -> zbus::Result<Vec<OwnedObjectPath>>;
     fn storage_pool_lookup_by_name(&self, name: &str) -> zbus::Result<OwnedObjectPath>;
     fn storage_vol_lookup_by_path(&self, path: &str) -> zbus::Result<OwnedObjectPath>;

@@ -4,7 +4,7 @@ use super::definition::child;
 use super::escape;
 use roxmltree::{Document, Node};
 use std::ops::Range;
-use trimtab_policy::cluster::safety::{Passage, Source, own_nvram};
+use trimtab_policy::cluster::safety::{Passage, Source};
 
 /// The XML for the target; `None` if nothing has to change.
 ///
@@ -33,10 +33,10 @@ pub(super) fn relocated(xml: &str, passage: &Passage) -> Option<String> {
     if let Some((nvram, path)) =
         child(domain, "os").and_then(|os| child(os, "nvram")).zip(passage.nvram.as_deref())
     {
-        // The target either keeps the path or takes the one with the guest's UUID.
+        // The file either keeps its path or gets a name that begins with the guest's UUID.
         let uuid = child(domain, "uuid").and_then(|uuid| uuid.text()).unwrap_or_default();
         match child(nvram, "source") {
-            _ if path != own_nvram(uuid, path) => {}
+            _ if !path.rsplit('/').next().is_some_and(|name| name.starts_with(uuid)) => {}
             Some(source) => changes.extend(set(source, "file", path)),
             None => changes.extend(
                 nvram.first_child().filter(|it| it.text() != Some(path)).map(|it| (it.range(), escape(path))),

@@ -25,6 +25,10 @@ fn nothing() -> Sight {
     Sight::Path(local("b").mount().expect("it is a path").clone(), Found::Nothing)
 }
 
+fn cached_nothing() -> Sight {
+    Sight::Path(nfs("b").mount().expect("it is a path").clone(), Found::Nothing)
+}
+
 fn layer(path: &str, sight: Sight) -> Layer {
     Layer { source: Source::File(path.into()), sight }
 }
@@ -86,7 +90,10 @@ fn storage_is_the_same_only_where_that_is_shown() {
             Unknown,
         ),
         ("cloned FUSE", file("fuse.x", "a", "x", 12, 5), file("fuse.x", "b", "x", 12, 5), Unknown),
-        ("not mounted", nfs("a"), nothing(), Distinct),
+        ("not mounted", nfs("a"), nothing(), Unknown),
+        ("no pool", nfs("a"), Sight::Absent, Unknown),
+        ("no mount table", file("", "", "", 12, 5), file("", "", "", 12, 5), Unknown),
+        ("no server named", Sight::Servers(Vec::new()), Sight::Servers(Vec::new()), Unknown),
         ("a LUN", device("a", Some("naa.1")), device("b", Some("naa.1")), Same),
         ("local volumes", device("a", Some("naa.1")), device("b", Some("naa.2")), Distinct),
         ("not activated", device("a", Some("naa.1")), Sight::Absent, Unknown),
@@ -117,7 +124,7 @@ fn a_guest_stays_with_its_reason() {
         (|g, _| g.disks[0].format = "raw".into(), "they need 60 MiB, 64 MiB are free"),
         (|_, t| t.pools.clear(), "no storage pool for /p"),
         (|_, t| t.claimed = t.vacant.clone(), "all names"),
-        (|_, t| t.twin = Some(Twin::Saved), "managedsave-remove"),
+        (|_, t| t.twin = Some(Twin::Saved), "managed save"),
         (|g, t| g.tpm = Some(add(t, "/tpm", local("a"), local("a"))), "TPM state"),
         (|g, t| g.tpm = Some(add(t, "/tpm", nfs("a"), nfs("b"))), "TPM state"),
         (
@@ -154,6 +161,65 @@ fn a_guest_stays_with_its_reason() {
     }
 }
 
+/// The verdict on a guest whose disk the hosts see like this, without and with `<allow>disk:vda</allow>`.
+fn verdicts(here: Sight, other: Sight) -> [Result<Passage, String>; 2] {
+    let (mut guest, mut there) = pair();
+    guest.disks[0].chain = vec![add(&mut there, "/p/a.img", here, other)];
+    let allowed = Inventory { allowed: ["disk:vda".to_owned()].into(), ..guest.clone() };
+    [guest, allowed].map(|guest| judge(&guest, Some(&there)))
+}
+
+#[test]
+fn nothing_is_copied_under_an_empty_mount_point() {
+    for other in [nothing(), Sight::Absent, file("ext4", "b", "/dev/sda1", 13, 5)] {
+        for verdict in verdicts(nfs("a"), other) {
+            assert!(verdict.unwrap_err().contains("nfs4 here"));
+        }
+    }
+}
+
+#[test]
+fn nothing_is_copied_onto_a_share_that_seems_to_lack_the_file() {
+    for here in [nfs("a"), local("a")] {
+        for verdict in verdicts(here, cached_nothing()) {
+            assert!(verdict.unwrap_err().contains("nfs4 there"));
+        }
+    }
+}
+
+#[test]
+fn a_guest_that_returns_gets_a_new_file_and_needs_room_for_it() {
+    let (guest, mut there) = pair();
+    let (disk, path, format) = ("vda".into(), "/p/a.img".to_owned(), "qcow2".into());
+    there.vacant.remove(&path);
+    add(&mut there, &path, local("a"), local("b"));
+    there.old_copies.push(OldCopy { disk, path, format, capacity_bytes: 60 * MIB, used_bytes: 9 * MIB });
+    let copy = judge(&guest, Some(&there)).unwrap().copies.remove(0);
+    assert_eq!((copy.path.as_str(), copy.is_new), ("/p/a-g.img", true));
+    there.pools[0].free_bytes = 0;
+    assert!(judge(&guest, Some(&there)).unwrap_err().contains("old copies there take 9 MiB"));
+}
+
+#[test]
+fn nobody_is_advised_to_vouch_for_a_device() {
+    let device = |host: &str| Sight::Device { number: host.into(), name: None };
+    let [plain, vouched] = verdicts(device("a"), device("b"));
+    assert!(!plain.unwrap_err().contains("allow") && vouched.unwrap().copies.is_empty());
+}
+
+#[test]
+fn the_source_takes_no_harmful_verdict_or_advice_from_an_older_target() {
+    let (mut guest, there) = pair();
+    let mut passage = review(&guest, judge(&guest, Some(&there))).unwrap();
+    passage.copies[0].is_new = false;
+    assert!(review(&guest, Ok(passage)).unwrap_err().contains("overwrite /p/a.img"));
+    guest.nvram = Some(layer("/n/v.fd", nfs("a")));
+    assert!(review(&guest, Ok(Passage { nvram: Some("/n/v.fd".into()), ..Passage::default() })).is_err());
+    let harmless = "c (to move it anyway: <allow>network:n</allow>)";
+    let why = format!("a (to move it anyway: <allow>disk:vda</allow>); b: remove that; {harmless}");
+    assert_eq!(review(&guest, Err(why)), Err(format!("a; b; {harmless}")));
+}
+
 #[test]
 fn variables_never_meet_a_file_that_may_be_another_guests() {
     let hidden = |sight: Sight| Sight::Path(sight.mount().unwrap().clone(), Found::Hidden);
@@ -162,6 +228,8 @@ fn variables_never_meet_a_file_that_may_be_another_guests() {
         ("vacant", local("a"), nothing(), Ok(Some("/n/g_VARS.fd"))),
         ("left by a namesake", local("a"), local("b"), Ok(Some(own.as_str()))),
         ("closed", hidden(local("a")), hidden(local("b")), Ok(Some(own.as_str()))),
+        ("not mounted", nfs("a"), nothing(), Err(true)),
+        ("cached as missing", nfs("a"), cached_nothing(), Err(true)),
         ("closed and shared", hidden(nfs("a")), hidden(nfs("b")), Ok(None)),
         ("closed, perhaps shared", hidden(local("a")), hidden(nfs("b")), Err(true)),
     ] {
@@ -240,7 +308,8 @@ proptest! {
         let unshared = chains.iter().enumerate().filter(|(_, chain)| chain.iter().any(|kind| *kind != 0));
         let unshared: Vec<String> = unshared.map(|(at, _)| at.to_string()).collect();
         let verdict = judge(&guest, Some(&there));
-        prop_assert_eq!(verdict.is_ok(), unshared.is_empty() || setting == Disks::Copied, "{:?}", verdict);
+        let tops_are_local = chains.iter().all(|chain| chain[0] != 0 || chain.iter().all(|kind| *kind == 0));
+        prop_assert_eq!(verdict.is_ok(), unshared.is_empty() || setting == Disks::Copied && tops_are_local, "{:?}", verdict);
         if let Ok(Passage { copies, .. }) = verdict {
             prop_assert_eq!(copies.iter().map(|it| it.disk.clone()).collect::<Vec<_>>(), unshared);
             let paths: BTreeSet<String> = copies.iter().map(|it| it.path.clone()).collect();

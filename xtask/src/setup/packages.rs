@@ -38,6 +38,8 @@ const COMMON: &[Entry] = &[
     // An emulated TPM, whose state has to survive a move.
     ("swtpm", Purpose::Host),
     ("swtpm-tools", Purpose::Host),
+    // A share that a host has not mounted, or of which it has a stale cache.
+    ("bindfs", Purpose::Host),
     // Root images for virtual cluster nodes, and access to the nodes.
     ("squashfs-tools", Purpose::Host),
     ("openssh-client", Purpose::Host),

@@ -1,4 +1,4 @@
-//! Judges each disk by itself: it is shown to be shared, or it is copied into a file that holds nobody's data, or the guest stays.
+//! Judges each disk by itself: it is shown to be shared, or it is copied from local storage into a new local file, or the guest stays.
 
 use super::reasons::{Reasons, TOO_OLD};
 use super::report::{Disk, DiskCopy, Findings, Layer, Pool, Role, Source};
@@ -7,7 +7,7 @@ use crate::migration::Disks;
 use std::collections::BTreeMap;
 
 /// Names that are tried for a copy, besides the disk's own.
-const OTHER_NAMES: usize = 9;
+const OTHER_NAMES: usize = 99;
 /// Backing files are often compressed cloud images, and the copy is not.
 const BACKING_GROWTH: u64 = 3;
 /// From this version on, libvirt's `shared_filesystems` can make it recognise any directory.
@@ -44,18 +44,29 @@ pub(super) fn judge(there: Option<&Findings>, reasons: &mut Reasons<'_>) -> (Vec
         if bytes > pool.free_bytes.saturating_sub(reserve) {
             let [bytes, free, reserve] = [bytes, pool.free_bytes, reserve].map(|it| it.div_ceil(1 << 20));
             reasons.add(format!(
-                "no room for its disks in storage pool {} there: they need {bytes} MiB, {free} MiB are free, and {reserve} MiB stay free",
-                pool.name
+                "no room for its disks in storage pool {} there: they need {bytes} MiB, {free} MiB are free, and {reserve} MiB stay free{}",
+                pool.name, there.map(|it| old_copies(it, pool)).unwrap_or_default()
             ));
         }
     }
     (copies, shares && guest.setting != Disks::Shared)
 }
 
+/// What the guest's old copies take of a pool, to follow a reason; empty if it has none.
+fn old_copies(there: &Findings, pool: &Pool) -> String {
+    let all =
+        there.old_copies.iter().filter(|old| old.path.rsplit_once('/').is_some_and(|it| it.0 == pool.dir));
+    let bytes = all.map(|old| old.used_bytes).reduce(u64::saturating_add);
+    bytes
+        .map(|bytes| format!(" (its old copies there take {} MiB)", bytes.div_ceil(1 << 20)))
+        .unwrap_or_default()
+}
+
 /// Compares a layer with what the target has in its place.
 pub(super) fn likeness(layer: &Layer, there: Option<&Findings>) -> Likeness {
     let Some(there) = there else {
-        let is_remote = matches!(&layer.sight, Sight::Servers(all) if all.iter().all(|it| !it.is_own));
+        let is_remote =
+            matches!(&layer.sight, Sight::Servers(all) if !all.is_empty() && all.iter().all(|it| !it.is_own));
         return if is_remote { Likeness::Same } else { Likeness::Unknown };
     };
     let other = there.sights.get(&layer.source).unwrap_or(&Sight::Unknown);
@@ -87,6 +98,14 @@ fn is_shared(disk: &Disk, there: Option<&Findings>, reasons: &mut Reasons<'_>) -
             // So may a template.
             Likeness::Distinct if depth > 0 && exists && reasons.guest.allowed.contains(&token) => continue,
             Likeness::Distinct => return false,
+            // Nobody can vouch for a file that the target does not find.
+            Likeness::Unknown if other.is_some() && !exists && layer.sight.mount().is_some() => {
+                reasons.add(format!(
+                    "its disk {name} ({source}) is not found there, and {}",
+                    not_local(layer, other)
+                ));
+                continue;
+            }
             Likeness::Unknown => {
                 let is_hidden =
                     |sight: &Sight| matches!(sight, Sight::Path(_, Found::Hidden | Found::Nothing));
@@ -121,6 +140,15 @@ fn is_shared(disk: &Disk, there: Option<&Findings>, reasons: &mut Reasons<'_>) -
     true
 }
 
+/// Says why a file is not copied, which may be on a share at one end.
+fn not_local(layer: &Layer, other: Option<&Sight>) -> String {
+    let [here, there] = [Some(&layer.sight), other].map(|sight| {
+        let kind = sight.and_then(Sight::mount).map(|mount| mount.kind.as_str());
+        kind.filter(|kind| !kind.is_empty()).unwrap_or("unknown")
+    });
+    format!("is copied only between local file systems ({here} here, {there} there): check the mounts")
+}
+
 /// Finds the file for a disk that is not shared. Returns the copy, its pool, and the space that it will take from it.
 fn copy<'a>(
     disk: &Disk,
@@ -140,27 +168,27 @@ fn copy<'a>(
     };
     check_copyable(disk, guest.setting).map_err(|why| fail(&why))?;
     let capacity_bytes = disk.capacity_bytes.ok_or_else(|| fail("libvirt does not tell its size now"))?;
+    let other = there.sights.get(top);
+    if likeness(&disk.chain[0], Some(there)) != Likeness::Distinct {
+        return Err(fail(&format!("lies under {top}, which may be shared: put both on shared storage")));
+    }
+    if !disk.chain[0].sight.is_local() || !other.is_some_and(|it| it.is_local() || *it == Sight::Absent) {
+        return Err(fail(&not_local(&disk.chain[0], other)));
+    }
     let (pool, name) = place(disk, there).map_err(|why| fail(&why))?;
-    let is_unused =
-        |path: &String| !there.claimed.contains(path) && earlier.iter().all(|it| it.path != *path);
-    // The guest may be using its old copy again, over a network file system.
-    let is_in_use = |path: &String| {
-        guest.layers().any(|it| {
-            it.source == Source::File(path.clone()) && likeness(it, Some(there)) != Likeness::Distinct
-        })
+    let is_free = |path: &String| {
+        there.vacant.contains(path)
+            && !there.claimed.contains(path)
+            && earlier.iter().all(|it| it.path != *path)
     };
-    let old = there.old_copies.iter().find(|old| {
-        (&old.disk, &old.format, old.capacity_bytes) == (&disk.name, &disk.format, capacity_bytes)
-            && old.path.rsplit_once('/').is_some_and(|(dir, _)| dir == pool.dir)
-            && is_unused(&old.path)
-            && !is_in_use(&old.path)
-    });
-    let mut paths = file_names(&guest.name, name).map(|name| format!("{}/{name}", pool.dir));
-    let path = old
-        .map(|old| old.path.clone())
-        .or_else(|| paths.find(|it| there.vacant.contains(it) && is_unused(it)));
-    let path =
-        path.ok_or_else(|| fail(&format!("all names for its copy are taken in storage pool {}", pool.name)))?;
+    let path = file_names(&guest.name, name).map(|name| format!("{}/{name}", pool.dir)).find(is_free);
+    let path = path.ok_or_else(|| {
+        fail(&format!(
+            "all names for its copy are taken in storage pool {}{}",
+            pool.name,
+            old_copies(there, pool)
+        ))
+    })?;
     let sum = |factor: u64| {
         let grown = disk
             .used_bytes
@@ -182,13 +210,13 @@ fn copy<'a>(
         from: top.clone(),
         pool: pool.name.clone(),
         path,
-        is_new: old.is_none(),
+        is_new: true,
         format: disk.format.clone(),
         capacity_bytes,
         data_bytes: sum(1),
         keeps_holes,
     };
-    Ok((copy, pool, bytes.saturating_sub(old.map_or(0, |old| old.used_bytes))))
+    Ok((copy, pool, bytes))
 }
 
 fn check_copyable(disk: &Disk, setting: Disks) -> Result<(), String> {

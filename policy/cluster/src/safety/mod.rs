@@ -2,11 +2,14 @@
 //!
 //! The source reports an [`Inventory`], the target its [`Findings`], and [`judge`] decides. Whatever they do not show to be safe
 //! keeps the guest where it is. Reasons are written to follow the target's name, which they call "there".
+//!
+//! Must not: advise anything that loses data when it is followed to the letter.
 
 mod cpu;
 mod disks;
 mod reasons;
 mod report;
+mod review;
 mod sight;
 mod state;
 
@@ -16,8 +19,9 @@ pub use report::{
     Disk, DiskCopy, Findings, Inventory, Layer, Need, OldCopy, Passage, Pool, Presence, Request, Response,
     Role, Source, Tie, Twin,
 };
+pub use review::review;
 pub use sight::{Found, Likeness, Mount, Server, Sight, Stamp};
-pub use state::own_nvram;
+pub use state::{new_nvram, own_nvram};
 
 use reasons::{Reasons, TOO_OLD};
 
@@ -74,7 +78,7 @@ fn judge_twin(there: &Findings, reasons: &mut Reasons<'_>) {
         Some(Twin::Name) => "another guest there has its name: rename one of them",
         Some(Twin::Active) => "a guest with its UUID is active there",
         // The next start would continue from that memory, on disks that have changed since.
-        Some(Twin::Saved) => "an older state of it is saved there: virsh managedsave-remove",
+        Some(Twin::Saved) => "a guest with its UUID has a managed save there",
     };
     reasons.add(why.to_owned());
 }

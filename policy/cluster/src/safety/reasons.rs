@@ -7,6 +7,14 @@ pub(super) const TOO_OLD: &str = "trimtabd there is too old to check it: upgrade
 /// The most reasons that are spelled out for one guest and host.
 const MAX_REASONS: usize = 4;
 
+/// What stands before and after a token that a reason offers.
+pub(super) const OFFER: (&str, &str) = (" (to move it anyway: <allow>", "</allow>)");
+
+/// Whether a reason may offer its token. A guest that leaves its network loses only connections; every other token can cost data.
+pub(super) fn is_harmless(token: &str) -> bool {
+    token.starts_with("network:")
+}
+
 /// The reasons that keep a guest, without those that its admin has waived.
 pub(super) struct Reasons<'a> {
     pub(super) guest: &'a Inventory,
@@ -27,7 +35,11 @@ impl<'a> Reasons<'a> {
     /// Adds a reason that `<allow>token</allow>` waives.
     pub(super) fn unless_allowed(&mut self, token: &str, why: &str) {
         if !self.guest.allowed.contains(token) {
-            self.add(format!("{why} (to move it anyway: <allow>{token}</allow>)"));
+            self.add(if is_harmless(token) {
+                [why, OFFER.0, token, OFFER.1].concat()
+            } else {
+                why.to_owned()
+            });
         }
     }
 

@@ -180,13 +180,13 @@ pub struct Findings {
     pub sights: BTreeMap<Source, Sight>,
     /// What it has for each need.
     pub needs: BTreeMap<Need, Presence>,
-    /// Its active storage pools that are directories.
+    /// Its active storage pools that are directories on local file systems.
     pub pools: Vec<Pool>,
-    /// The paths at which it has looked, and found nothing.
+    /// The paths on local file systems at which it has looked, and found nothing.
     pub vacant: BTreeSet<String>,
     /// The paths that the definitions of its other guests name, whether they run or not.
     pub claimed: BTreeSet<String>,
-    /// Files that this guest has left there, that have not changed since, and that nothing else rests on.
+    /// Files that this guest has left there. They are only named: an overlay that nobody knows of may rest on one.
     pub old_copies: Vec<OldCopy>,
     /// A guest of the target that is in the way.
     pub twin: Option<Twin>,
@@ -262,7 +262,7 @@ pub struct DiskCopy {
     pub pool: String,
     /// The file on the target.
     pub path: String,
-    /// The target has to create that file. Otherwise it is an [`OldCopy`].
+    /// The target creates that file. Only an older daemon offers an [`OldCopy`] instead, which the source refuses.
     pub is_new: bool,
     /// The format of both images.
     pub format: String,

@@ -127,6 +127,12 @@ impl Stamp {
         agree(self.inode.map(|it| it.1), before.inode.map(|it| it.1)) && agree(self.born_ns, before.born_ns)
     }
 
+    /// Whether it is shown to be the file `before`, seen on the same host. An inode alone shows nothing, since it is used again.
+    pub fn is_surely(&self, before: &Self) -> bool {
+        let is_full = |it: &Self| it.inode.is_some() && it.born_ns.is_some();
+        self.is_unchanged(before) || is_full(self) && is_full(before) && self.may_be(before)
+    }
+
     /// Whether it is the file `before`, unchanged.
     pub fn is_unchanged(&self, before: &Self) -> bool {
         self.may_be(before) && self.changed_ns == before.changed_ns
@@ -137,11 +143,8 @@ impl Sight {
     /// Compares it with what another host finds.
     pub fn likeness(&self, other: &Self) -> Likeness {
         match (self, other) {
-            // A hook of libvirt may activate a shared volume when the guest comes.
-            (Self::Device { .. }, Self::Absent) => Likeness::Unknown,
-            (_, Self::Absent) | (Self::Path(_, Found::File(_)), Self::Path(_, Found::Nothing)) => {
-                Likeness::Distinct
-            }
+            // What the other host lacks may be a share that it has not mounted, or a volume that a hook of libvirt activates.
+            (_, Self::Absent) if self.is_local() => Likeness::Distinct,
             (Self::Path(a, Found::File(x)), Self::Path(b, Found::File(y))) => of_files((a, x), (b, y)),
             (Self::Path(a, _), Self::Path(b, _)) if a.is_local() && b.is_local() => {
                 if a.number == b.number && a.inner == b.inner {
@@ -156,7 +159,8 @@ impl Sight {
                 (Some(_), Some(_)) => Likeness::Distinct,
                 _ => Likeness::Unknown,
             },
-            (Self::Servers(a), Self::Servers(b)) => {
+            // A disk that names no server gets one from each host's own configuration, such as ceph.conf.
+            (Self::Servers(a), Self::Servers(b)) if !a.is_empty() && a.len() == b.len() => {
                 let differ = |(a, b): (&Server, &Server)| {
                     a.is_loopback
                         || b.is_loopback
@@ -175,6 +179,12 @@ impl Sight {
         if let Self::Path(mount, _) = self { Some(mount) } else { None }
     }
 
+    /// Whether it is a path on a file system that only this host can have mounted. Only there does "nothing" mean nothing:
+    /// the client of a file server may answer from its cache.
+    pub fn is_local(&self) -> bool {
+        self.mount().is_some_and(Mount::is_local)
+    }
+
     /// The file, if one was found.
     pub fn stamp(&self) -> Option<Stamp> {
         if let Self::Path(_, Found::File(stamp)) = self { Some(*stamp) } else { None }
@@ -186,7 +196,7 @@ fn of_files((a, x): (&Mount, &Stamp), (b, y): (&Mount, &Stamp)) -> Likeness {
     let is_near = x.changed_ns.abs_diff(y.changed_ns) <= NEAR_NS;
     let is_one_change = x.changed_ns == y.changed_ns && x.changed_ns % 1_000_000_000 != 0;
     // Two containers on one kernel.
-    if a.number == b.number {
+    if a.number == b.number && !a.number.is_empty() {
         let is_same = inodes.map_or(a.inner == b.inner && is_near, |(x, y)| x == y);
         return if is_same { Likeness::Same } else { Likeness::Distinct };
     }

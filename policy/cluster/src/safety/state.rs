@@ -3,7 +3,8 @@
 use super::disks::likeness;
 use super::reasons::{Reasons, TOO_OLD};
 use super::report::{Findings, Source};
-use super::sight::{Likeness, Mount, Sight};
+use super::sight::{Found, Likeness, Mount, Sight};
+use crate::promise::MoveId;
 
 /// libvirt 9.0 deletes a shared TPM state when a move fails, on any file system (`qemuMigrationDstFinishActive`). This version
 /// keeps it on those that it recognises.
@@ -13,6 +14,18 @@ const KEEPS_SHARED_TPM: u64 = 11_003_000;
 pub fn own_nvram(guest: &str, path: &str) -> String {
     let dir = path.rsplit_once('/').map_or("", |(dir, _)| dir);
     format!("{dir}/{guest}_VARS.{}", if path.ends_with(".qcow2") { "qcow2" } else { "fd" })
+}
+
+/// The file into which a move has the variables written, given the `path` that the target has chosen.
+///
+/// libvirt writes into whatever file is there. A target answers [`own_nvram`] unless it has seen that the path is vacant, and an
+/// earlier stay may have left that file. So it is replaced by a name that only this move can have.
+pub fn new_nvram(guest: &str, path: &str, id: MoveId) -> String {
+    if path == own_nvram(guest, path) {
+        own_nvram(&format!("{guest}-{:x}-{:x}-{}", id.host.0, id.boot, id.count), path)
+    } else {
+        path.to_owned()
+    }
 }
 
 /// Returns the target's file for the variables, which qemu overwrites; `None` if it needs none.
@@ -25,23 +38,30 @@ pub(super) fn judge_nvram(there: Option<&Findings>, reasons: &mut Reasons<'_>) -
         reasons.unless_allowed("nvram", &why);
         return None;
     };
-    let (Source::File(path), Likeness::Distinct) = (source, likeness(layer, Some(there))) else {
+    let (other, likeness) = (there.sights.get(source), likeness(layer, Some(there)));
+    // libvirt makes a file that it does not find from the template, even on top of a shared one.
+    let is_written = likeness == Likeness::Distinct || matches!(other, Some(Sight::Path(_, Found::Nothing)));
+    if is_written && !(layer.sight.is_local() && other.is_some_and(Sight::is_local)) {
+        reasons.add(format!(
+            "its UEFI variables ({source}) are neither found there nor on local storage of both hosts: check the mounts"
+        ));
+        return None;
+    }
+    let (Source::File(path), Likeness::Distinct) = (source, likeness) else {
         // libvirt's directory is closed to the daemon, but the mount table still shows a shared one.
-        let mounts = layer.sight.mount().zip(there.sights.get(source).and_then(Sight::mount));
+        let mounts = layer.sight.mount().zip(other.and_then(Sight::mount));
         if !mounts.is_some_and(|(a, b)| a.has_origin_of(b) && a.inner == b.inner) {
             let why = format!("its UEFI variables ({source}) cannot be shown to be the same storage there");
             reasons.unless_allowed("nvram", &why);
         }
         return None;
     };
-    let is_free = there.vacant.contains(path) || there.old_copies.iter().any(|old| old.path == *path);
+    let is_free = there.vacant.contains(path);
     let own = own_nvram(&guest.guest.to_string(), path);
     let found =
         [is_free.then_some(path), Some(&own)].into_iter().flatten().find(|it| !there.claimed.contains(*it));
     if found.is_none() {
-        reasons.add(format!(
-            "its UEFI variables would overwrite {own}, which another guest there uses: rename that file"
-        ));
+        reasons.add(format!("its UEFI variables would overwrite {own}, which another guest there uses"));
     }
     found.cloned()
 }
@@ -63,7 +83,7 @@ pub(super) fn judge_tpm(there: Option<&Findings>, reasons: &mut Reasons<'_>) {
         // A network file system may not show a new directory at once.
         Likeness::Distinct if both(Mount::is_local) => {
             if !path.contains(&guest.guest.to_string()) && !there.vacant.contains(&path) {
-                reasons.add(format!("its TPM state would overwrite {path} there: remove that"));
+                reasons.add(format!("its TPM state would overwrite {path} there"));
             }
         }
         _ => reasons.add(format!(

@@ -84,9 +84,10 @@ impl Disk {
             Self::Nbd => return true,
             Self::OwnNbd => return false,
             Self::File(image) => image.local.is_none(),
-            Self::Overlay(top, base) => top.local.is_none() && base.local.is_none(),
+            Self::Overlay(top, base) if top.local.is_none() && base.local.is_some() => return false,
+            Self::Overlay(top, _) => top.local.is_none(),
         };
-        // A file can always be copied, if need be under a new name. libvirt does not recognise the shared directory as shared.
+        // A local file can always be copied, if need be under a new name. libvirt does not recognise the shared directory as shared.
         allowed == "copied" || is_shared && allowed == "assume-shared"
     }
 }

@@ -113,7 +113,9 @@ fn live_uefi_variables_and_a_tpm_go_there_and_back() {
             let definition = hosts
                 .host(host)
                 .virsh(&["dumpxml --inactive --security-info win", "list --autostart --name"]);
-            (secrets(hosts, host, "win"), definition.unwrap())
+            let lines: Vec<_> =
+                definition.unwrap().lines().filter(|it| !it.contains("<nvram")).map(str::to_owned).collect();
+            (secrets(hosts, host, "win"), lines)
         };
         hosts.host(0).virsh(&["autostart win"]).unwrap();
         let before = state(0);
@@ -123,6 +125,11 @@ fn live_uefi_variables_and_a_tpm_go_there_and_back() {
             hosts.sh(1 - host, "virsh -q destroy win; virsh -q start win").unwrap();
             promise_eq!(state(1 - host), before);
         }
+        // Each return has a file of its own.
+        leave(hosts, 0, &["win"]);
+        leave(hosts, 1, &["win"]);
+        promise_eq!(state(0), before);
+        assert_eq!(hosts.sh(0, "ls /var/lib/libvirt/qemu/nvram | wc -l").unwrap(), "3\n");
     });
 }
 

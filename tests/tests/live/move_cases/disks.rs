@@ -127,7 +127,7 @@ fn live_a_thin_disk_does_not_fill_the_pool_of_the_target() {
 }
 
 #[test]
-fn live_an_old_copy_is_named_and_reused_only_while_it_is_nobody_elses() {
+fn live_an_old_copy_is_named_and_never_rewritten() {
     with_hosts("copied", |hosts| {
         let guests = ["plain", "taken", "changed"];
         let before = guests.map(|name| {
@@ -139,11 +139,19 @@ fn live_an_old_copy_is_named_and_reused_only_while_it_is_nobody_elses() {
         // The admin has made a new guest of one old copy, and has put something else in the place of another.
         hosts.define(0, &local(hosts, "clone", Work::Idle, "taken.qcow2")).unwrap();
         hosts.sh(0, "image $LOCAL/changed.qcow2 qcow2 2").unwrap();
-        let mut files = hosts.files().unwrap();
-        files.0.retain(|(_, file), _| !file.ends_with("plain.qcow2"));
-        leave(hosts, 1, &guests);
-        let is_reused = |name| hosts.sources(0, name).unwrap()[0].0 == format!("{LOCAL}/{name}.qcow2");
-        assert_eq!(guests.map(is_reused), [true, false, false]);
+        // An overlay in no pool, of which neither libvirt nor trimtabd knows.
+        hosts.sh(0, "overlay /run/guests/loose.qcow2 $LOCAL/plain.qcow2 qcow2 3; cd /run/guests; qemu-img convert loose.qcow2 was").unwrap();
+        let files = hosts.files().unwrap();
+        let told = leave(hosts, 1, &guests);
+        promise_eq!(hosts.sh(0, "cd /run/guests; qemu-img compare loose.qcow2 was").is_ok(), true);
+        for name in guests {
+            let new = format!("{LOCAL}/{name}-{name}.qcow2");
+            assert_eq!(hosts.sources(0, name).unwrap()[0].0, new);
+            assert!(
+                told.text.contains(&format!("new file {new}")) && !told.text.contains("changed since"),
+                "{told:?}"
+            );
+        }
         for (name, before) in guests.iter().zip(&before) {
             promise_eq!(hosts.lost_bytes(name, before).unwrap(), 0, "{name}");
         }

@@ -3,6 +3,7 @@
 mod belongings;
 mod disks;
 mod ends;
+mod unseen;
 
 use trimtab_tests::outcome::can_run;
 use trimtab_tests::scenario::disks::{Evacuation, Hosts, Scribe};

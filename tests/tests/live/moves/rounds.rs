@@ -58,6 +58,11 @@ impl Rounds {
         let ticks = guest.on(self.site.host(from)).ticks();
         let to = 1 - from;
         let (before, knobs) = (self.site.daemons[from].moves()?.len(), self.knobs(guest, from)?);
+        if self.copies_disks {
+            // Each stay leaves an old copy, and the pool has room for two images.
+            let clear = "rm -f /var/lib/libvirt/images/*.raw; virsh -q pool-refresh images";
+            self.site.host(to).exec(&["sh", "-ec", clear])?;
+        }
         let mut broken = self.prepare(guest, from, to, fault)?;
         self.site.daemons[from].ctl(&["evacuate"])?;
         let is_refused = fault == Fault::TargetFull && self.copies_disks;

@@ -50,7 +50,7 @@ impl Check {
         let mut is_found = false;
         if let Some(inquiry) = &mut self.inquiry {
             let (host, verdict) = (inquiry.host, inquiry.resume(done, false, io)?.flatten());
-            is_found = self.add(host, verdict);
+            is_found = self.add(host, safety::review(&self.inventory, verdict));
         } else {
             match done.inventory() {
                 Ok(inventory) => self.inventory = inventory,

@@ -87,7 +87,7 @@ impl Preparation {
             Step::RecordingRequest => self.inquire(it, io)?,
             Step::Inquiring(inquiry) => match inquiry.resume(done, it.signals.stop.is_some(), io) {
                 None => return Ok(false),
-                Some(Ok(verdict)) => depart(verdict, spec, io)?,
+                Some(Ok(verdict)) => depart(safety::review(&self.inventory, verdict), spec, io)?,
                 Some(Err(why)) => return Err(it.signals.stop.map_or(Outcome::failed(why), Outcome::from)),
             },
             Step::RecordingDeparture => {
@@ -134,6 +134,9 @@ fn mark(status: Done, spec: &mut MoveSpec, io: &mut Io<'_>) -> Result<Step, Outc
 
 fn depart(verdict: Result<Passage, String>, spec: &mut MoveSpec, io: &mut Io<'_>) -> Result<Step, Outcome> {
     spec.migration.passage = verdict.map_err(Outcome::Unsafe)?;
+    if let Some(path) = &mut spec.migration.passage.nvram {
+        *path = safety::new_nvram(&spec.guest.to_string(), path, spec.mark.id);
+    }
     io.call(Call::RecordDeparture(spec.mark.id, spec.migration.passage.clone()));
     Ok(Step::RecordingDeparture)
 }

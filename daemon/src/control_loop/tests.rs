@@ -1,6 +1,7 @@
 //! The state machine without a host: answers that come, come late, or never come.
 
 mod cluster;
+mod figures;
 mod lives;
 mod polling;
 mod ranges;

@@ -2,6 +2,8 @@
 
 mod feed;
 mod files;
+#[cfg(test)]
+mod tests;
 
 pub use feed::Feed;
 pub(crate) use feed::Moment;

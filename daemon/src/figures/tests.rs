@@ -1,0 +1,120 @@
+//! From text to figures, in scripted time.
+
+use super::{Feed, Moment, Scan};
+use std::sync::Arc;
+use trimtab_client::figure::{Reading, Selector};
+use trimtab_policy::figure::{Figure, FigureKind};
+use trimtab_policy::units::{MonoNs, UnixMs};
+
+/// The wall clock is 1,000 s ahead of the monotonic one.
+fn at(second: u64) -> Moment {
+    let ms = second * 1000;
+    Moment { mono: MonoNs(0).after_ms(ms), wall: UnixMs(1_000_000 + ms.cast_signed()), interval_ms: 1000 }
+}
+
+fn add(feed: &mut Feed, text: &str, now: Moment) {
+    let reading = Reading::parse(format!("{text}\n").as_bytes(), None).unwrap();
+    drop(feed.add(Arc::new(reading), now.wall, now));
+}
+
+/// The values that the engine gets from one text a second.
+fn values(texts: &[&str]) -> Vec<Option<f64>> {
+    let mut feed = Feed::default();
+    let value = |(second, text): (u64, &&str)| {
+        add(&mut feed, text, at(second));
+        Some(feed.tick("g", at(second))?.value)
+    };
+    (0..).zip(texts).map(value).collect()
+}
+
+#[test]
+fn a_figure_is_given_once_and_covers_all_since_the_last() {
+    let mut feed = Feed::default();
+    for (second, text) in [(1, "a_total 10"), (2, "a_total 20"), (5, "a_total 110")] {
+        add(&mut feed, text, at(second));
+    }
+    assert_eq!(feed.tick("g", at(5)), Some(Figure { kind: FigureKind::Work, value: 25.0, from: at(1).mono }));
+    assert_eq!((feed.tick("g", at(10)), feed.record().work_per_s), (None, Some(25.0)));
+    assert_eq!((feed.tick("g", at(12)), feed.record().work_per_s), (None, None));
+    add(&mut feed, "a_total 200", at(13));
+    assert_eq!(feed.tick("g", at(13)), None);
+    assert!(feed.record().problem.unwrap().contains("is stale"));
+    add(&mut feed, "a_total 200", at(14));
+    assert_eq!(feed.tick("g", at(14)).unwrap().value, 0.0, "a stalled application does no work");
+    assert!(!feed.is_abandoned(at(600)) && feed.is_abandoned(at(700)));
+}
+
+#[test]
+fn a_reset_or_a_new_series_costs_one_interval() {
+    let two = |a: u32, b: u32| format!("a_total {a}\na_total{{b=\"1\"}} {b}");
+    let found = values(&["a_total 5", &two(6, 900), &two(8, 903), &two(0, 990), &two(1, 991)]);
+    assert_eq!(found, [None, None, Some(5.0), None, Some(2.0)]);
+}
+
+#[test]
+fn latencies_are_in_seconds_and_need_a_request() {
+    let later = "t_ms{quantile=\"0.5\"} NaN\nt_ms_sum 3000\nt_ms_count 14";
+    assert_eq!(values(&["t_ms_sum 1000\nt_ms_count 10", later, later]), [None, Some(0.5), None]);
+    assert_eq!(values(&["p90_seconds 1", "p90_seconds 0.25"]), [None, Some(0.25)]);
+}
+
+#[test]
+fn time_stamps_count_if_they_are_new_and_recent() {
+    let (first, ahead) = ("a_total 0 999000", "a_total 99 9223372036854775807");
+    let found = values(&[first, first, "a_total 1 1001500", "a_total 50 1003", ahead, "a_total 5 1003500"]);
+    assert_eq!(found, [None, None, None, None, None, Some(2.0)]);
+}
+
+#[test]
+fn a_step_of_the_clock_does_not_change_a_rate() {
+    let mut feed = Feed::default();
+    add(&mut feed, "a_total 0", at(1));
+    add(&mut feed, "a_total 8", Moment { wall: UnixMs(5), ..at(3) });
+    assert_eq!(feed.tick("g", at(3)).unwrap().value, 4.0);
+}
+
+#[test]
+fn a_selector_picks_series_and_passes_over_the_rest() {
+    let text = b"other NaN\nq{path=\"/{a},\\\"b\\\\\", code=\"200\",} 1e3\r\nq{code=\"500\"} 7\nq_more 1\n";
+    let selector: Selector = "q{code=\"200\"}".parse().unwrap();
+    assert!(Reading::parse(text, Some(&selector)).unwrap_err().text.contains("has no type"));
+    let reading = Reading::parse(text, Some(&selector.counter())).unwrap();
+    assert_eq!(reading.values.into_values().collect::<Vec<_>>(), [1000.0]);
+    assert!("q{code=~\"2..\"}".parse::<Selector>().is_err());
+}
+
+#[test]
+fn what_is_malformed_is_named_with_its_line() {
+    let many: String = (0..3000).map(|n| format!("a_total{{n=\"{n}\"}} 1\n")).collect();
+    for (text, want) in [
+        ("", "f: is empty"),
+        ("# a\na_total 12", "f:2: does not end with a line feed"),
+        ("\na_total NaN\n", "f:2: want a number"),
+        ("a_total -1\n", "f:1: want a number"),
+        ("a_total 1,5\n", "f:1: want a number"),
+        ("a_total.5 7\n", "f:1: want a metric's name"),
+        ("a_total{b=c} 1\n", "f:1: want label="),
+        ("a_total 1\na_total 2\n", "f:2: repeats a series"),
+        ("a_total 1\nb_total 2\n", "f:2: 'b_total' is a second metric"),
+        ("# TYPE a_count gauge\na_count 1\n", "f:2: 'a_count' is a gauge"),
+        ("t_sum 1\n", "f:1: 't' needs a _sum and a _count"),
+        ("t_ms 1\nt_ms{a=\"b\"} 1\n", "f:1: 't_ms' has several series"),
+        (many.as_str(), "f:1: 'a_total' has more than 60 KiB"),
+    ] {
+        let found = Reading::parse(text.as_bytes(), None).unwrap_err().in_source("f");
+        assert!(found.starts_with(want), "{found}");
+    }
+}
+
+#[test]
+fn files_have_odd_names_and_are_read_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let name = ".größe <b>\n.prom";
+    for file in [format!("{name}.prom"), "g.prom.new".to_owned()] {
+        std::fs::write(dir.path().join(file), "a_total 1\n").unwrap();
+    }
+    let scan = Scan::default().again(dir.path());
+    assert_eq!(scan.by_name.len(), 1);
+    assert!(Arc::ptr_eq(&scan.by_name[name], &scan.again(dir.path()).by_name[name]));
+    assert!(scan.again(&dir.path().join("g.prom.new")).problem.is_some());
+}

@@ -1,7 +1,7 @@
 //! Collects the plans of all tried families and adds the model's prediction and a reason to each. The engine picks one.
 
 use crate::decision::Step;
-use crate::family::{Families, Plan, Spec, Tried, gang, home_node, reach, service_cores};
+use crate::family::{Families, Plan, Recipe, Spec, Tried, reach};
 use crate::host::{Guest, Host};
 use crate::model::{Baseline, Prediction, is_elastic};
 use crate::objective::{Score, Term};
@@ -74,11 +74,9 @@ pub struct Proposals {
 
 /// A family's plans, each with the profile for its lesson. Where the host falls into `parts`, a plan that stays within them is made for
 /// each by itself.
-fn plans(host: &Host, parts: &[Host], family: &dyn Tried) -> Vec<(Plan, String)> {
+fn plans(host: &Host, families: Families, parts: &[Host], family: &dyn Tried) -> Vec<(Plan, String)> {
     let parts = if family.is_local() { parts } else { &[] };
-    let spans_host = |plan: &Plan| {
-        plan.undoes || [home_node::RECIPE, service_cores::RECIPE].contains(&plan.recipe.as_str())
-    };
+    let spans_host = |plan: &Plan| plan.undoes || families.recipe(&plan.recipe).spans_host;
     let stays =
         |plan: &Plan| plan.steps.iter().all(|step| parts.iter().any(|part| reach::stays_in(part, step)));
     let whole = family.plans(host).into_iter().filter(|plan| spans_host(plan) || !stays(plan));
@@ -95,7 +93,8 @@ pub fn propose(host: &Host, families: Families, taken: &[GuestId]) -> Proposals 
     let parts = reach::parts(host);
     let tried =
         families.specs().filter(|spec| spec.modes.contains(&host.config.mode)).filter_map(Spec::tried);
-    let mut plans: Vec<(Plan, String)> = tried.flat_map(|family| plans(host, &parts, family)).collect();
+    let mut plans: Vec<(Plan, String)> =
+        tried.flat_map(|family| plans(host, families, &parts, family)).collect();
     plans.retain_mut(|(plan, _)| {
         let borrowed = |step: &Step| {
             let guest = host.guests.get(&step.guest);
@@ -114,13 +113,13 @@ pub fn propose(host: &Host, families: Families, taken: &[GuestId]) -> Proposals 
     let judged = |(mut plan, profile): (Plan, String)| {
         let prediction = baseline.predict(host, &plan.steps)?;
         let spec = families.named(plan.family)?.spec();
-        let family = spec.tried()?;
-        let pins = spec.moves_threads && !plan.undoes && plan.recipe != home_node::RECIPE;
-        let against = harm(host, &plan, &prediction, pins)
+        let (family, recipe) = (spec.tried()?, families.recipe(&plan.recipe));
+        let pins = spec.moves_threads && !plan.undoes && !recipe.goes_home;
+        let against = harm(host, &plan, recipe, &prediction, pins)
             .or_else(|| family.objection(host, &plan))
-            .or_else(|| stalls(host, &plan, &prediction))
+            .or_else(|| stalls(host, &plan, &prediction).filter(|_| !spec.coschedules))
             .or_else(|| overdraws(host, &plan, &prediction))
-            .or_else(|| backfires(host, &plan, &prediction))
+            .or_else(|| backfires(host, &plan, &prediction).filter(|_| recipe.is_modelled))
             .or_else(|| pins.then(|| shortchanges(host, &baseline, &plan))?);
         let expected = family.expected_gain(host, &plan, prediction.gain(&host.score));
         make_room_first(host, &prediction, &mut plan.steps);
@@ -132,7 +131,7 @@ pub fn propose(host: &Host, families: Families, taken: &[GuestId]) -> Proposals 
             .terms
             .iter()
             .filter_map(|it| Some((it.guest, host.score.term(it.guest)?.speed, it.speed)));
-        let gainers = gainers(host, plan.beneficiary, &plan.recipe, &plan.steps, speeds);
+        let gainers = gainers(host, plan.beneficiary, recipe, &plan.steps, speeds);
         let worth: f64 = gainers.iter().filter_map(|id| host.score.term(*id)).map(Term::worth).sum();
         let gainers = (gainers.len(), if worth > 0.0 { worth / host.score.worth() } else { 1.0 });
         Some((Proposal { plan, prediction, expected, why, gainers, profile }, against))
@@ -153,7 +152,7 @@ pub fn propose(host: &Host, families: Families, taken: &[GuestId]) -> Proposals 
 pub(crate) fn gainers(
     host: &Host,
     beneficiary: GuestId,
-    recipe: &str,
+    recipe: Recipe,
     steps: &[Step],
     speeds: impl Iterator<Item = (GuestId, f64, f64)>,
 ) -> BTreeSet<GuestId> {
@@ -163,29 +162,17 @@ pub(crate) fn gainers(
         .collect();
     let own = gains.iter().find(|(id, _)| *id == beneficiary).map_or(0.0, |(_, gain)| *gain);
     let expected = gains.into_iter().filter(|(_, gain)| *gain >= INCIDENTAL * own).map(|(id, _)| id);
-    let mut all: BTreeSet<GuestId> = expected.chain([beneficiary]).collect();
-    let changed = steps.iter().map(|step| step.guest);
-    match recipe {
-        // The model does not know what memory on another node costs.
-        home_node::RECIPE => all.extend(changed),
-        // Nor does it know a job's other hosts: it takes the neighbours for the ones that gain.
-        gang::JOB_TURNS => all = changed.collect(),
-        // Guests that came later are served, too.
-        service_cores::RECIPE => {
-            all.extend(changed.filter(|id| host.guests.get(id).is_some_and(|it| it.finding.role.does_io())));
-        }
-        _ => {}
-    }
-    all
+    let changed =
+        steps.iter().map(|step| step.guest).filter(|id| host.guests.get(id).is_some_and(recipe.is_for));
+    expected.filter(|_| recipe.is_modelled).chain(changed).chain([beneficiary]).collect()
 }
 
-/// Says so if the plan would keep vCPUs that may be spinning from running together. Turns make up for the CPU time that they take.
+/// Says so if the plan would keep vCPUs that may be spinning from running together.
 fn stalls(host: &Host, plan: &Plan, then: &Prediction) -> Option<String> {
     if let Some(guest) = reach::squeezed(host, &plan.steps).filter(|_| !plan.undoes) {
         return Some(format!("would leave {} fewer CPUs than vCPUs, which {}", guest.name, may_spin(guest)));
     }
-    let guest =
-        stalled(host, &host.score, &then.score, STALLING).filter(|_| plan.family != gang::SPEC.name)?;
+    let guest = stalled(host, &host.score, &then.score, STALLING)?;
     Some(format!("would take CPU time from {}, whose vCPUs {}", guest.name, may_spin(guest)))
 }
 
@@ -210,10 +197,15 @@ pub(crate) fn may_spin(guest: &Guest) -> &'static str {
 }
 
 /// Describes which guests the plan would push below their floors, if any. `is_share_guarded` says that `shortchanges` is asked, too.
-fn harm(host: &Host, plan: &Plan, then: &Prediction, is_share_guarded: bool) -> Option<String> {
+fn harm(
+    host: &Host,
+    plan: &Plan,
+    recipe: Recipe,
+    then: &Prediction,
+    is_share_guarded: bool,
+) -> Option<String> {
     // A guest that comes nearer to its memory needs less CPU time, which the model does not know.
-    let goes_home =
-        |id: &GuestId| plan.recipe == home_node::RECIPE && plan.steps.iter().any(|step| step.guest == *id);
+    let goes_home = |id: &GuestId| recipe.goes_home && plan.steps.iter().any(|step| step.guest == *id);
     // Among many guests that compute, a few are always below their floors for some seconds.
     let is_crowd = is_share_guarded && host.present().filter(|it| is_elastic(it)).count() >= CROWD;
     let harmed = then.harmed(&host.score).filter(|id| !goes_home(id)).filter_map(|id| host.guests.get(&id));
@@ -245,8 +237,7 @@ fn overdraws(host: &Host, plan: &Plan, then: &Prediction) -> Option<String> {
 /// Says so if the plan would slow the guest that it was made for.
 fn backfires(host: &Host, plan: &Plan, then: &Prediction) -> Option<String> {
     let (now, then) = (host.score.term(plan.beneficiary)?, then.score.term(plan.beneficiary)?);
-    (!plan.undoes && plan.recipe != gang::JOB_TURNS && then.speed < now.speed - MIN_SPEEDUP)
-        .then(|| format!("would not help {}", now.name))
+    (!plan.undoes && then.speed < now.speed - MIN_SPEEDUP).then(|| format!("would not help {}", now.name))
 }
 
 /// Sorts the steps so that the host is never worse off halfway through, in either direction. Guests that give something

@@ -7,7 +7,7 @@
 
 use super::assessment::Assessment;
 use super::work::{Measure, Side, Subject, Subjects, Unit};
-use crate::family::{Spec, home_node, vcpu_affinity};
+use crate::family::{Recipe, Spec, vcpu_affinity};
 use crate::host::Host;
 use crate::identify::{GuestRole, cache, role};
 use crate::knob::KnobValue;
@@ -174,9 +174,9 @@ pub(super) struct Blocks {
 
 impl Blocks {
     /// Blocks that begin now, in the arm that the knobs have.
-    pub(super) fn new(host: &Host, family: &Spec, recipe: &str, subjects: Subjects, arm: Arm) -> Self {
+    pub(super) fn new(host: &Host, family: &Spec, recipe: Recipe, subjects: Subjects, arm: Arm) -> Self {
         let config = &host.config.trial;
-        let is_slow = family.is_one_way || recipe == home_node::RECIPE;
+        let is_slow = family.is_one_way || recipe.goes_home;
         Self {
             subjects,
             settle_ms: family.settle_ms.max(config.settle_ms),

@@ -1,6 +1,7 @@
 //! The admin's commands. Each returns at once, with one line per knob that it will change.
 
 use super::Engine;
+use super::log::describe;
 use super::trials::{Blame, Closing, End};
 use crate::config::PolicyConfig;
 use crate::decision::{BEFORE_THAT, Decision, DecisionId, Effect, Step, Verdict};
@@ -58,11 +59,6 @@ pub enum CommandError {
     BadConfig(Vec<Violation>),
 }
 
-/// Formats a step for the admin.
-pub(super) fn describe(step: &Step) -> String {
-    format!("{} of {}: {} -> {}", step.knob, step.guest_name, step.from, step.to)
-}
-
 impl Engine {
     /// Executes a command at the given monotonic and wall time.
     ///
@@ -78,22 +74,22 @@ impl Engine {
         let lines = match command {
             Command::SetMode(mode) => self.set_mode(mode),
             Command::Pause => {
-                self.paused = true;
+                self.core.paused = true;
                 self.abort_trials("paused by command");
                 vec!["control is paused".to_owned()]
             }
             Command::PauseAndRestore => {
-                (self.paused, self.ignore_changes_until) = (true, MonoNs(u64::MAX));
+                (self.core.paused, self.ignore_changes_until) = (true, MonoNs(u64::MAX));
                 self.abort_trials("paused by command");
-                let steps = self.ledger.restore(&mut self.host, None, |_, _| true);
+                let steps = self.core.ledger.restore(&mut self.core.host, None, |_, _| true);
                 self.close_kept(|_| true, "reverted: paused by command", false);
-                self.finish_closing();
+                self.trials.finish_closing(&mut self.core);
                 steps.iter().map(describe).collect()
             }
             Command::Resume => {
-                self.paused = false;
+                self.core.paused = false;
                 // A sample that is already in progress may still show the other tool's values.
-                let grace_ms = RESUME_GRACE_MS.max(3 * self.host.tick_ms());
+                let grace_ms = RESUME_GRACE_MS.max(3 * self.core.host.tick_ms());
                 self.ignore_changes_until = self.ignore_changes_until.min(now.after_ms(grace_ms));
                 vec!["control is resumed".to_owned()]
             }
@@ -101,10 +97,10 @@ impl Engine {
             Command::Restore(guest) => self.restore(guest)?,
             Command::LetGo(guest) => {
                 self.abort_trials("a guest goes to another host");
-                let steps = self.ledger.restore(&mut self.host, Some(guest), |_, _| true);
+                let steps = self.core.ledger.restore(&mut self.core.host, Some(guest), |_, _| true);
                 self.close_kept(|id| id == guest, "reverted: the guest goes to another host", false);
                 self.keep_hands_off([guest]);
-                self.finish_closing();
+                self.trials.finish_closing(&mut self.core);
                 steps.iter().map(describe).collect()
             }
             Command::Reconfigure(config) => {
@@ -113,9 +109,9 @@ impl Engine {
                     return Err(CommandError::BadConfig(violations));
                 }
                 let was = std::mem::replace(&mut self.configured_mode, config.mode);
-                let mode = if config.mode == was { self.host.config.mode } else { config.mode };
-                self.host.config = PolicyConfig { mode: self.host.config.mode, ..*config };
-                self.probations.iter_mut().for_each(super::probation::Probation::replan);
+                let mode = if config.mode == was { self.core.host.config.mode } else { config.mode };
+                self.core.host.config = PolicyConfig { mode: self.core.host.config.mode, ..*config };
+                self.probations.replan();
                 self.set_mode(mode)
             }
         };
@@ -129,27 +125,28 @@ impl Engine {
     /// recorded in the guests' metadata.
     pub fn stop(&mut self, now: MonoNs, wall: UnixMs, keep: bool) -> Vec<Effect> {
         self.set_time(now, wall);
-        self.paused = true;
+        self.core.paused = true;
         self.rules.clear();
-        self.log.effects.push(Effect::Remember(self.habits.clone()));
-        self.leave_rounds("trimtabd is stopping");
+        self.core.log.effects.push(Effect::Remember(self.habits.clone()));
+        let (jobs, mut local) = self.jobs();
+        jobs.leave_rounds(&mut local, "trimtabd is stopping");
         self.abort_trials("trimtabd is stopping");
         self.scatter("trimtabd exits");
         self.end_service_cores("trimtabd exits");
-        self.ledger.restore_on_exit(&mut self.host, self.families, !keep);
+        self.core.ledger.restore_on_exit(&mut self.core.host, self.core.families, !keep);
         if !keep {
             // No further sample will tell that a slow guest answers again.
-            self.host.guests.values_mut().for_each(|guest| guest.unresponsive_since = None);
+            self.core.host.guests.values_mut().for_each(|guest| guest.unresponsive_since = None);
             self.close_kept(|_| true, "reverted: trimtabd was stopped", false);
         }
         self.flush()
     }
 
     fn set_mode(&mut self, mode: Mode) -> Vec<String> {
-        let was = std::mem::replace(&mut self.host.config.mode, mode);
+        let was = std::mem::replace(&mut self.core.host.config.mode, mode);
         if mode != Mode::Enforce && was == Mode::Enforce {
             self.abort_trials("the mode is not enforce any more");
-            self.ledger.restore_on_exit(&mut self.host, self.families, true);
+            self.core.ledger.restore_on_exit(&mut self.core.host, self.core.families, true);
             self.close_kept(|_| true, "reverted: the mode is not enforce any more", false);
         }
         vec![format!("mode is {mode}")]
@@ -157,8 +154,8 @@ impl Engine {
 
     /// Reverts all open trials, and puts what is lifted back in force.
     fn abort_trials(&mut self, why: &str) {
-        self.end_checks();
-        self.end_all_trials(&End::interrupted(why));
+        self.probations.end_checks(&mut self.core);
+        self.trials.end_all(&mut self.core, &End::interrupted(why));
     }
 
     fn undo(&mut self, decision: &Decision) -> Result<Vec<String>, CommandError> {
@@ -167,7 +164,7 @@ impl Engine {
             |step: &Step| format!("{} of {}: {} -> {}", step.knob, step.guest_name, step.to, step.from);
         if self.trials.open.iter().any(|trial| trial.decision.id == id) {
             self.veto(decision);
-            self.end_trials(|trial| trial.decision.id == id, &End::interrupted("by command"));
+            self.trials.end(&mut self.core, |trial| trial.decision.id == id, &End::interrupted("by command"));
             self.keep_hands_off(decision.changes.iter().map(|step| step.guest));
             return Ok(decision.changes.iter().rev().map(line).collect());
         }
@@ -176,8 +173,8 @@ impl Engine {
         }
         let (mut lines, mut in_force) = (Vec::new(), false);
         for step in decision.changes.iter().rev() {
-            match self.host.lasting(step) {
-                Some(value) if *value == step.to || self.is_fitted(decision) => {
+            match self.core.host.lasting(step) {
+                Some(value) if *value == step.to || self.core.families.is_fitted(decision) => {
                     in_force = true;
                     lines.push(line(step));
                 }
@@ -199,29 +196,29 @@ impl Engine {
         self.trials.kept.remove(&id);
         self.veto(decision);
         let outcome = format!("reverted by command{BEFORE_THAT}{}", decision.outcome);
-        self.revert(decision.clone(), &outcome, Blame::Nothing, None);
+        self.trials.revert(&mut self.core, decision.clone(), &outcome, Blame::Nothing, None);
         self.keep_hands_off(decision.changes.iter().map(|step| step.guest));
-        self.finish_closing();
+        self.trials.finish_closing(&mut self.core);
         Ok(lines)
     }
 
     fn restore(&mut self, guest: Option<GuestId>) -> Result<Vec<String>, CommandError> {
-        if let Some(id) = guest.filter(|id| !self.host.guests.contains_key(id)) {
+        if let Some(id) = guest.filter(|id| !self.core.host.guests.contains_key(id)) {
             return Err(CommandError::NoGuest(id));
         }
         self.abort_trials("restored by command");
-        let steps = self.ledger.restore(&mut self.host, guest, |_, _| true);
+        let steps = self.core.ledger.restore(&mut self.core.host, guest, |_, _| true);
         let mut lines: Vec<String> = steps.iter().map(describe).collect();
         self.close_kept(|id| guest.is_none_or(|only| only == id), "reverted: restored by command", true);
         let wanted: Vec<GuestId> =
-            self.host.guests.keys().copied().filter(|&id| guest.is_none_or(|only| only == id)).collect();
+            self.core.host.guests.keys().copied().filter(|&id| guest.is_none_or(|only| only == id)).collect();
         let (mut handed_back, mut theirs) = (0, BTreeSet::new());
         for id in &wanted {
-            if let Some(guest) = self.host.guests.get_mut(id) {
+            if let Some(guest) = self.core.host.guests.get_mut(id) {
                 let overrides = std::mem::take(&mut guest.knobs.overrides).len();
                 handed_back += overrides;
                 theirs.extend((overrides > 0).then_some(*id));
-                self.ledger.enqueue(*id);
+                self.core.ledger.enqueue(*id);
             }
         }
         match handed_back {
@@ -234,15 +231,15 @@ impl Engine {
             let turns = !guest.from_rules.knobs.is_empty() || theirs.contains(&guest.id);
             wanted.contains(&guest.id) && turns && !guest.from_rules.by.is_empty()
         };
-        let ruled = self.host.guests.values().filter(is_ruled);
+        let ruled = self.core.host.guests.values().filter(is_ruled);
         lines.extend(ruled.map(|guest| {
             let (name, rules) =
                 (&guest.name, guest.from_rules.by.iter().map(Name::to_string).collect::<Vec<_>>().join(", "));
-            let seconds = self.host.config.arbiter.after_command_ms / 1000;
+            let seconds = self.core.host.config.arbiter.after_command_ms / 1000;
             format!("{name}: its knobs are turned again in {seconds} s if these rules still hold: {rules}")
         }));
         self.keep_hands_off(wanted);
-        self.finish_closing();
+        self.trials.finish_closing(&mut self.core);
         if lines.is_empty() {
             lines.push("nothing to restore: every knob is as it was before Trimtab".to_owned());
         }
@@ -253,7 +250,7 @@ impl Engine {
     /// recipes of closed decisions back off.
     fn close_kept(&mut self, restored: impl Fn(GuestId) -> bool, why: &str, veto: bool) {
         for (id, mut decision) in std::mem::take(&mut self.trials.kept) {
-            let held = |step: &&Step| self.host.held(step).is_some();
+            let held = |step: &&Step| self.core.host.held(step).is_some();
             let (back, left): (Vec<&Step>, Vec<&Step>) =
                 decision.changes.iter().filter(held).partition(|step| restored(step.guest));
             match (back.first(), left.is_empty()) {
@@ -271,7 +268,7 @@ impl Engine {
                     let what = format!("; the knobs of {} were restored by command", some.guest_name);
                     if !decision.outcome.contains(&what) {
                         decision.outcome.push_str(&what);
-                        self.log.effects.push(Effect::Record(decision.clone()));
+                        self.core.log.effects.push(Effect::Record(decision.clone()));
                     }
                     self.trials.kept.insert(id, decision);
                 }
@@ -284,16 +281,16 @@ impl Engine {
         if decision.recipe.is_empty() {
             return;
         }
-        let now = (self.host.now, self.log.wall);
-        let knowledge = &mut self.chooser.knowledge;
-        let lesson = knowledge.veto(&decision.profile, &decision.recipe, now, &self.host.config.arbiter);
-        self.log.effects.push(Effect::Learn(lesson));
+        let now = (self.core.host.now, self.core.log.wall);
+        let knowledge = &mut self.core.chooser.knowledge;
+        let lesson = knowledge.veto(&decision.profile, &decision.recipe, now, &self.core.host.config.arbiter);
+        self.core.log.effects.push(Effect::Learn(lesson));
     }
 
     fn keep_hands_off(&mut self, guests: impl IntoIterator<Item = GuestId>) {
-        let until = self.host.now.after_ms(self.host.config.arbiter.after_command_ms);
+        let until = self.core.host.now.after_ms(self.core.host.config.arbiter.after_command_ms);
         for id in guests {
-            self.host.guests.entry(id).and_modify(|guest| guest.hands_off_until = until);
+            self.core.host.guests.entry(id).and_modify(|guest| guest.hands_off_until = until);
         }
     }
 }

@@ -4,20 +4,15 @@
 //! of the last search are kept.
 
 use super::Engine;
-use super::blocks::{Arm, Blocks, Clock};
 use super::rejection::Rejection;
-use super::trials::Trial;
-use super::verdict::Aim;
-use super::work::subjects;
-use crate::decision::{DecisionId, Effect, Verdict};
-use crate::family::{Family, Spec, gang};
+use crate::decision::{Effect, Verdict};
+use crate::family::Family;
 use crate::host::Guest;
 use crate::identify::Bottleneck;
 use crate::propose::{MIN_SPEEDUP, Proposal, Rejected, propose};
 use crate::reason::cause;
-use std::collections::BTreeSet;
 use trimtab_base::mode::Mode;
-use trimtab_base::units::{GuestId, MonoNs};
+use trimtab_base::units::GuestId;
 
 /// The pause after a fruitless search, since making proposals is expensive: this part of the time for which nothing has happened,
 /// within these limits.
@@ -30,158 +25,90 @@ const ADVICE_INTERVAL_MS: u64 = 600_000;
 impl Engine {
     /// Searches for proposals and acts on at most one.
     pub(super) fn decide(&mut self) {
-        let now = self.host.now;
-        if self.why_waiting().is_some() || !self.chooser.is_search_due(now) {
+        let now = self.core.host.now;
+        if self.why_waiting().is_some() || !self.core.chooser.is_search_due(now) {
             return;
         }
         let taken: Vec<GuestId> = self.taken().collect();
-        let mut proposals = propose(&self.host, self.families, &taken);
-        proposals
-            .safe
-            .retain(|it| !it.plan.undoes || !it.plan.steps.iter().any(|step| self.is_on_probation(step)));
+        let mut proposals = propose(&self.core.host, self.core.families, &taken);
+        proposals.safe.retain(|it| {
+            !it.plan.undoes
+                || !it.plan.steps.iter().any(|step| self.probations.covers(&self.core, &self.trials, step))
+        });
         for proposal in std::mem::take(&mut proposals.safe) {
-            match self.why_no_round(&proposal) {
+            match self.jobs.why_no_round(&self.core, &proposal) {
                 Some(why) => proposals.rejected.push(Rejected { proposal, why }),
                 None => proposals.safe.push(proposal),
             }
         }
-        let (taken, mut rejected) = self.chooser.pick(proposals, &self.host);
+        let (picked, mut rejected) = self.core.chooser.pick(proposals, &self.core.host);
         let mut started = false;
-        if let Some(proposal) = taken {
-            let answer = match self.job_of_proposal(&proposal) {
-                _ if self.host.config.mode == Mode::Advise => Err(self.advise(&proposal)),
+        if let Some(proposal) = picked {
+            let answer = match self.jobs.job_of_proposal(&self.core, &proposal) {
+                _ if self.core.host.config.mode == Mode::Advise => Err(self.advise(&proposal)),
                 Some(job) => {
-                    self.call_round(job);
+                    let (jobs, mut local) = self.jobs();
+                    jobs.call_round(&mut local, job);
                     Err("waits for the other hosts of its job")
                 }
-                None => self.start_trial(&proposal, None),
+                None => self.trials.start(&mut self.core, &proposal, None, &taken),
             };
             started = answer.is_ok();
             rejected.extend(answer.err().map(|why| (proposal, Rejection::Waits(why))));
         }
         self.rejected = rejected;
         if !started {
-            let latest = self.host.present().map(|guest| guest.stable_since.max(guest.hands_off_until)).max();
-            let calm_ms = now.ms_since(self.assessment.profile_since.max(latest.unwrap_or_default()));
-            self.chooser.defer_search(now, (calm_ms / SEARCH_PART).clamp(SEARCH_MIN_MS, SEARCH_MAX_MS));
+            let latest =
+                self.core.host.present().map(|guest| guest.stable_since.max(guest.hands_off_until)).max();
+            let calm_ms = now.ms_since(self.core.assessment.profile_since.max(latest.unwrap_or_default()));
+            self.core.chooser.defer_search(now, (calm_ms / SEARCH_PART).clamp(SEARCH_MIN_MS, SEARCH_MAX_MS));
         }
     }
 
     /// Why no trial of any kind may start now.
     fn why_waiting(&self) -> Option<&'static str> {
-        let host = &self.host;
+        let host = &self.core.host;
         let free = host.present().filter(|guest| guest.is_counted() && !self.is_taken(guest.id));
-        let known_since = free.map(|guest| guest.stable_since.max(self.assessment.profile_since)).min();
+        let known_since = free.map(|guest| guest.stable_since.max(self.core.assessment.profile_since)).min();
         if host.config.mode == Mode::Observe {
             Some("the mode is observe, in which nothing is changed")
-        } else if self.paused {
+        } else if self.core.paused {
             Some("Trimtab is paused")
         } else if known_since.is_none() && self.taken().next().is_some() {
             Some("other changes are being tried")
-        } else if !self.trials.closing.is_empty() || self.ledger.is_turning(host) {
+        } else if !self.trials.closing.is_empty() || self.core.ledger.is_turning(host) {
             Some("knobs are being turned")
         } else if known_since.is_some_and(|since| host.now.ms_since(since) < host.config.trial.before_ms) {
             Some("it is too early: what the guests do, or a knob, has just changed")
-        } else if !self.chooser.has_trouble(host.now, &host.config.arbiter) {
+        } else if !self.core.chooser.has_trouble(host.now, &host.config.arbiter) {
             Some("it is too early: that may pass by itself")
         } else {
-            self.chooser.why_rate_limited(host.now, &host.config.arbiter)
+            self.core.chooser.why_rate_limited(host.now, &host.config.arbiter)
         }
     }
 
     /// Records the proposal as advice, and returns the reason why it is not applied.
     fn advise(&mut self, proposal: &Proposal) -> &'static str {
-        let (now, why) = (self.host.now, "would help, but the mode is advise, in which nothing is changed");
+        let (now, why) =
+            (self.core.host.now, "would help, but the mode is advise, in which nothing is changed");
         let key = (proposal.profile.clone(), proposal.plan.recipe.clone());
         self.advised.retain(|_, until| *until > now);
         if self.advised.insert(key, now.after_ms(ADVICE_INTERVAL_MS)).is_some() {
             return why;
         }
-        let mut decision = self.log.decide(&self.host, proposal);
+        let mut decision = self.core.log.decide(&self.core.host, proposal);
         decision.verdict = Verdict::Advised;
-        decision.before = self.host.score.value;
-        decision.closed = Some(self.log.wall);
+        decision.before = self.core.host.score.value;
+        decision.closed = Some(self.core.log.wall);
         "advised: the mode is advise, nothing was changed".clone_into(&mut decision.outcome);
-        self.chooser.decided(now);
-        self.log.effects.push(Effect::Record(decision));
+        self.core.chooser.decided(now);
+        self.core.log.effects.push(Effect::Record(decision));
         why
-    }
-
-    /// Starts a trial, or returns why it has to wait. With a `clock` it is this host's part of a job's trial.
-    pub(super) fn start_trial(
-        &mut self,
-        proposal: &Proposal,
-        clock: Option<Clock>,
-    ) -> Result<DecisionId, &'static str> {
-        let host = &self.host;
-        let unknown = "is not known to this version";
-        let family = self.families.named(proposal.plan.family).ok_or(unknown)?.spec();
-        let affects = family.tried().ok_or(unknown)?.affected_guests(host, &proposal.plan);
-        if !affects.iter().all(|id| self.is_free_for(*id, clock)) {
-            return Err("waits for the end of another trial");
-        }
-        if clock.is_none() && host.now.ms_since(self.stable_since(&affects)) < host.config.trial.before_ms {
-            return Err("waits until there is enough to compare with");
-        }
-        let aim = match (proposal.plan.undoes, self.chooser.restores_floors(proposal, host)) {
-            (true, _) => Aim::Undo,
-            (false, true) => Aim::Floors,
-            (false, false) => Aim::Gain,
-        };
-        Ok(self.open(proposal, family, aim, affects, clock))
-    }
-
-    /// The time of the latest disturbance of any of these guests.
-    fn stable_since(&self, guests: &BTreeSet<GuestId>) -> MonoNs {
-        guests
-            .iter()
-            .filter_map(|id| self.host.guests.get(id))
-            .map(|guest| guest.stable_since)
-            .max()
-            .unwrap_or_default()
-    }
-
-    /// Records the decision, and begins its trial: with the change on, or as the `clock` says.
-    pub(super) fn open(
-        &mut self,
-        proposal: &Proposal,
-        family: &'static Spec,
-        aim: Aim,
-        affects: BTreeSet<GuestId>,
-        clock: Option<Clock>,
-    ) -> DecisionId {
-        let host = &self.host;
-        let decision = self.log.decide(host, proposal);
-        let judged = if family.tried().is_some() { &affects } else { &BTreeSet::new() };
-        let mut blocks = Blocks::new(
-            host,
-            family,
-            &decision.recipe,
-            subjects(host, family, &[&decision], judged),
-            Arm::Off,
-        )
-        .by(clock);
-        let id = decision.id;
-        let arm = if clock.is_some() {
-            blocks.toss(host.now, id)
-        } else {
-            let earliest =
-                self.stable_since(&affects).max(host.now.before_ms(host.config.trial.before_max_ms));
-            blocks.look_back(host, &self.assessment, earliest);
-            Arm::On
-        };
-        self.log.effects.push(Effect::Record(decision.clone()));
-        self.chooser.decided(host.now);
-        if blocks.begin(arm, host.now) {
-            self.ledger.start(&mut self.host, &decision.changes);
-        }
-        self.trials.open.push(Trial::new(decision, family, aim, affects, blocks));
-        id
     }
 
     /// One sentence on why nothing is done about a guest's bottleneck; `None` if it has none or a trial for it is open.
     pub fn why_nothing(&self, guest: GuestId) -> Option<String> {
-        let guest = self.host.guests.get(&guest).filter(|guest| self.host.is_present(guest))?;
+        let guest = self.core.host.guests.get(&guest).filter(|guest| self.core.host.is_present(guest))?;
         let bottleneck = guest.finding.bottleneck;
         let is_known = !matches!(bottleneck, Bottleneck::None | Bottleneck::Unknown);
         let is_helped = self.trials.open.iter().any(|trial| trial.decision.guest == guest.id);
@@ -189,15 +116,15 @@ impl Engine {
             return None;
         }
         let more = if guest.knobs.holds_any() { "Nothing more" } else { "Nothing" };
-        let (cause, why) = (cause(&self.host, guest, bottleneck), self.explain_inaction(guest));
+        let (cause, why) = (cause(&self.core.host, guest, bottleneck), self.explain_inaction(guest));
         Some(format!("{more} is done for {}, which {cause}: {why}.", guest.name))
     }
 
     fn explain_inaction(&self, guest: &Guest) -> String {
-        let host = &self.host;
+        let host = &self.core.host;
         let bottleneck = guest.finding.bottleneck;
         let families: Vec<&dyn Family> =
-            self.families.0.iter().filter(|family| family.addresses(guest)).copied().collect();
+            self.core.families.0.iter().filter(|family| family.addresses(guest)).copied().collect();
         let blocked: Vec<String> =
             families.iter().filter_map(|family| family.why_blocked(host, guest)).collect();
         if let [first, ..] = &blocked[..]
@@ -206,7 +133,7 @@ impl Engine {
         {
             return format!("it is left alone ({first})");
         }
-        if let Some(why) = self.why_reserved(guest.id) {
+        if let Some(why) = self.jobs.why_reserved(guest.id) {
             return why;
         }
         if blocked.len() < families.len()
@@ -243,28 +170,28 @@ impl Engine {
     /// Why a family that addresses the guest's bottleneck is not acting on it.
     fn explain_family(&self, family: &dyn Family, guest: &Guest) -> Option<Rejection> {
         let spec = family.spec();
-        if let Some(why) = family.why_blocked(&self.host, guest) {
+        if let Some(why) = family.why_blocked(&self.core.host, guest) {
             return Some(Rejection::Because(format!("is off for it ({why})")));
         }
-        if !spec.modes.contains(&self.host.config.mode) {
+        if !spec.modes.contains(&self.core.host.config.mode) {
             return Some(Rejection::Because(format!(
                 "changes nothing in the mode {}",
-                self.host.config.mode
+                self.core.host.config.mode
             )));
         }
         if let Some(open) = self.trials.open.iter().find(|trial| trial.affects.contains(&guest.id)) {
             return Some(Rejection::Because(format!("waits for the end of decision {}", open.decision.id)));
         }
-        let now = self.host.score.term(guest.id).map_or(0.0, |term| term.speed);
+        let now = self.core.host.score.term(guest.id).map_or(0.0, |term| term.speed);
         let helps = |(proposal, _): &&(Proposal, Rejection)| {
             let Proposal { plan, prediction, .. } = proposal;
             let then = prediction.score.term(guest.id).map_or(0.0, |term| term.speed);
             plan.family == spec.name
                 && !plan.undoes
-                && if plan.recipe == gang::JOB_TURNS {
-                    plan.steps.iter().any(|step| step.guest == guest.id)
-                } else {
+                && if self.core.families.recipe(&plan.recipe).is_modelled {
                     plan.beneficiary == guest.id || then >= now + MIN_SPEEDUP
+                } else {
+                    plan.steps.iter().any(|step| step.guest == guest.id)
                 }
         };
         let rejected = self.rejected.iter().filter(helps);

@@ -9,58 +9,53 @@ use trimtab_base::mode::Mode;
 impl Engine {
     /// Queues the steps of every fitted family.
     pub(super) fn fit(&mut self) {
-        if self.host.config.mode != Mode::Enforce {
+        if self.core.host.config.mode != Mode::Enforce {
             return;
         }
-        for spec in self.families.specs() {
-            let mut steps = spec.fitted.map(|family| family.fit(&self.host)).unwrap_or_default();
+        for spec in self.core.families.specs() {
+            let mut steps = spec.fitted.map(|family| family.fit(&self.core.host)).unwrap_or_default();
             steps.retain(|step| !self.is_measured(spec, step) && self.is_free(step));
             steps.retain(|step| self.join_decision(spec, step));
             for step @ Step { guest, guest_name, knob, from, to } in &steps {
                 if is_large(step) {
                     let text =
                         format!("{knob} of {guest_name}: {from} -> {to}, fitted to what the guests want now");
-                    self.log.note(Some(*guest), text);
+                    self.core.log.note(Some(*guest), text);
                 }
             }
-            self.ledger.fit(&mut self.host, &steps);
+            self.core.ledger.fit(&mut self.core.host, &steps);
         }
     }
 
     /// Whether a trial or check is switching this family for the step's guest, or has lifted its knob.
     fn is_measured(&self, family: &Spec, step: &Step) -> bool {
         let is_lifted =
-            self.host.guests.get(&step.guest).is_some_and(|guest| guest.knobs.is_lifted(step.knob));
+            self.core.host.guests.get(&step.guest).is_some_and(|guest| guest.knobs.is_lifted(step.knob));
         let mut trials = self.trials.open.iter();
-        let mut checks = self
-            .probations
-            .iter()
-            .filter(|it| it.family.name == family.name && it.is_lifted())
-            .filter_map(|it| it.checking());
         is_lifted
             || trials.any(|it| {
                 it.turns(step) || (it.family.name == family.name && it.affects.contains(&step.guest))
             })
-            || checks.any(|(_, guests)| guests.contains(&step.guest))
+            || self.probations.lifts(family, step.guest)
     }
 
     /// Whether the knob has no pending write, other than a failed fit that the new value replaces.
     fn is_free(&self, step: &Step) -> bool {
         let replaces = |guest: &Guest| {
-            !self.ledger.is_in_flight(guest.id) && guest.knobs.is_fitted(std::slice::from_ref(step))
+            !self.core.ledger.is_in_flight(guest.id) && guest.knobs.is_fitted(std::slice::from_ref(step))
         };
         let free = |guest: &Guest| {
             guest.knobs.goal(step.knob).is_none_or(|goal| *goal != step.to && replaces(guest))
         };
-        self.host.guests.get(&step.guest).is_some_and(free)
+        self.core.host.guests.get(&step.guest).is_some_and(free)
     }
 
     /// Adds the limit of a guest that has come later to the kept decision that it extends, so that it is lifted and reverted with that.
     /// Returns whether the step may be written. Without such a decision, nothing would ever ask whether the limit helps.
     fn join_decision(&mut self, family: &Spec, step: &Step) -> bool {
-        let Some(tried) = family.tried().filter(|_| self.host.held(step).is_none()) else { return true };
+        let Some(tried) = family.tried().filter(|_| self.core.host.held(step).is_none()) else { return true };
         let near = tried.affected_guests(
-            &self.host,
+            &self.core.host,
             &Plan::new(family, "", step.guest, vec![step.clone()], String::new()),
         );
         let kept = self.trials.kept.values_mut().rev().filter(|it| it.knob == family.name);
@@ -70,7 +65,7 @@ impl Engine {
             near.iter().flat_map(|it| &it.changes).any(|it| (it.guest, it.knob) == (step.guest, step.knob));
         if let Some(decision) = near.first_mut().filter(|_| !is_listed) {
             decision.changes.push(step.clone());
-            self.log.effects.push(Effect::Record(decision.clone()));
+            self.core.log.effects.push(Effect::Record(decision.clone()));
         }
         !near.is_empty()
     }

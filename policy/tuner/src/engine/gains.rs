@@ -1,12 +1,11 @@
 //! Keeps each guest's account of what the changes have brought it, from the pairs of trials and probation.
 
-use super::Engine;
-use super::blocks::{Arm, Compared};
+use super::blocks::Compared;
 use super::work::{Subjects, Unit};
 use crate::gain::{Account, Tallies, Tally};
-use crate::host::Guest;
+use crate::host::{Guest, Host};
 use std::collections::BTreeMap;
-use trimtab_base::units::GuestId;
+use trimtab_base::units::{GuestId, UnixMs};
 
 /// What one change does to each guest that it is measured on.
 #[derive(Clone, Debug, Default)]
@@ -53,24 +52,32 @@ impl Outcomes {
     }
 }
 
-impl Engine {
+/// Each guest's account.
+#[derive(Default)]
+pub(super) struct Accounts(BTreeMap<GuestId, Account>);
+
+impl Accounts {
     /// Closes the tallies of a change that is over.
     pub(super) fn book(&mut self, outcomes: &Outcomes) {
         for (id, tallies) in &outcomes.0 {
-            self.accounts.entry(*id).and_modify(|account| account.book(tallies));
+            self.0.entry(*id).and_modify(|account| account.book(tallies));
         }
     }
 
-    /// Counts a tick of `dt_s` seconds, and brings each guest's gain up to date.
-    pub(super) fn account(&mut self, dt_s: f64) {
-        let Self { accounts, host, probations, trials, log, .. } = self;
-        let kept = probations.iter_mut().map(|it| (!it.is_lifted(), &mut it.tallies));
-        let tried = trials.open.iter_mut().map(|it| (it.blocks.arm == Arm::On, &mut it.tallies));
-        let mut changes: Vec<(bool, &mut Outcomes)> = kept.chain(tried).collect();
+    /// Counts a tick of `dt_s` seconds, and brings each guest's gain up to date. `changes` are the kept and then the tried ones, each with
+    /// whether it is on.
+    pub(super) fn pass(
+        &mut self,
+        host: &mut Host,
+        wall: UnixMs,
+        dt_s: f64,
+        mut changes: Vec<(bool, &mut Outcomes)>,
+    ) {
+        let accounts = &mut self.0;
         for (_, outcomes) in &mut changes {
             outcomes.0.retain(|id, _| host.guests.contains_key(id));
             for id in outcomes.0.keys() {
-                accounts.entry(*id).or_insert_with(|| Account::new(log.wall));
+                accounts.entry(*id).or_insert_with(|| Account::new(wall));
             }
         }
         for (id, account) in accounts {
@@ -95,10 +102,9 @@ impl Engine {
     }
 
     /// Forgets the account of a guest whose process has ended.
-    pub(super) fn close_account(&mut self, guest: GuestId) {
-        self.accounts.remove(&guest);
-        let kept = self.probations.iter_mut().map(|it| &mut it.tallies);
-        for outcomes in kept.chain(self.trials.open.iter_mut().map(|it| &mut it.tallies)) {
+    pub(super) fn close(&mut self, guest: GuestId, changes: Vec<(bool, &mut Outcomes)>) {
+        self.0.remove(&guest);
+        for (_, outcomes) in changes {
             outcomes.0.remove(&guest);
         }
     }

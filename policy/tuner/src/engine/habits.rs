@@ -24,15 +24,16 @@ fn is_uncontended(guest: &Guest) -> bool {
 impl Engine {
     /// Once per window, compares each active guest with its habit.
     pub(super) fn update_habits(&mut self, rates: &Rates) {
-        let now = self.host.now;
-        if now.ms_since(self.habits_at.0) < self.host.config.identify.window_ms {
+        let now = self.core.host.now;
+        if now.ms_since(self.habits_at.0) < self.core.host.config.identify.window_ms {
             return;
         }
         self.habits_at.0 = now;
-        let ids: Vec<GuestId> = self.host.present().map(|guest| guest.id).collect();
-        let is_lone = self.host.present().filter(|guest| guest.finding.role.is_active()).count() == 1;
+        let ids: Vec<GuestId> = self.core.host.present().map(|guest| guest.id).collect();
+        let is_lone = self.core.host.present().filter(|guest| guest.finding.role.is_active()).count() == 1;
         for id in ids {
-            let (Some(guest), Some(rates)) = (self.host.guests.get_mut(&id), rates.guests.get(&id)) else {
+            let (Some(guest), Some(rates)) = (self.core.host.guests.get_mut(&id), rates.guests.get(&id))
+            else {
                 continue;
             };
             let (faults, swapped) = guest.memory_use.paging_rates();
@@ -57,18 +58,18 @@ impl Engine {
             guest.anomaly = (guest.anomaly.0.saturating_add(1), Some(anomaly));
             if guest.anomaly.0 == ANOMALY_WINDOWS {
                 let text = format!("{} {anomaly}", guest.name);
-                self.log.note(Some(id), text);
+                self.core.log.note(Some(id), text);
             }
         }
         if now.ms_since(self.habits_at.1) >= SAVE_INTERVAL_MS {
             self.habits_at.1 = now;
-            self.log.effects.push(Effect::Remember(self.habits.clone()));
+            self.core.log.effects.push(Effect::Remember(self.habits.clone()));
         }
     }
 
     /// The guest's current anomaly, worded to follow its name.
     pub fn anomaly(&self, guest: GuestId) -> Option<String> {
-        let (row, anomaly) = self.host.guests.get(&guest)?.anomaly;
+        let (row, anomaly) = self.core.host.guests.get(&guest)?.anomaly;
         anomaly.filter(|_| row >= ANOMALY_WINDOWS).map(|anomaly| anomaly.to_string())
     }
 }

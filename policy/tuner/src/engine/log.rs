@@ -1,6 +1,6 @@
 //! Collects the engine's effects and numbers its decisions.
 
-use crate::decision::{Decision, DecisionId, Effect, GuestSpeed, Verdict};
+use crate::decision::{Decision, DecisionId, Effect, GuestSpeed, Step, Verdict};
 use crate::family::Plan;
 use crate::host::Host;
 use crate::objective::Term;
@@ -51,4 +51,9 @@ impl Log {
             closed: None,
         }
     }
+}
+
+/// Formats a step for the admin.
+pub(super) fn describe(step: &Step) -> String {
+    format!("{} of {}: {} -> {}", step.knob, step.guest_name, step.from, step.to)
 }

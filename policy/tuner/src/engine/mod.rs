@@ -14,13 +14,15 @@
 //!        +-----------------------------+----------------------------+---------------------+--> Vec<Effect>
 //! ```
 //!
-//! This file connects the parts, each of which has its own state. `next_timeout` says when to call `wake`.
+//! This file connects the parts, each of which has its own state: jobs act on probation, probation on trials, and all
+//! on the `Core`. `next_timeout` says when to call `wake`.
 
 mod assessment;
 mod blocks;
 mod chooser;
 mod closing;
 mod command;
+mod core;
 mod decide;
 mod fitting;
 mod gains;
@@ -31,6 +33,7 @@ mod jobs;
 mod ledger;
 mod lending;
 mod log;
+mod opening;
 mod probation;
 pub mod recording;
 mod refit;
@@ -45,29 +48,26 @@ mod yielding;
 
 pub use command::{Answer, Command, CommandError};
 
+use self::core::Core;
 use crate::config::PolicyConfig;
 use crate::decision::{Decision, DecisionId, Effect, Lesson, Outcome, Turn, Verdict};
 use crate::family::{Families, Family};
-use crate::gain::Account;
 use crate::host::Host;
 use crate::identify::habits::Habits;
-use crate::knob::Knob;
 use crate::knowledge::Knowledge;
 use crate::model::{CpuUse, cpu_uses};
 use crate::propose::Proposal;
 use crate::rates::Rates;
 use crate::rules::{Rules, Watch};
 use crate::sample::{Sample, Wanted};
-use assessment::{Assessment, mark_disturbed};
-use blocks::{Blocks, Clock};
-use chooser::Chooser;
+use assessment::mark_disturbed;
 use guests::GuestEvent;
-use jobs::Jobs;
-use ledger::{Ledger, Refusal};
+use jobs::{Jobs, Local};
+use ledger::Refusal;
 use log::Log;
-use probation::Probation;
+use probation::Probations;
 use rejection::Rejection;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use trials::{Blame, Closing, End, Trials};
 use trimtab_base::mode::Mode;
 use trimtab_base::units::{GuestId, MonoNs, UnixMs};
@@ -106,27 +106,16 @@ pub struct Tick {
 /// Decides how to tune the guests of one host.
 #[derive(Default)]
 pub struct Engine {
-    families: Families,
-    host: Host,
-    assessment: Assessment,
-    ledger: Ledger,
+    core: Core,
     trials: Trials,
-    probations: Vec<Probation>,
-    /// Knobs whose lift is over, and which go back in force as soon as their guests may be tuned.
-    lifted: Vec<(GuestId, Knob)>,
+    probations: Probations,
     jobs: Jobs,
-    accounts: BTreeMap<GuestId, Account>,
-    chooser: Chooser,
     /// The proposals rejected in the last search, with the reasons.
     rejected: Vec<(Proposal, Rejection)>,
-    log: Log,
     /// Lessons from the journal, kept here until the first sample provides the current time.
     stored_lessons: Option<Vec<Lesson>>,
-    /// When the first sample was taken.
-    started_at: Option<MonoNs>,
     /// Mode of the last configuration; a command may have set another since.
     configured_mode: Mode,
-    paused: bool,
     /// When idle guests may next be gathered.
     gather_at: MonoNs,
     /// When placements that span the host are next fitted to the load.
@@ -157,19 +146,22 @@ impl Engine {
                 trials.closing.push(Closing { decision, blame: Blame::Nothing, worth: None });
             }
         }
-        let kept: Vec<DecisionId> = trials.kept.keys().copied().collect();
+        trials.newly_kept = trials.kept.keys().map(|id| (*id, gains::Outcomes::default())).collect();
         let mut engine = Self {
-            families: start.families,
             configured_mode: start.config.mode,
-            host: Host { config: start.config, ..Host::default() },
+            core: Core {
+                families: start.families,
+                host: Host { config: start.config, ..Host::default() },
+                log: Log { next_decision: start.next_decision, ..Log::default() },
+                ..Core::default()
+            },
             trials,
-            log: Log { next_decision: start.next_decision, ..Log::default() },
             stored_lessons: Some(start.lessons),
             rules: start.rules,
             habits: start.habits,
             ..Self::default()
         };
-        kept.into_iter().for_each(|id| engine.admit(id, gains::Outcomes::default()));
+        engine.probations.admit_kept(&mut engine.core, &mut engine.trials);
         engine
     }
 
@@ -183,22 +175,17 @@ impl Engine {
 
     /// Like `observe`. `before_assessing` sees the engine once it knows the sample's guests and knobs.
     fn observe_with(&mut self, sample: Sample, before_assessing: impl FnOnce(&Self)) -> Tick {
-        if self.assessment.last().is_some_and(|last| sample.at <= last) {
+        if self.core.assessment.last().is_some_and(|last| sample.at <= last) {
             let rates = Rates { at: sample.at, wall: sample.wall, ..Rates::default() };
-            return Tick { rates, effects: std::mem::take(&mut self.log.effects) };
+            return Tick { rates, effects: std::mem::take(&mut self.core.log.effects) };
         }
         self.follow(&sample);
         before_assessing(self);
-        let rates = self.assessment.update(&mut self.host, self.families, sample);
+        let rates = self.core.assessment.update(&mut self.core.host, self.core.families, sample);
         self.apply_rules(&rates);
         self.update_habits(&rates);
-        self.chooser.update(&self.host);
-        self.finish_closing();
-        self.account(rates.dt_s.unwrap_or_default());
-        self.step_trials(rates.dt_s.is_none());
-        self.step_probations(rates.dt_s);
-        self.step_jobs();
-        self.start_check_blocks();
+        self.core.chooser.update(&self.core.host);
+        self.step_changes(rates.dt_s);
         self.fit();
         self.refit_placement();
         self.scale_softly(&rates);
@@ -207,29 +194,54 @@ impl Engine {
         Tick { rates, effects: self.flush() }
     }
 
+    /// Advances the changes that are tried or kept by a tick of `dt_s` seconds; `None` after a gap.
+    fn step_changes(&mut self, dt_s: Option<f64>) {
+        let Self { core, trials, probations, jobs, .. } = self;
+        trials.finish_closing(core);
+        core.accounts.pass(
+            &mut core.host,
+            core.log.wall,
+            dt_s.unwrap_or_default(),
+            probations.outcomes(trials),
+        );
+        trials.step(core, dt_s.is_none());
+        probations.admit_kept(core, trials);
+        let mut claims = jobs.claims();
+        probations.step(core, trials, &mut claims, dt_s);
+        claims.decisions.into_iter().filter(|(_, is_due)| *is_due).for_each(|(id, _)| jobs.ask_for_check(id));
+        jobs.step(&mut Local { core, trials, probations });
+        probations.start_blocks(core);
+    }
+
+    /// The jobs, and the parts that their rounds act on.
+    fn jobs(&mut self) -> (&mut Jobs, Local<'_>) {
+        let Self { core, trials, probations, jobs, .. } = self;
+        (jobs, Local { core, trials, probations })
+    }
+
     /// Brings the host, its guests and their knobs in line with a sample.
     fn follow(&mut self, sample: &Sample) {
-        (self.host.now, self.log.wall) = (self.host.now.max(sample.at), sample.wall);
-        self.started_at.get_or_insert(sample.at);
+        (self.core.host.now, self.core.log.wall) = (self.core.host.now.max(sample.at), sample.wall);
+        self.core.started_at.get_or_insert(sample.at);
         if let Some(lessons) = self.stored_lessons.take() {
-            let now = (self.host.now, self.log.wall);
-            self.chooser.knowledge = Knowledge::load(lessons, now, &self.host.config.arbiter);
+            let now = (self.core.host.now, self.core.log.wall);
+            self.core.chooser.knowledge = Knowledge::load(lessons, now, &self.core.host.config.arbiter);
         }
-        self.host.cpu_groups = sample.host.cpu_groups;
-        self.host.disabled = self.families.disabled(&sample.host.tuners);
-        self.host.wall = (sample.wall, sample.host.utc_offset_s);
-        for (guest, event) in guests::update(&mut self.host, sample) {
+        self.core.host.cpu_groups = sample.host.cpu_groups;
+        self.core.host.disabled = self.core.families.disabled(&sample.host.tuners);
+        self.core.host.wall = (sample.wall, sample.host.utc_offset_s);
+        for (guest, event) in guests::update(&mut self.core.host, sample) {
             self.on_guest_event(guest, event);
         }
-        if *sample.host.topology != *self.host.topology {
-            self.end_checks();
+        if *sample.host.topology != *self.core.host.topology {
+            self.probations.end_checks(&mut self.core);
         }
-        if let Some(text) = self.ledger.update_topology(&mut self.host, sample) {
-            mark_disturbed(&mut self.host, None, sample.at);
-            self.end_all_trials(&End::interrupted(text.clone()));
-            self.log.note(None, text);
+        if let Some(text) = self.core.ledger.update_topology(&mut self.core.host, sample) {
+            mark_disturbed(&mut self.core.host, None, sample.at);
+            self.trials.end_all(&mut self.core, &End::interrupted(text.clone()));
+            self.core.log.note(None, text);
         }
-        for (guest, change) in self.ledger.read_back(&mut self.host, self.families, sample) {
+        for (guest, change) in self.core.ledger.read_back(&mut self.core.host, self.core.families, sample) {
             self.yield_to_admin(guest, &change);
         }
         self.yield_to_tuners();
@@ -237,20 +249,22 @@ impl Engine {
     }
 
     fn on_guest_event(&mut self, id: GuestId, event: GuestEvent) {
-        let name = self.host.guests.get(&id).map(|guest| guest.name.clone()).unwrap_or_default();
+        let name = self.core.host.guests.get(&id).map(|guest| guest.name.clone()).unwrap_or_default();
         if matches!(event, GuestEvent::Restarted | GuestEvent::Gone) {
-            self.assessment.forget(id);
-            self.ledger.forget(id);
-            self.close_account(id);
+            self.core.assessment.forget(id);
+            self.core.ledger.forget(id);
+            self.core.accounts.close(id, self.probations.outcomes(&mut self.trials));
         }
         match event {
-            GuestEvent::Renamed(old) => self.log.note(Some(id), format!("{old} is called {name} now")),
-            GuestEvent::BadMetadata(why) => self.log.note(Some(id), format!("{name}: {why}")),
+            GuestEvent::Renamed(old) => self.core.log.note(Some(id), format!("{old} is called {name} now")),
+            GuestEvent::BadMetadata(why) => self.core.log.note(Some(id), format!("{name}: {why}")),
             GuestEvent::Blocked(why) => {
-                self.abort_trials_of(id, &format!("{name} is not to be tuned: {why}"));
+                self.trials.abort_of(&mut self.core, id, &format!("{name} is not to be tuned: {why}"));
             }
-            GuestEvent::Missing => self.abort_trials_of(id, &format!("{name} is gone")),
-            GuestEvent::Restarted => self.abort_trials_of(id, &format!("{name} was restarted")),
+            GuestEvent::Missing => self.trials.abort_of(&mut self.core, id, &format!("{name} is gone")),
+            GuestEvent::Restarted => {
+                self.trials.abort_of(&mut self.core, id, &format!("{name} was restarted"));
+            }
             GuestEvent::NoGangAnyMore => self.end_turns(id, &name),
             GuestEvent::Gone => {}
         }
@@ -267,15 +281,17 @@ impl Engine {
     ) -> Vec<Effect> {
         self.set_time(now, wall);
         // Fits do not count as disturbances, or the host would never be stable.
-        let fits = self.host.guests.get(&turn.guest).is_some_and(|guest| guest.knobs.is_fitted(&turn.steps));
-        let done = self.ledger.turned(&mut self.host, turn, saved, outcomes);
+        let fits =
+            self.core.host.guests.get(&turn.guest).is_some_and(|guest| guest.knobs.is_fitted(&turn.steps));
+        let done = self.core.ledger.turned(&mut self.core.host, turn, saved, outcomes);
         if !done.turned.is_empty() && !fits {
             let only = self
-                .measured()
+                .probations
+                .measured(&self.trials)
                 .map(|(_, guests)| guests)
                 .find(|guests| guests.contains(&turn.guest))
                 .cloned();
-            mark_disturbed(&mut self.host, only.as_ref(), now);
+            mark_disturbed(&mut self.core.host, only.as_ref(), now);
         }
         for Refusal { step, why, retry } in done.refused {
             if retry == Some(true) {
@@ -283,36 +299,29 @@ impl Engine {
                     "{} of {} could not be set to {}: {why}; tried again",
                     step.knob, step.guest_name, step.to
                 );
-                self.log.note(Some(step.guest), text);
+                self.core.log.note(Some(step.guest), text);
             }
             let why = format!("{} of {} was refused: {why}", step.knob, step.guest_name);
-            self.end_trials(|trial| trial.turns(&step), &End::failed(why));
+            self.trials.end(&mut self.core, |trial| trial.turns(&step), &End::failed(why));
         }
-        self.start_blocks();
-        self.start_check_blocks();
-        self.finish_closing();
+        self.trials.start_blocks(&mut self.core);
+        self.probations.admit_kept(&mut self.core, &mut self.trials);
+        self.probations.start_blocks(&mut self.core);
+        self.trials.finish_closing(&mut self.core);
         self.flush()
-    }
-
-    /// The blocks of each open trial and check, with the guests that it affects.
-    fn measured(&self) -> impl Iterator<Item = (&Blocks, &BTreeSet<GuestId>)> {
-        let trials = self.trials.open.iter().map(|trial| (&trial.blocks, &trial.affects));
-        trials.chain(self.probations.iter().filter_map(Probation::checking))
     }
 
     /// The guests that an open trial or check affects, here or on another host of their job.
     fn taken(&self) -> impl Iterator<Item = GuestId> {
-        self.measured().flat_map(|(_, guests)| guests).copied().chain(self.jobs.reserved())
+        self.probations
+            .measured(&self.trials)
+            .flat_map(|(_, guests)| guests)
+            .copied()
+            .chain(self.jobs.reserved())
     }
 
     fn is_taken(&self, guest: GuestId) -> bool {
-        !self.is_free_for(guest, None)
-    }
-
-    /// Whether new blocks may affect the guest. Those by a `clock` are what it has been reserved for.
-    fn is_free_for(&self, guest: GuestId, clock: Option<Clock>) -> bool {
-        !self.measured().any(|(_, guests)| guests.contains(&guest))
-            && (clock.is_some() || !self.jobs.reserved().any(|id| id == guest))
+        self.taken().any(|id| id == guest)
     }
 
     /// Handles timeouts. Call it at the time given by `next_timeout`.
@@ -323,7 +332,7 @@ impl Engine {
 
     /// When `wake` is to be called next.
     pub fn next_timeout(&self) -> Option<MonoNs> {
-        self.ledger.next_timeout(&self.host)
+        self.core.ledger.next_timeout(&self.core.host)
     }
 
     /// Whether [`Self::take_letters`] would return any.
@@ -332,52 +341,57 @@ impl Engine {
     }
 
     fn set_time(&mut self, now: MonoNs, wall: UnixMs) {
-        self.host.now = self.host.now.max(now);
-        self.log.wall = wall;
+        self.core.host.now = self.core.host.now.max(now);
+        self.core.log.wall = wall;
     }
 
     fn flush(&mut self) -> Vec<Effect> {
-        for turn in self.ledger.timed_out(self.host.now) {
+        for turn in self.core.ledger.timed_out(self.core.host.now) {
             let outcome = Outcome::Unknown("no answer came".to_owned());
             let outcomes = vec![outcome; turn.steps.len()];
-            let done = self.ledger.turned(&mut self.host, &turn, false, &outcomes);
+            let done = self.core.ledger.turned(&mut self.core.host, &turn, false, &outcomes);
             for refusal in done.refused {
                 let text = format!("{} of {} was not answered", refusal.step.knob, refusal.step.guest_name);
-                self.end_trials(|trial| trial.turns(&refusal.step), &End::interrupted(text));
+                self.trials.end(&mut self.core, |trial| trial.turns(&refusal.step), &End::interrupted(text));
             }
         }
-        let turns = self.ledger.flush(&mut self.host);
-        self.log.effects.extend(turns.into_iter().map(Effect::Turn));
-        std::mem::take(&mut self.log.effects)
+        let turns = self.core.ledger.flush(&mut self.core.host);
+        self.core.log.effects.extend(turns.into_iter().map(Effect::Turn));
+        std::mem::take(&mut self.core.log.effects)
     }
 
     /// The current state of the host and its guests.
     pub fn host(&self) -> &Host {
-        &self.host
+        &self.core.host
     }
 
     /// The demand on each usable CPU by guest, and its idle time. Too expensive to call on every tick.
     pub fn cpu_uses(&self) -> Vec<CpuUse> {
-        cpu_uses(&self.host, self.families)
+        cpu_uses(&self.core.host, self.core.families)
     }
 
     /// Which optional measurements the guest's next sample needs.
     pub fn wanted(&self, guest: GuestId, at: MonoNs) -> Wanted {
-        let Some(guest) = self.host.guests.get(&guest) else { return Wanted::default() };
+        let Some(guest) = self.core.host.guests.get(&guest) else { return Wanted::default() };
         let tried = self
-            .measured()
+            .probations
+            .measured(&self.trials)
             .any(|(blocks, _)| blocks.subjects.get(&guest.id).is_some_and(work::Subject::is_watched));
         Wanted {
             thread_io: guest.finding.role.does_io(),
             together: tried
-                || self.families.monitors().any(|family| family.needs_vcpu_overlap(&self.host, guest)),
-            limits: at <= guest.stable_since.after_ms(REREAD_LIMITS_MS.max(2 * self.host.tick_ms())),
+                || self
+                    .core
+                    .families
+                    .monitors()
+                    .any(|family| family.needs_vcpu_overlap(&self.core.host, guest)),
+            limits: at <= guest.stable_since.after_ms(REREAD_LIMITS_MS.max(2 * self.core.host.tick_ms())),
         }
     }
 
     /// Whether control is paused by command.
     pub fn is_paused(&self) -> bool {
-        self.paused
+        self.core.paused
     }
 
     /// Decisions whose trials are open.
@@ -387,20 +401,24 @@ impl Engine {
 
     /// Whether writes are in flight or due to be retried. At shutdown, wait for this to clear, with a timeout.
     pub fn is_busy(&self) -> bool {
-        self.ledger.is_busy(&self.host)
+        self.core.ledger.is_busy(&self.core.host)
     }
 
     /// Why a guest, or some of its families, are not tuned; `None` if nothing prevents it.
     pub fn not_tuned(&self, guest: GuestId) -> Option<String> {
-        let guest = self.host.guests.get(&guest)?;
+        let guest = self.core.host.guests.get(&guest)?;
         let reason = |family: &&dyn Family| {
             let name = family.spec().name;
-            let why = self.host.why_blocked(guest, name).or_else(|| family.why_unsuitable(&self.host, guest));
+            let why = self
+                .core
+                .host
+                .why_blocked(guest, name)
+                .or_else(|| family.why_unsuitable(&self.core.host, guest));
             Some((name, why?))
         };
-        let reasons: Vec<_> = self.families.0.iter().filter_map(reason).collect();
+        let reasons: Vec<_> = self.core.families.0.iter().filter_map(reason).collect();
         let (_, first) = reasons.first()?;
-        if reasons.len() == self.families.0.len() && reasons.iter().all(|(_, why)| why == first) {
+        if reasons.len() == self.core.families.0.len() && reasons.iter().all(|(_, why)| why == first) {
             return Some(first.clone());
         }
         Some(reasons.iter().map(|(family, why)| format!("{family}: {why}")).collect::<Vec<_>>().join("; "))

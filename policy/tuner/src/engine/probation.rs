@@ -5,20 +5,21 @@
 
 mod check;
 
-use super::Engine;
 use super::blocks::{Arm, Blocks, Compared, chance};
+use super::core::Core;
 use super::gains::Outcomes;
-use super::trials::Blame;
+use super::trials::{Blame, Trials};
 use super::verdict::{Aim, Case, Ruling};
-use super::work::{Subjects, gainers, saves_energy};
+use super::work::{Subjects, gainers};
 use crate::decision::{BEFORE_THAT, Decision, DecisionId, Step, Verdict};
-use crate::family::{Family, Spec, gang};
+use crate::family::{Family, Spec};
 use crate::host::{Guest, Host};
+use crate::knob::Knob;
 use crate::model::Baseline;
 use crate::propose::{STALLING, may_spin, stalled};
 use crate::trial::{FIRST_PAIRS, max_pairs};
 use check::Check;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use trimtab_base::mode::Mode;
 use trimtab_base::units::{GuestId, MonoNs};
 
@@ -39,10 +40,10 @@ const COSTLY: f64 = 0.05;
 
 /// The probation of one decision, or of several that share knobs.
 #[derive(Clone)]
-pub(super) struct Probation {
+struct Probation {
     /// The decisions, oldest first.
     decisions: Vec<DecisionId>,
-    pub(super) family: &'static Spec,
+    family: &'static Spec,
     /// When the engine began to look after it, after a start or a pause.
     since: MonoNs,
     /// When the next regular check is due; `None` until the first has been planned.
@@ -63,23 +64,18 @@ pub(super) struct Probation {
     /// When one of those that it is for last worked.
     needed: MonoNs,
     check: Option<Check>,
-    pub(super) tallies: Outcomes,
+    tallies: Outcomes,
 }
 
 impl Probation {
     /// Whether the change is off for a block.
-    pub(super) fn is_lifted(&self) -> bool {
+    fn is_lifted(&self) -> bool {
         self.check.as_ref().is_some_and(|check| check.blocks.arm == Arm::Off)
     }
 
     /// The blocks of a check in progress, and the guests that it affects.
-    pub(super) fn checking(&self) -> Option<(&Blocks, &BTreeSet<GuestId>)> {
+    fn checking(&self) -> Option<(&Blocks, &BTreeSet<GuestId>)> {
         self.check.as_ref().map(|check| (&check.blocks, &check.affects))
-    }
-
-    /// Has the next check planned anew, because the configuration has changed.
-    pub(super) fn replan(&mut self) {
-        self.due = None;
     }
 
     fn plan_next(&mut self, host: &Host) {
@@ -110,15 +106,16 @@ impl Probation {
     /// Adds a pair, and returns why the change has to go, if so, and what it is worth.
     fn judge(
         &mut self,
-        host: &Host,
+        core: &Core,
         newest: &Decision,
         compared: Compared,
     ) -> Option<(String, Option<(f64, f64)>)> {
+        let host = &core.host;
         let most = max_pairs(&host.config.trial);
         self.tallies.add(&compared);
         self.compared.push(compared);
         self.compared.drain(..self.compared.len().saturating_sub(most));
-        let aim = if saves_energy(newest) { Aim::Energy } else { Aim::Gain };
+        let aim = if core.families.recipe(&newest.recipe).saves_energy { Aim::Energy } else { Aim::Gain };
         let last = |count: usize| {
             let compared = &self.compared[self.compared.len().saturating_sub(count)..];
             Case { host, family: self.family, aim, beneficiary: &newest.guest_name, was_kept: true, compared }
@@ -144,15 +141,111 @@ impl Probation {
         }
         None
     }
+
+    /// Drops the earlier decisions of which nothing is in force. The journal still calls one kept whose guests have rebooted, so after
+    /// a start it shares a probation with the one that turned the same knobs anew.
+    fn forget_outlived(&mut self, core: &Core, trials: &Trials) {
+        let changes = |id: &DecisionId| trials.kept.get(id).map_or(&[][..], |it| &it.changes);
+        let is_gone = |step: &Step, later: &[DecisionId]| {
+            let is_unread = core.host.guests.get(&step.guest).is_some_and(|it| !it.knobs.is_known());
+            let is_anew = |it: &Step| (it.guest, it.knob, &it.from) == (step.guest, step.knob, &step.from);
+            !is_unread && (core.host.held(step).is_none() || later.iter().flat_map(changes).any(is_anew))
+        };
+        for i in (1..self.decisions.len()).rev() {
+            if changes(&self.decisions[i - 1]).iter().all(|step| is_gone(step, &self.decisions[i..])) {
+                self.decisions.remove(i - 1);
+            }
+        }
+    }
+
+    /// Reverts the decisions, newest first, down to the knobs' originals.
+    fn dismiss(&mut self, core: &mut Core, trials: &mut Trials, why: &str) {
+        // The knobs that are lifted stay where they are, and so does what stands in for them.
+        self.check = None;
+        for id in self.decisions.iter().rev() {
+            let Some(decision) = trials.kept.remove(id) else { continue };
+            let outcome = format!("reverted on probation: {why}{BEFORE_THAT}{}", decision.outcome);
+            let steps = decision.changes.clone();
+            trials.revert(core, decision, &outcome, Blame::Nothing, None);
+            for step in steps.iter().rev() {
+                let guest = core.host.guests.get(&step.guest);
+                let original = guest.filter(|it| !it.from_rules.knobs.contains_key(&step.knob));
+                if let Some(original) = original.and_then(|guest| guest.knobs.original(step.knob)).cloned() {
+                    core.ledger.put_back(&mut core.host, step.guest, step.knob, &original);
+                }
+            }
+        }
+        trials.finish_closing(core);
+    }
 }
 
-impl Engine {
+/// What the rounds of jobs have taken for themselves.
+#[derive(Default)]
+pub(super) struct Claims {
+    /// The guests that are kept free for a job's trial or check.
+    pub(super) guests: BTreeSet<GuestId>,
+    /// The decisions that all hosts of a job check together, each with whether a check is due.
+    pub(super) decisions: BTreeMap<DecisionId, bool>,
+}
+
+impl Claims {
+    /// Asks for a check by all hosts. Returns `false` if the decision is not a job's.
+    fn ask_for_check(&mut self, id: DecisionId) -> bool {
+        self.decisions.get_mut(&id).map(|is_due| *is_due = true).is_some()
+    }
+}
+
+/// The probations of all kept changes.
+#[derive(Default)]
+pub(super) struct Probations {
+    all: Vec<Probation>,
+    /// Knobs whose lift is over, and which go back in force as soon as their guests may be tuned.
+    lifted: Vec<(GuestId, Knob)>,
+}
+
+impl Probations {
+    /// The blocks of each open trial and check, with the guests that it affects.
+    pub(super) fn measured<'a>(
+        &'a self,
+        trials: &'a Trials,
+    ) -> impl Iterator<Item = (&'a Blocks, &'a BTreeSet<GuestId>)> {
+        trials.measured().chain(self.all.iter().filter_map(Probation::checking))
+    }
+
+    fn is_taken(&self, trials: &Trials, jobs: &Claims, guest: GuestId) -> bool {
+        jobs.guests.contains(&guest) || self.measured(trials).any(|(_, guests)| guests.contains(&guest))
+    }
+
+    /// Whether a change of this family that affects the guest is lifted.
+    pub(super) fn lifts(&self, family: &Spec, guest: GuestId) -> bool {
+        let lifted = self.all.iter().filter(|it| it.family.name == family.name && it.is_lifted());
+        lifted.filter_map(Probation::checking).any(|(_, guests)| guests.contains(&guest))
+    }
+
+    /// The tallies of the kept changes and then of the tried ones, each with whether the change is on.
+    pub(super) fn outcomes<'a>(&'a mut self, trials: &'a mut Trials) -> Vec<(bool, &'a mut Outcomes)> {
+        let kept = self.all.iter_mut().map(|it| (!it.is_lifted(), &mut it.tallies));
+        kept.chain(trials.open.iter_mut().map(|it| (it.blocks.arm == Arm::On, &mut it.tallies))).collect()
+    }
+
+    /// Has the next checks planned anew, because the configuration has changed.
+    pub(super) fn replan(&mut self) {
+        self.all.iter_mut().for_each(|it| it.due = None);
+    }
+
+    /// Admits the decisions that have been kept since the last call.
+    pub(super) fn admit_kept(&mut self, core: &mut Core, trials: &mut Trials) {
+        for (id, tallies) in std::mem::take(&mut trials.newly_kept) {
+            self.admit(core, trials, id, tallies);
+        }
+    }
+
     /// Puts a kept decision on probation, together with those that share a knob with it. `tallies` are those of its trial.
-    pub(super) fn admit(&mut self, id: DecisionId, mut tallies: Outcomes) {
-        let kept = &self.trials.kept;
+    fn admit(&mut self, core: &mut Core, trials: &Trials, id: DecisionId, mut tallies: Outcomes) {
+        let kept = &trials.kept;
         let Some(decision) = kept.get(&id) else { return };
         let Some(family) =
-            self.families.named(decision.knob).map(Family::spec).filter(|it| it.tried().is_some())
+            core.families.named(decision.knob).map(Family::spec).filter(|it| it.tried().is_some())
         else {
             return;
         };
@@ -161,19 +254,20 @@ impl Engine {
             let mut steps = it.decisions.iter().filter_map(|id| kept.get(id)).flat_map(|it| &it.changes);
             steps.any(|step| knobs.contains(&(step.guest, step.knob)))
         };
-        let earlier: Vec<Probation> = self.probations.extract_if(.., shares).collect();
+        let earlier: Vec<Probation> = self.all.extract_if(.., shares).collect();
         let mut decisions: Vec<DecisionId> =
             earlier.iter().flat_map(|it| it.decisions.clone()).chain([id]).collect();
         decisions.sort_unstable();
         let lift_ms =
-            Blocks::new(&self.host, family, &decision.recipe, Subjects::new(), Arm::On).length_ms(&self.host);
+            Blocks::new(&core.host, family, core.families.recipe(&decision.recipe), Subjects::new(), Arm::On)
+                .length_ms(&core.host);
         for mut it in earlier {
-            self.end_check(&mut it);
-            self.book(&it.tallies);
+            self.end_check(core, &mut it);
+            core.accounts.book(&it.tallies);
             tallies.include(&it.tallies);
         }
-        let now = self.host.now;
-        self.probations.push(Probation {
+        let now = core.host.now;
+        self.all.push(Probation {
             decisions,
             family,
             since: MonoNs::default(),
@@ -182,7 +276,7 @@ impl Engine {
             lift_ms: lift_ms as f64,
             compared: Vec::new(),
             doubtful: 0,
-            load: (self.host.profile.clone(), false),
+            load: (core.host.profile.clone(), false),
             modelled: now,
             checked: now.after_ms(NEW_HABIT_MS),
             needed: now,
@@ -191,86 +285,75 @@ impl Engine {
         });
     }
 
-    /// Whether a guest that these decisions are not for is among those that have long been below their floors. An accepted decision has
-    /// its family's goal instead of floors.
-    fn is_payer_below(&self, decisions: &[&Decision]) -> bool {
-        let is_for = || decisions.iter().flat_map(|it| gainers(&self.host, it)).collect::<BTreeSet<_>>();
-        self.chooser.is_long_below(self.host.now)
-            && decisions.iter().any(|it| it.verdict != Verdict::Accepted)
-            && !self.host.score.below().map(|it| it.guest).collect::<BTreeSet<_>>().is_subset(&is_for())
-    }
-
-    /// Says so if the model expects the change to cost a guest that may be spinning. It would lose too much until a check could show it.
-    fn stalls(&self, family: &Spec, decisions: &[&Decision]) -> Option<String> {
-        let host = &self.host;
-        if family.name == gang::SPEC.name || !host.present().any(Guest::may_spin) {
-            return None;
-        }
-        let undone = |step: &Step| Some(Step { to: host.held(step)?.original.clone(), ..step.clone() });
-        let back: Vec<Step> = decisions.iter().flat_map(|it| &it.changes).filter_map(undone).collect();
-        let without = Baseline::of(host, self.families).predict(host, &back)?;
-        let guest = stalled(host, &without.score, &host.score, STALLING_KEPT)?;
-        Some(format!("it takes CPU time from {}, whose vCPUs {}", guest.name, may_spin(guest)))
-    }
-
     /// Whether probation will find out if the knob of this step should go back.
-    pub(super) fn is_on_probation(&self, step: &Step) -> bool {
-        let mut steps = self.on_probation().flat_map(|it| &it.changes);
-        self.host.config.trial.probation_pct > 0.0
+    pub(super) fn covers(&self, core: &Core, trials: &Trials, step: &Step) -> bool {
+        let mut steps = self.decisions(trials).flat_map(|it| &it.changes);
+        core.host.config.trial.probation_pct > 0.0
             && steps.any(|it| (it.guest, it.knob) == (step.guest, step.knob))
     }
 
     /// Advances every probation by one tick of `dt_s` seconds; `None` after a gap.
-    pub(super) fn step_probations(&mut self, dt_s: Option<f64>) {
-        let config = &self.host.config;
+    pub(super) fn step(
+        &mut self,
+        core: &mut Core,
+        trials: &mut Trials,
+        jobs: &mut Claims,
+        dt_s: Option<f64>,
+    ) {
+        let config = &core.host.config;
         let part = config.trial.probation_pct / 100.0;
-        let may = config.mode == Mode::Enforce && !self.paused && part > 0.0;
+        let may = config.mode == Mode::Enforce && !core.paused && part > 0.0;
         // Each in turn is out of the list, which thus holds the others.
-        for _ in 0..self.probations.len() {
-            let mut it = self.probations.remove(0);
+        for _ in 0..self.all.len() {
+            let mut it = self.all.remove(0);
             let count = it.decisions.len();
-            it.decisions.retain(|id| self.trials.kept.contains_key(id));
+            it.decisions.retain(|id| trials.kept.contains_key(id));
             if it.decisions.len() < count {
-                self.end_check(&mut it);
-                self.book(&std::mem::take(&mut it.tallies));
+                self.end_check(core, &mut it);
+                core.accounts.book(&std::mem::take(&mut it.tallies));
                 (it.compared, it.doubtful) = (Vec::new(), 0);
             }
             let stays = match dt_s.filter(|_| may) {
                 _ if it.decisions.is_empty() => false,
                 Some(dt_s) => {
                     it.credit_ms = (it.credit_ms + CREDITED * part * dt_s * 1e3).min(MAX_CREDIT * it.lift_ms);
-                    self.step_probation(&mut it)
+                    self.step_one(core, trials, jobs, &mut it)
                 }
                 None => {
-                    self.end_check(&mut it);
-                    (it.since, it.needed, it.due) = (self.host.now, self.host.now, None);
+                    self.end_check(core, &mut it);
+                    (it.since, it.needed, it.due) = (core.host.now, core.host.now, None);
                     true
                 }
             };
             if stays {
-                self.probations.push(it);
+                self.all.push(it);
             } else {
-                self.end_check(&mut it);
-                self.book(&it.tallies);
+                self.end_check(core, &mut it);
+                core.accounts.book(&it.tallies);
             }
         }
-        self.resume_lifted();
+        self.resume_lifted(core);
     }
 
     /// Returns whether the change is still in force.
-    fn step_probation(&mut self, it: &mut Probation) -> bool {
+    fn step_one(
+        &mut self,
+        core: &mut Core,
+        trials: &mut Trials,
+        jobs: &mut Claims,
+        it: &mut Probation,
+    ) -> bool {
         if it.check.is_some() {
-            return self.step_check(it);
+            return self.step_check(core, trials, it);
         }
         if it.due.is_none() {
-            it.plan_next(&self.host);
+            it.plan_next(&core.host);
         }
-        if self.host.now >= it.modelled.after_ms(MODEL_MS) {
-            self.forget_outlived(it);
+        if core.host.now >= it.modelled.after_ms(MODEL_MS) {
+            it.forget_outlived(core, trials);
         }
-        let host = &self.host;
-        let decisions: Vec<&Decision> =
-            it.decisions.iter().filter_map(|id| self.trials.kept.get(id)).collect();
+        let host = &core.host;
+        let decisions: Vec<&Decision> = it.decisions.iter().filter_map(|id| trials.kept.get(id)).collect();
         let changed =
             || decisions.iter().flat_map(|it| &it.changes).filter_map(|step| host.guests.get(&step.guest));
         let is_unread = changed().any(|guest| !guest.knobs.is_known());
@@ -279,15 +362,18 @@ impl Engine {
         }
         let works =
             |id: GuestId| host.guests.get(&id).is_some_and(|it| host.is_present(it) && it.is_counted());
-        let is_needed =
-            |it: &&Decision| saves_energy(it) || works(it.guest) || gainers(host, it).into_iter().any(works);
+        let is_needed = |it: &&Decision| {
+            core.families.recipe(&it.recipe).saves_energy
+                || works(it.guest)
+                || gainers(host, core.families, it).into_iter().any(works)
+        };
         if is_unread || decisions.iter().any(is_needed) {
             it.needed = host.now;
         } else {
-            let is_over =
-                host.now.ms_since(it.needed) >= IDLE_MAX_MS && !changed().any(|it| self.is_taken(it.id));
+            let is_over = host.now.ms_since(it.needed) >= IDLE_MAX_MS
+                && !changed().any(|it| self.is_taken(trials, jobs, it.id));
             if is_over {
-                self.dismiss(it, "the guests that it was for no longer work");
+                it.dismiss(core, trials, "the guests that it was for no longer work");
             }
             return !is_over;
         }
@@ -295,73 +381,63 @@ impl Engine {
             (it.load.0, it.checked) = (host.profile.clone(), host.now.after_ms(NEW_HABIT_MS));
         }
         let is_new = |guest: &Guest| guest.current_habit.changed > Some(it.checked);
-        let is_below = self.is_payer_below(&decisions);
+        let is_below = is_payer_below(core, &decisions);
         let is_new_load = host.profile != it.load.0
-            && host.now.ms_since(self.assessment.profile_since) >= host.config.trial.before_ms;
+            && host.now.ms_since(core.assessment.profile_since) >= host.config.trial.before_ms;
         let is_alarmed = is_new_load || (is_below && !it.load.1) || changed().any(is_new);
-        if host.now >= it.modelled.after_ms(MODEL_MS) && !changed().any(|it| self.is_taken(it.id)) {
+        if host.now >= it.modelled.after_ms(MODEL_MS)
+            && !changed().any(|it| self.is_taken(trials, jobs, it.id))
+        {
             it.modelled = host.now;
-            if let Some(why) = self.stalls(it.family, &decisions).or_else(|| it.overdraws(host, &decisions)) {
-                self.dismiss(it, &why);
+            if let Some(why) = stalls(core, it.family, &decisions).or_else(|| it.overdraws(host, &decisions))
+            {
+                it.dismiss(core, trials, &why);
                 return false;
             }
         }
         it.load.1 &= is_below;
         let is_due =
-            it.is_due(host, is_alarmed) && self.trials.closing.is_empty() && !self.ledger.is_turning(host);
-        if is_due && !it.decisions.iter().any(|id| self.jobs.ask_for_check(*id)) {
-            self.begin_check(it, None);
+            it.is_due(host, is_alarmed) && trials.closing.is_empty() && !core.ledger.is_turning(host);
+        if is_due && !it.decisions.iter().any(|id| jobs.ask_for_check(*id)) {
+            self.begin_check(core, trials, jobs, it, None);
         }
         true
     }
 
-    /// Drops the earlier decisions of which nothing is in force. The journal still calls one kept whose guests have rebooted, so after
-    /// a start it shares a probation with the one that turned the same knobs anew.
-    fn forget_outlived(&self, it: &mut Probation) {
-        let changes = |id: &DecisionId| self.trials.kept.get(id).map_or(&[][..], |it| &it.changes);
-        let is_gone = |step: &Step, later: &[DecisionId]| {
-            let is_unread = self.host.guests.get(&step.guest).is_some_and(|it| !it.knobs.is_known());
-            let is_anew = |it: &Step| (it.guest, it.knob, &it.from) == (step.guest, step.knob, &step.from);
-            !is_unread && (self.host.held(step).is_none() || later.iter().flat_map(changes).any(is_anew))
-        };
-        for i in (1..it.decisions.len()).rev() {
-            if changes(&it.decisions[i - 1]).iter().all(|step| is_gone(step, &it.decisions[i..])) {
-                it.decisions.remove(i - 1);
-            }
-        }
-    }
-
     /// The decisions that are on probation.
-    pub(super) fn on_probation(&self) -> impl Iterator<Item = &Decision> {
-        self.probations.iter().flat_map(|it| &it.decisions).filter_map(|id| self.trials.kept.get(id))
+    pub(super) fn decisions<'t>(&self, trials: &'t Trials) -> impl Iterator<Item = &'t Decision> {
+        self.all.iter().flat_map(|it| &it.decisions).filter_map(|id| trials.kept.get(id))
     }
 
     /// Reverts a kept decision, with those that share its probation.
-    pub(super) fn dismiss_decision(&mut self, id: DecisionId, why: &str) {
-        if let Some(at) = self.probations.iter().position(|it| it.decisions.contains(&id)) {
-            let mut it = self.probations.remove(at);
-            self.dismiss(&mut it, why);
-            self.book(&it.tallies);
+    pub(super) fn dismiss(&mut self, core: &mut Core, trials: &mut Trials, id: DecisionId, why: &str) {
+        if let Some(at) = self.all.iter().position(|it| it.decisions.contains(&id)) {
+            let mut it = self.all.remove(at);
+            it.dismiss(core, trials, why);
+            core.accounts.book(&it.tallies);
         }
     }
+}
 
-    /// Reverts the decisions, newest first, down to the knobs' originals.
-    fn dismiss(&mut self, it: &mut Probation, why: &str) {
-        // The knobs that are lifted stay where they are, and so does what stands in for them.
-        it.check = None;
-        for id in it.decisions.iter().rev() {
-            let Some(decision) = self.trials.kept.remove(id) else { continue };
-            let outcome = format!("reverted on probation: {why}{BEFORE_THAT}{}", decision.outcome);
-            let steps = decision.changes.clone();
-            self.revert(decision, &outcome, Blame::Nothing, None);
-            for step in steps.iter().rev() {
-                let guest = self.host.guests.get(&step.guest);
-                let original = guest.filter(|it| !it.from_rules.knobs.contains_key(&step.knob));
-                if let Some(original) = original.and_then(|guest| guest.knobs.original(step.knob)).cloned() {
-                    self.ledger.put_back(&mut self.host, step.guest, step.knob, &original);
-                }
-            }
-        }
-        self.finish_closing();
+/// Whether a guest that these decisions are not for is among those that have long been below their floors. An accepted decision has
+/// its family's goal instead of floors.
+fn is_payer_below(core: &Core, decisions: &[&Decision]) -> bool {
+    let is_for =
+        || decisions.iter().flat_map(|it| gainers(&core.host, core.families, it)).collect::<BTreeSet<_>>();
+    core.chooser.is_long_below(core.host.now)
+        && decisions.iter().any(|it| it.verdict != Verdict::Accepted)
+        && !core.host.score.below().map(|it| it.guest).collect::<BTreeSet<_>>().is_subset(&is_for())
+}
+
+/// Says so if the model expects the change to cost a guest that may be spinning. It would lose too much until a check could show it.
+fn stalls(core: &Core, family: &Spec, decisions: &[&Decision]) -> Option<String> {
+    let host = &core.host;
+    if family.coschedules || !host.present().any(Guest::may_spin) {
+        return None;
     }
+    let undone = |step: &Step| Some(Step { to: host.held(step)?.original.clone(), ..step.clone() });
+    let back: Vec<Step> = decisions.iter().flat_map(|it| &it.changes).filter_map(undone).collect();
+    let without = Baseline::of(host, core.families).predict(host, &back)?;
+    let guest = stalled(host, &without.score, &host.score, STALLING_KEPT)?;
+    Some(format!("it takes CPU time from {}, whose vCPUs {}", guest.name, may_spin(guest)))
 }

@@ -8,6 +8,7 @@
 
 use super::assessment::Assessment;
 use super::chooser::Chooser;
+use super::core::Core;
 use super::{Engine, Tick};
 use crate::config::PolicyConfig;
 use crate::decision::{Decision, Effect};
@@ -139,27 +140,31 @@ impl Recorder {
     /// The first entries of a recording that begins after the engine's last sample.
     pub fn opening(engine: &Engine) -> [Entry; 3] {
         let state = State {
-            host: engine.host.clone(),
-            assessment: engine.assessment.clone(),
+            host: engine.core.host.clone(),
+            assessment: engine.core.assessment.clone(),
             habits: engine.habits.clone(),
             habits_at: engine.habits_at,
         };
-        [Entry::Config(Box::new(engine.host.config.clone())), Entry::State(Box::new(state)), lessons(engine)]
+        [
+            Entry::Config(Box::new(engine.core.host.config.clone())),
+            Entry::State(Box::new(state)),
+            lessons(engine),
+        ]
     }
 
     /// Passes a sample to the engine, as [`Engine::observe`] does, and returns its entries as well.
     pub fn observe(&mut self, engine: &mut Engine, sample: Sample) -> (Tick, Vec<Entry>) {
         let mut entries = Vec::new();
-        if self.config.as_ref() != Some(&engine.host.config) {
-            self.config = Some(engine.host.config.clone());
-            entries.push(Entry::Config(Box::new(engine.host.config.clone())));
+        if self.config.as_ref() != Some(&engine.core.host.config) {
+            self.config = Some(engine.core.host.config.clone());
+            entries.push(Entry::Config(Box::new(engine.core.host.config.clone())));
         }
         if std::mem::take(&mut self.has_decided) {
             entries.push(lessons(engine));
         }
         let mut seen = None;
         let tick = engine.observe_with(sample.clone(), |engine| seen = Some(control(engine)));
-        let recorded = seen.map(|control| RecordedTick { sample, control, found: found(&engine.host) });
+        let recorded = seen.map(|control| RecordedTick { sample, control, found: found(&engine.core.host) });
         entries.extend(recorded.map(|recorded| Entry::Tick(Box::new(recorded))));
         (tick, entries)
     }
@@ -176,11 +181,11 @@ impl Recorder {
 }
 
 fn lessons(engine: &Engine) -> Entry {
-    Entry::Lessons(Box::new(Lessons(engine.chooser.clone())))
+    Entry::Lessons(Box::new(Lessons(engine.core.chooser.clone())))
 }
 
 fn control(engine: &Engine) -> Control {
-    let Engine { host, trials, ledger, .. } = engine;
+    let Engine { core: Core { host, ledger, .. }, trials, .. } = engine;
     let of = |guest: &Guest| GuestControl {
         knobs: guest.knobs.clone(),
         stable_since: guest.stable_since,

@@ -22,15 +22,15 @@ impl Engine {
     pub(super) fn refit_placement(&mut self) {
         let kept = self.trials.kept.values().find(|it| it.recipe == service_cores::RECIPE);
         let Some(decision) = kept else {
-            self.host.service_cpus = CpuSet::new();
+            self.core.host.service_cpus = CpuSet::new();
             if self.is_refit_due() {
                 self.release_outgrown();
             }
             return;
         };
-        let (id, host) = (decision.id, &self.host);
+        let (id, host) = (decision.id, &self.core.host);
         // After a crash, what the guests carry has to be read before it can be put back.
-        let is_starting = self.started_at.is_some_and(|at| host.now.ms_since(at) < REFIT_MS);
+        let is_starting = self.core.started_at.is_some_and(|at| host.now.ms_since(at) < REFIT_MS);
         if is_starting && host.present().any(|guest| !guest.knobs.is_known()) {
             return;
         }
@@ -41,34 +41,34 @@ impl Engine {
             return self.end_service_cores(why);
         }
         if host.service_cpus.is_empty() {
-            self.host.service_cpus = service_cores::cpus_of(host, &decision.changes);
+            self.core.host.service_cpus = service_cores::cpus_of(host, &decision.changes);
         }
-        if self.is_refit_due() && !self.paused {
+        if self.is_refit_due() && !self.core.paused {
             self.refit_service_cores(id);
         }
     }
 
     /// Whether it is time for a refit, which must not disturb a trial or a check. If so, the next pause begins.
     fn is_refit_due(&mut self) -> bool {
-        let is_due = self.host.now >= self.next_refit_at
+        let is_due = self.core.host.now >= self.next_refit_at
             && self.taken().next().is_none()
-            && !self.ledger.is_turning(&self.host);
+            && !self.core.ledger.is_turning(&self.core.host);
         if is_due {
             self.next_refit_at =
-                self.host.now.after_ms(REFIT_MS.max(2 * self.host.config.identify.window_ms));
+                self.core.host.now.after_ms(REFIT_MS.max(2 * self.core.host.config.identify.window_ms));
         }
         is_due
     }
 
     fn refit_service_cores(&mut self, id: DecisionId) {
         let Some(decision) = self.trials.kept.get_mut(&id) else { return };
-        let host = &self.host;
+        let host = &self.core.host;
         // The trial's verdict holds for the load that it saw.
-        if host.profile != decision.profile && is_in_the_way(host, self.families, &decision.changes) {
+        if host.profile != decision.profile && is_in_the_way(host, self.core.families, &decision.changes) {
             return self.end_service_cores("under the present load they cost more than they bring");
         }
         let (cpus, mut steps) = service_cores::refit(host);
-        if cpus.len() > host.service_cpus.len() && harms(host, self.families, &steps) {
+        if cpus.len() > host.service_cpus.len() && harms(host, self.core.families, &steps) {
             return self.end_service_cores("more of them would push a guest below its floor");
         }
         steps
@@ -78,17 +78,17 @@ impl Engine {
         let new: Vec<&Step> = steps.iter().filter(|step| !known.contains(&(step.guest, step.knob))).collect();
         if !new.is_empty() {
             decision.changes = held().chain(new).cloned().collect();
-            self.log.effects.push(Effect::Record(decision.clone()));
+            self.core.log.effects.push(Effect::Record(decision.clone()));
         }
         if cpus != host.service_cpus {
             let was = &host.service_cpus;
-            self.log.note(
+            self.core.log.note(
                 None,
                 format!("service cores: CPUs {was} -> {cpus}, fitted to the I/O that there is now"),
             );
         }
-        self.host.service_cpus = cpus;
-        self.ledger.fit(&mut self.host, &steps);
+        self.core.host.service_cpus = cpus;
+        self.core.ledger.fit(&mut self.core.host, &steps);
     }
 
     /// Gives the service cores back to everybody.
@@ -96,16 +96,16 @@ impl Engine {
         let kept: Vec<_> =
             self.trials.kept.extract_if(.., |_, it| it.recipe == service_cores::RECIPE).collect();
         for (_, decision) in kept {
-            self.end_all_trials(&End::interrupted(why));
+            self.trials.end_all(&mut self.core, &End::interrupted(why));
             let outcome = format!("reverted: {why}{BEFORE_THAT}{}", decision.outcome);
-            self.revert(decision, &outcome, Blame::Nothing, None);
+            self.trials.revert(&mut self.core, decision, &outcome, Blame::Nothing, None);
         }
-        self.host.service_cpus = CpuSet::new();
+        self.core.host.service_cpus = CpuSet::new();
     }
 
     /// Frees the guests that no longer fit on the node to which they were confined.
     fn release_outgrown(&mut self) {
-        let host = &self.host;
+        let host = &self.core.host;
         let kept = self.trials.kept.values().filter(|it| it.recipe == home_node::RECIPE);
         let in_force = |step: &&Step| {
             let is_there = host.guests.get(&step.guest).is_some_and(|guest| host.is_present(guest));
@@ -117,10 +117,10 @@ impl Engine {
         }
         let mut freed: BTreeSet<GuestId> = BTreeSet::new();
         for step in home_node::outgrown(host, &steps) {
-            self.ledger.put_back(&mut self.host, step.guest, step.knob, &step.from);
+            self.core.ledger.put_back(&mut self.core.host, step.guest, step.knob, &step.from);
             if freed.insert(step.guest) {
                 let text = format!("{} no longer fits on its NUMA node, and may leave it", step.guest_name);
-                self.log.note(Some(step.guest), text);
+                self.core.log.note(Some(step.guest), text);
             }
         }
     }

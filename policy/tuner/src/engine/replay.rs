@@ -48,7 +48,7 @@ impl Replay {
     /// Sets the configuration, which must be valid, apart from its mode. Without `rules`, guests get what the recorded
     /// engine's rules gave them.
     pub fn configure(&mut self, config: PolicyConfig, rules: Option<Rules>) {
-        self.engine.host.config = PolicyConfig { mode: Mode::Enforce, ..config };
+        self.engine.core.host.config = PolicyConfig { mode: Mode::Enforce, ..config };
         self.has_own_rules = rules.is_some();
         self.engine.set_rules(rules.unwrap_or_default());
     }
@@ -56,19 +56,19 @@ impl Replay {
     /// Takes over what the recorded engine remembered. Without it, the first findings take a window to settle.
     pub fn resume(&mut self, state: State) {
         let engine = &mut self.engine;
-        engine.host = Host { config: engine.host.config.clone(), ..state.host };
-        (engine.assessment, engine.habits, engine.habits_at) =
+        engine.core.host = Host { config: engine.core.host.config.clone(), ..state.host };
+        (engine.core.assessment, engine.habits, engine.habits_at) =
             (state.assessment, state.habits, state.habits_at);
     }
 
     /// Takes over what the recorded engine had learned.
     pub fn learn(&mut self, lessons: Lessons) {
-        (self.engine.chooser, self.engine.stored_lessons) = (lessons.0, None);
+        (self.engine.core.chooser, self.engine.stored_lessons) = (lessons.0, None);
     }
 
     /// Assesses one tick; `None` if it is not newer than the last.
     pub fn tick(&mut self, mut sample: Sample, control: Control) -> Option<Replayed> {
-        if self.engine.assessment.last().is_some_and(|last| sample.at <= last) {
+        if self.engine.core.assessment.last().is_some_and(|last| sample.at <= last) {
             return None;
         }
         // `control` has them, as the recorded engine took them.
@@ -77,23 +77,23 @@ impl Replay {
         let is_trying = control.is_trying;
         self.impose(control);
         let engine = &mut self.engine;
-        let rates = engine.assessment.update(&mut engine.host, engine.families, sample);
+        let rates = engine.core.assessment.update(&mut engine.core.host, engine.core.families, sample);
         if self.has_own_rules {
             engine.apply_rules(&rates);
         }
         engine.update_habits(&rates);
-        engine.chooser.update(&engine.host);
+        engine.core.chooser.update(&engine.core.host);
         // No queued write is ever made, so none may hold a trial back.
-        engine.ledger = Ledger::default();
+        engine.core.ledger = Ledger::default();
         if !is_trying {
             engine.start_loan();
             engine.decide();
         }
-        Some(Replayed { would_try: self.drop_trials(), found: found(&self.engine.host) })
+        Some(Replayed { would_try: self.drop_trials(), found: found(&self.engine.core.host) })
     }
 
     fn impose(&mut self, control: Control) {
-        let host = &mut self.engine.host;
+        let host = &mut self.engine.core.host;
         (host.now, host.service_cpus) = (host.now.max(control.now), control.service_cpus);
         for (id, recorded) in control.guests {
             let Some(guest) = host.guests.get_mut(&id) else { continue };
@@ -109,13 +109,17 @@ impl Replay {
     /// Ends the trials that have just begun, and returns those that were not reported lately.
     fn drop_trials(&mut self) -> Vec<Decision> {
         let engine = &mut self.engine;
-        (engine.trials, engine.ledger) = (Trials::default(), Ledger::default());
-        let (now, PolicyConfig { trial, arbiter, .. }) = (engine.host.now, &engine.host.config);
+        (engine.trials, engine.core.ledger) = (Trials::default(), Ledger::default());
+        let (now, PolicyConfig { trial, arbiter, .. }) = (engine.core.host.now, &engine.core.host.config);
         self.reported.retain(|_, at| now.ms_since(*at) < REPEAT_MS);
         let mut new = Vec::new();
-        for effect in std::mem::take(&mut engine.log.effects) {
+        for effect in std::mem::take(&mut engine.core.log.effects) {
             let Effect::Record(decision) = effect else { continue };
-            engine.chooser.closed(now, 0.0, 2 * (trial.settle_ms + trial.after_ms) + arbiter.cool_down_ms);
+            engine.core.chooser.closed(
+                now,
+                0.0,
+                2 * (trial.settle_ms + trial.after_ms) + arbiter.cool_down_ms,
+            );
             let key = (decision.profile.clone(), decision.recipe.clone());
             if *self.reported.entry(key).or_insert(now) == now {
                 new.push(Decision { verdict: Verdict::Advised, ..decision });
@@ -126,7 +130,7 @@ impl Replay {
 
     /// The host and its guests after the last tick.
     pub fn host(&self) -> &Host {
-        &self.engine.host
+        &self.engine.core.host
     }
 
     /// Why nothing would be done about a guest's bottleneck after the last tick.

@@ -3,6 +3,7 @@
 //! A guest's metadata and the admin's manual changes take precedence over rules.
 
 use super::Engine;
+use super::core::Core;
 use super::trials::{End, Trial};
 use crate::host::Guest;
 use crate::identify::Finding;
@@ -31,14 +32,15 @@ impl Engine {
         self.log_rule_changes(&all);
         let touched =
             |guest: &&Guest| all.contains_key(&guest.id) || guest.from_rules != RuleSettings::default();
-        let ids: Vec<GuestId> = self.host.guests.values().filter(touched).map(|guest| guest.id).collect();
+        let ids: Vec<GuestId> =
+            self.core.host.guests.values().filter(touched).map(|guest| guest.id).collect();
         for id in ids {
             self.enforce_rules(id, &all.remove(&id).unwrap_or_default());
         }
     }
 
     fn evaluate_rules(&mut self, rates: &Rates) -> BTreeMap<GuestId, RuleSettings> {
-        let Self { host, families, rules, watch, ignore_changes_until, .. } = self;
+        let Self { core: Core { host, families, .. }, rules, watch, ignore_changes_until, .. } = self;
         if rules.is_empty() || host.now < *ignore_changes_until {
             return BTreeMap::new();
         }
@@ -90,7 +92,7 @@ impl Engine {
     fn log_rule_changes(&mut self, all: &BTreeMap<GuestId, RuleSettings>) {
         let (mut begun, mut ended) = (BTreeMap::<Name, Vec<&str>>::new(), BTreeMap::<Name, Vec<&str>>::new());
         let (nothing, mut warnings, mut lines) = (RuleSettings::default(), Vec::new(), Vec::new());
-        for guest in self.host.guests.values() {
+        for guest in self.core.host.guests.values() {
             let (was, is) = (&guest.from_rules, all.get(&guest.id).unwrap_or(&nothing));
             for name in is.by.difference(&was.by) {
                 begun.entry(*name).or_default().push(&guest.name);
@@ -117,25 +119,25 @@ impl Engine {
         for (name, guests) in ended {
             lines.push(format!("rule {name} no longer holds for {}", guests.join(", ")));
         }
-        lines.into_iter().for_each(|text| self.log.note(None, text));
-        warnings.into_iter().for_each(|(guest, text)| self.log.note(Some(guest), text));
+        lines.into_iter().for_each(|text| self.core.log.note(None, text));
+        warnings.into_iter().for_each(|(guest, text)| self.core.log.note(Some(guest), text));
     }
 
     /// A message for each family in which the rule cannot act because another tuner runs on the host.
     fn tuner_conflicts<'a>(&'a self, name: Name, guest: &'a Guest) -> impl Iterator<Item = String> + 'a {
         let rule = self.rules.get(&name);
-        self.families.0.iter().filter_map(move |family| {
-            let why = self.host.disabled.get(&family.spec().name)?;
-            let (knob, value) = family.rule_values(&self.host, guest, rule?).into_iter().next()?;
+        self.core.families.0.iter().filter_map(move |family| {
+            let why = self.core.host.disabled.get(&family.spec().name)?;
+            let (knob, value) = family.rule_values(&self.core.host, guest, rule?).into_iter().next()?;
             Some(format!("rule {name} cannot hold {knob} of {} at {value}: {why}", guest.name))
         })
     }
 
     /// Applies the rules' current settings to one guest.
     fn enforce_rules(&mut self, id: GuestId, settings: &RuleSettings) {
-        let Some(guest) = self.host.guests.get_mut(&id) else { return };
+        let Some(guest) = self.core.host.guests.get_mut(&id) else { return };
         let was = std::mem::replace(&mut guest.from_rules, settings.clone());
-        let (name, families) = (guest.name.clone(), self.families);
+        let (name, families) = (guest.name.clone(), self.core.families);
         // Restore knobs that a rule excludes, no longer sets, or that are coupled to one that it sets.
         let must_restore = |knob: Knob| {
             let denied = families.of(knob).is_some_and(|of| settings.denied.contains_key(&of.spec().name));
@@ -147,17 +149,21 @@ impl Engine {
             let conflicts = |trial: &Trial| {
                 trial.decision.changes.iter().any(|step| step.guest == id && concerns(step.knob))
             };
-            self.end_trials(conflicts, &End::interrupted(format!("other rules hold for {name}")));
+            self.trials.end(
+                &mut self.core,
+                conflicts,
+                &End::interrupted(format!("other rules hold for {name}")),
+            );
         }
-        self.ledger.restore(&mut self.host, Some(id), |guest, knob| {
+        self.core.ledger.restore(&mut self.core.host, Some(id), |guest, knob| {
             must_restore(knob) && guest.knobs.goal(knob) != guest.knobs.original(knob)
         });
-        let Some(guest) = self.host.guests.get_mut(&id) else { return };
+        let Some(guest) = self.core.host.guests.get_mut(&id) else { return };
         let free = guest.obstacle().is_none() && guest.unresponsive_since.is_none();
-        if free && guest.hands_off_until <= self.host.now && guest.seen_at == self.host.sampled_at {
+        if free && guest.hands_off_until <= self.core.host.now && guest.seen_at == self.core.host.sampled_at {
             for (&knob, value) in &settings.knobs {
                 if guest.knobs.set_for_rule(knob, value) {
-                    self.ledger.enqueue(id);
+                    self.core.ledger.enqueue(id);
                 }
             }
         }

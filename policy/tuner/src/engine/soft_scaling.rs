@@ -24,46 +24,41 @@ impl Engine {
             if let Some(why) = self.why_scatter(decision, rates) {
                 self.scatter(&why);
             }
-        } else if rates.host.cpu_watts.is_some() && self.host.config.soft_scaling {
+        } else if rates.host.cpu_watts.is_some() && self.core.host.config.soft_scaling {
             self.gather();
         }
     }
 
     fn holds(&self, decision: &Decision) -> bool {
-        decision.changes.iter().any(|step| self.host.held(step).is_some())
+        decision.changes.iter().any(|step| self.core.host.held(step).is_some())
     }
 
     fn gather(&mut self) {
-        let host = &self.host;
+        let host = &self.core.host;
         let is_new = |guest: &Guest| host.now.ms_since(guest.stable_since) < host.config.trial.before_ms;
         // A guest that needs help comes first.
         let must_wait = host.config.mode != Mode::Enforce
-            || self.paused
+            || self.core.paused
             || host.now < self.gather_at
             || host.present().any(|guest| guest.is_held_back() || is_new(guest))
             || self.taken().next().is_some()
             || !self.trials.closing.is_empty()
-            || self.ledger.is_turning(host)
-            || self.chooser.why_rate_limited(host.now, &host.config.arbiter).is_some();
+            || self.core.ledger.is_turning(host)
+            || self.core.chooser.why_rate_limited(host.now, &host.config.arbiter).is_some();
         let Some(plan) = (!must_wait).then(|| plan(host)).flatten() else { return };
-        let Some(family) = self.families.named(plan.family) else { return };
+        let Some(family) = self.core.families.named(plan.family) else { return };
         self.gather_at = host.now.after_ms(RETRY_MS);
         let affects = host.present().map(|guest| guest.id).collect();
-        self.open(
-            &Proposal::without_gain(host, plan, host.score.clone()),
-            family.spec(),
-            Aim::Energy,
-            affects,
-            None,
-        );
+        let proposal = Proposal::without_gain(host, plan, host.score.clone());
+        self.trials.begin(&mut self.core, &proposal, family.spec(), Aim::Energy, affects, None);
     }
 
     fn why_scatter(&self, decision: &Decision, rates: &Rates) -> Option<String> {
-        if !self.host.config.soft_scaling || (rates.dt_s.is_some() && rates.host.cpu_watts.is_none()) {
+        if !self.core.host.config.soft_scaling || (rates.dt_s.is_some() && rates.host.cpu_watts.is_none()) {
             return Some("soft scaling is off".to_owned());
         }
         decision.changes.iter().find_map(|step| {
-            let (guest, now) = (self.host.guests.get(&step.guest)?, rates.guests.get(&step.guest)?);
+            let (guest, now) = (self.core.host.guests.get(&step.guest)?, rates.guests.get(&step.guest)?);
             let works = guest.finding.role.is_active() || now.run? + now.wait? > WORKING;
             works.then(|| format!("{} has begun to work", guest.name))
         })
@@ -74,8 +69,8 @@ impl Engine {
         let kept: Vec<_> = self.trials.kept.extract_if(.., |_, it| it.recipe == RECIPE).collect();
         for (_, decision) in kept {
             let outcome = format!("reverted: {why}{BEFORE_THAT}{}", decision.outcome);
-            self.revert(decision, &outcome, Blame::Nothing, None);
+            self.trials.revert(&mut self.core, decision, &outcome, Blame::Nothing, None);
         }
-        self.end_trials(|trial| trial.decision.recipe == RECIPE, &End::interrupted(why));
+        self.trials.end(&mut self.core, |trial| trial.decision.recipe == RECIPE, &End::interrupted(why));
     }
 }

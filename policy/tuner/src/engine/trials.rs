@@ -9,9 +9,9 @@
 //! The time before the trial is the block without the change of the first pair. In each further pair the order is random. Several trials
 //! may be open at once if they affect no guest in common.
 
-use super::Engine;
 use super::assessment::{Assessment, mark_disturbed};
 use super::blocks::{Arm, Blocks, Compared, Progress};
+use super::core::Core;
 use super::gains::Outcomes;
 use super::verdict::{Aim, Case, Ruling};
 use super::work::Side;
@@ -274,39 +274,70 @@ pub(super) fn stand_in(host: &Host, families: Families, step: &Step) -> Option<S
     families.of(step.knob)?.spec().fitted?.revert_fallback(host, step)
 }
 
-impl Engine {
+/// A reverted decision that will be recorded once its knobs are restored.
+#[derive(Clone, Debug)]
+pub(super) struct Closing {
+    pub(super) decision: Decision,
+    pub(super) blame: Blame,
+    pub(super) worth: Option<(f64, f64)>,
+}
+
+/// The decisions that the engine still tracks.
+#[derive(Clone, Default)]
+pub(super) struct Trials {
+    pub(super) open: Vec<Trial>,
+    pub(super) closing: Vec<Closing>,
+    /// Kept decisions of which a knob is still held.
+    pub(super) kept: BTreeMap<DecisionId, Decision>,
+    /// The decisions that probation has yet to admit, with the tallies of their trials.
+    pub(super) newly_kept: Vec<(DecisionId, Outcomes)>,
+    /// The reverted decisions that the jobs have yet to learn of, with their outcomes.
+    pub(super) newly_reverted: Vec<(DecisionId, String, Blame)>,
+}
+
+impl Trials {
+    /// The decision with this number, if it is being tried or is kept.
+    pub(super) fn find(&self, id: DecisionId) -> Option<&Decision> {
+        self.open.iter().map(|trial| &trial.decision).find(|it| it.id == id).or_else(|| self.kept.get(&id))
+    }
+
+    /// The blocks of each open trial, with the guests that it affects.
+    pub(super) fn measured(&self) -> impl Iterator<Item = (&Blocks, &BTreeSet<GuestId>)> {
+        self.open.iter().map(|trial| (&trial.blocks, &trial.affects))
+    }
+
     /// Advances the open trials by one tick.
-    pub(super) fn step_trials(&mut self, gap: bool) {
-        let Self { trials, host, assessment, .. } = self;
-        let each = trials.open.iter_mut().map(|trial| (trial.decision.id, trial.step(host, assessment, gap)));
+    pub(super) fn step(&mut self, core: &mut Core, gap: bool) {
+        let Core { host, assessment, .. } = core;
+        let each = self.open.iter_mut().map(|trial| (trial.decision.id, trial.step(host, assessment, gap)));
         for (id, next) in each.collect::<Vec<_>>() {
             let end = match next {
                 Next::Nothing => None,
-                Next::Switch(arm) => self.switch(id, arm).err().map(End::interrupted),
+                Next::Switch(arm) => self.switch(core, id, arm).err().map(End::interrupted),
                 Next::End(end) => Some(end),
             };
             if let Some(end) = end {
-                self.end_trials(|trial| trial.decision.id == id, &end);
+                self.end(core, |trial| trial.decision.id == id, &end);
             }
         }
-        self.start_blocks();
+        self.start_blocks(core);
     }
 
     /// Keeps a change that all hosts of its job have voted for, as soon as it is on. `agreed` ends its summary.
-    pub(super) fn carry(&mut self, id: DecisionId, agreed: &str) {
+    pub(super) fn carry(&mut self, core: &mut Core, id: DecisionId, agreed: &str) {
         let is_open = |trial: &&mut Trial| trial.decision.id == id && trial.proved.is_none();
-        let Some(trial) = self.trials.open.iter_mut().find(is_open) else { return };
+        let Some(trial) = self.open.iter_mut().find(is_open) else { return };
         trial.proved = trial.vote.as_ref().map(|summary| format!("{summary}{agreed}"));
-        if let Err(why) = self.switch(id, Arm::On) {
-            self.end_trials(|trial| trial.decision.id == id, &End::interrupted(why));
+        if let Err(why) = self.switch(core, id, Arm::On) {
+            self.end(core, |trial| trial.decision.id == id, &End::interrupted(why));
         }
-        self.start_blocks();
+        self.start_blocks(core);
     }
 
     /// Begins a trial's next block, or says why it cannot.
-    fn switch(&mut self, id: DecisionId, arm: Arm) -> Result<(), String> {
-        let Self { trials, host, ledger, families, .. } = self;
-        let Some(trial) = trials.open.iter_mut().find(|trial| trial.decision.id == id) else { return Ok(()) };
+    fn switch(&mut self, core: &mut Core, id: DecisionId, arm: Arm) -> Result<(), String> {
+        let Core { host, ledger, families, .. } = core;
+        let Some(trial) = self.open.iter_mut().find(|trial| trial.decision.id == id) else { return Ok(()) };
         if arm == Arm::On
             && trial.blocks.arm == Arm::Off
             && let Some(why) = trial.why_blocked(host, *families)
@@ -332,10 +363,10 @@ impl Engine {
     }
 
     /// Starts to measure the blocks whose knobs are all turned, and keeps the changes that only waited for that.
-    pub(super) fn start_blocks(&mut self) {
-        let Self { trials, host, .. } = self;
+    pub(super) fn start_blocks(&mut self, core: &mut Core) {
+        let Core { host, .. } = core;
         let mut proved = Vec::new();
-        for trial in &mut trials.open {
+        for trial in &mut self.open {
             if trial.blocks.is_turning() && trial.is_applied(host) {
                 let settled = trial.blocks.turned(host.now);
                 mark_disturbed(host, Some(&trial.affects), settled);
@@ -345,31 +376,7 @@ impl Engine {
             }
         }
         for (id, summary) in proved {
-            self.end_trials(|trial| trial.decision.id == id, &End::Keep(summary));
+            self.end(core, |trial| trial.decision.id == id, &End::Keep(summary));
         }
-    }
-}
-
-/// A reverted decision that will be recorded once its knobs are restored.
-#[derive(Clone, Debug)]
-pub(super) struct Closing {
-    pub(super) decision: Decision,
-    pub(super) blame: Blame,
-    pub(super) worth: Option<(f64, f64)>,
-}
-
-/// The decisions that the engine still tracks.
-#[derive(Clone, Default)]
-pub(super) struct Trials {
-    pub(super) open: Vec<Trial>,
-    pub(super) closing: Vec<Closing>,
-    /// Kept decisions of which a knob is still held.
-    pub(super) kept: BTreeMap<DecisionId, Decision>,
-}
-
-impl Trials {
-    /// The decision with this number, if it is being tried or is kept.
-    pub(super) fn find(&self, id: DecisionId) -> Option<&Decision> {
-        self.open.iter().map(|trial| &trial.decision).find(|it| it.id == id).or_else(|| self.kept.get(&id))
     }
 }

@@ -3,7 +3,7 @@
 use super::blocks::{Compared, GuestPair};
 use super::harm::{Harm, harm};
 use super::work::{Measure, Side, Unit};
-use crate::family::{Spec, Throughput, network};
+use crate::family::{Spec, Throughput};
 use crate::host::Host;
 use crate::trial::{
     Criteria, Evidence, FIRST_PAIRS, Judgement, Pair, Tick, adjust_for_transients, can_detect, gain, judge,
@@ -178,7 +178,7 @@ impl Case<'_> {
 
     /// Whether the family's own verdict covers the guest. All others are guarded against harm like under any change.
     fn is_shared(&self, guest: &GuestPair) -> bool {
-        let unit = if self.family.name == network::SPEC.name { Unit::Network } else { Unit::Disk };
+        let unit = if self.family.shares_link { Unit::Network } else { Unit::Disk };
         guest.side != Side::Beside && guest.work.is_some_and(|(measure, _)| measure.unit == unit)
     }
 

@@ -1,7 +1,7 @@
 //! Whose work a change is judged on, and how that work is measured.
 
 use crate::decision::Decision;
-use crate::family::{Spec, network, soft_scaling};
+use crate::family::{Families, Spec};
 use crate::host::{Guest, Host};
 use crate::identify::GuestRole;
 use crate::identify::features::Point;
@@ -142,32 +142,29 @@ pub(super) struct Subject {
 /// The guests that a change is judged on.
 pub(super) type Subjects = BTreeMap<GuestId, Subject>;
 
-/// Whether a decision saves energy rather than time.
-pub(super) fn saves_energy(decision: &Decision) -> bool {
-    decision.recipe == soft_scaling::RECIPE
-}
-
 /// The guests that a decision is for.
-pub(super) fn gainers(host: &Host, decision: &Decision) -> BTreeSet<GuestId> {
+pub(super) fn gainers(host: &Host, families: Families, decision: &Decision) -> BTreeSet<GuestId> {
     let speeds = decision.guests.iter().map(|it| (it.guest, it.before, it.expected));
-    propose::gainers(host, decision.guest, &decision.recipe, &decision.changes, speeds)
+    propose::gainers(host, decision.guest, families.recipe(&decision.recipe), &decision.changes, speeds)
 }
 
 /// The subjects of these decisions among the `affected` guests. `family` is that of the last one.
 pub(super) fn subjects(
     host: &Host,
+    families: Families,
     family: &Spec,
     decisions: &[&Decision],
     affected: &BTreeSet<GuestId>,
 ) -> Subjects {
     let guests = || affected.iter().filter_map(|id| host.guests.get(id));
-    if decisions.iter().any(|decision| saves_energy(decision)) {
+    if decisions.iter().any(|decision| families.recipe(&decision.recipe).saves_energy) {
         let measures = vec![Measure { unit: Unit::Promptness, scale: 1.0 }];
         return guests()
             .map(|guest| (guest.id, Subject::new(guest, Side::Beside, measures.clone(), 0.0)))
             .collect();
     }
-    let gain: BTreeSet<GuestId> = decisions.iter().flat_map(|decision| gainers(host, decision)).collect();
+    let gain: BTreeSet<GuestId> =
+        decisions.iter().flat_map(|decision| gainers(host, families, decision)).collect();
     let lose = decisions.iter().flat_map(|it| &it.guests).filter(|it| it.expected <= it.before - MIN_SPEEDUP);
     let changed = decisions.iter().flat_map(|it| &it.changes).map(|step| step.guest);
     let pay: BTreeSet<GuestId> = lose.map(|it| it.guest).chain(changed).collect();
@@ -240,7 +237,7 @@ fn together(guest: &Guest, is_watched: bool, is_placed: bool) -> Measure {
 /// The guest's work if its traffic shows that: it is a node of a job, or gains or pays by limits on its link.
 fn by_traffic(guest: &Guest, family: &Spec, side: Side) -> Option<Measure> {
     let features = &guest.finding.features;
-    let (unit, rate) = if family.name == network::SPEC.name && side != Side::Beside {
+    let (unit, rate) = if family.shares_link && side != Side::Beside {
         (Unit::Network, features.net_bps)
     } else {
         (Unit::Progress, features.sent_bps.filter(|_| guest.shows_progress()))

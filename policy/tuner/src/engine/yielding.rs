@@ -1,7 +1,7 @@
 //! Gives knobs up when the admin or another tuner steps in, so that no part of a plan stays in force without the rest.
 
 use super::Engine;
-use super::command::describe;
+use super::log::describe;
 use super::trials::{End, Trial};
 use crate::decision::Step;
 use crate::family::gang::QUOTA;
@@ -15,26 +15,27 @@ impl Engine {
     /// Accepts a knob change made by someone else. In `enforce` mode, that family of the guest is left alone from now
     /// on.
     pub(super) fn yield_to_admin(&mut self, id: GuestId, change: &ForeignChange) {
-        if self.host.now < self.ignore_changes_until {
+        if self.core.host.now < self.ignore_changes_until {
             return;
         }
         let ForeignChange { knob, found, was_held, .. } = change;
-        let Some(family) = self.families.of(*knob).map(|family| family.spec().name) else { return };
-        let Some(guest) = self.host.guests.get_mut(&id).filter(|_| self.host.config.mode == Mode::Enforce)
+        let Some(family) = self.core.families.of(*knob).map(|family| family.spec().name) else { return };
+        let Some(guest) =
+            self.core.host.guests.get_mut(&id).filter(|_| self.core.host.config.mode == Mode::Enforce)
         else {
             return;
         };
         let why = change.to_string();
         let name = guest.name.clone();
-        guest.knobs.take_over(family, why.clone(), self.log.wall);
-        self.ledger.enqueue(id);
-        self.log.note(
+        guest.knobs.take_over(family, why.clone(), self.core.log.wall);
+        self.core.ledger.enqueue(id);
+        self.core.log.note(
             Some(id),
             format!("{name}: {why}; {family} of this guest is the admin's until restore or its restart"),
         );
         // Probation could not check the rest of the family any more, and coupled knobs only make sense together with this one.
-        let families = self.families;
-        let steps = self.ledger.restore(&mut self.host, Some(id), |guest, other| {
+        let families = self.core.families;
+        let steps = self.core.ledger.restore(&mut self.core.host, Some(id), |guest, other| {
             let is_kin = families.of(other).is_some_and(|owner| owner.spec().name == family);
             let is_coupled = families.are_coupled(*knob, other)
                 && (*was_held || families.is_temporary(guest.knobs.all_held(), other));
@@ -45,7 +46,8 @@ impl Engine {
             let (of_family, mut steps) = (trial.decision.knob == family, trial.decision.changes.iter());
             steps.any(|step| step.guest == id && (of_family || step.knob == *knob))
         };
-        self.end_trials(
+        self.trials.end(
+            &mut self.core,
             turns,
             &End::interrupted(format!("{knob} of {name} was set to {found} by somebody else")),
         );
@@ -53,20 +55,24 @@ impl Engine {
 
     /// Puts back the knobs of the families that another tuner has disabled. They would no longer follow the load.
     pub(super) fn yield_to_tuners(&mut self) {
-        let families = self.families;
-        for (family, why) in self.host.disabled.clone() {
-            self.end_trials(|trial| trial.decision.knob == family, &End::interrupted(why.clone()));
+        let families = self.core.families;
+        for (family, why) in self.core.host.disabled.clone() {
+            self.trials.end(
+                &mut self.core,
+                |trial| trial.decision.knob == family,
+                &End::interrupted(why.clone()),
+            );
             let ends = |guest: &Guest, knob: Knob| {
                 families.of(knob).is_some_and(|owner| owner.spec().name == family) && is_tuned(guest, knob)
             };
-            let steps = self.ledger.restore(&mut self.host, None, ends);
+            let steps = self.core.ledger.restore(&mut self.core.host, None, ends);
             self.note_yielded(&steps, &why);
         }
     }
 
     /// Puts back the knobs that a guest's metadata has come to exclude. They would no longer follow the load.
     pub(super) fn yield_to_exclusions(&mut self) {
-        let families = self.families;
+        let families = self.core.families;
         let is_excluded = |guest: &Guest, knob: Knob| {
             let is_named =
                 families.of(knob).is_some_and(|of| guest.meta.excluded_knobs.contains(&of.spec().name));
@@ -78,17 +84,19 @@ impl Engine {
             (!knobs.is_empty()).then_some((guest.id, knobs))
         };
         let why = "its metadata excludes that, or cannot be read";
-        for (id, knobs) in self.host.present().filter_map(excluded).collect::<Vec<_>>() {
+        for (id, knobs) in self.core.host.present().filter_map(excluded).collect::<Vec<_>>() {
             let ends = |knob| knobs.iter().any(|it| *it == knob || families.are_coupled(*it, knob));
             let turns =
                 |trial: &Trial| trial.decision.changes.iter().any(|it| it.guest == id && ends(it.knob));
-            self.end_trials(
+            self.trials.end(
+                &mut self.core,
                 turns,
                 &End::interrupted("a guest's metadata excludes it, or cannot be read".to_owned()),
             );
             let steps = self
+                .core
                 .ledger
-                .restore(&mut self.host, Some(id), |guest, knob| ends(knob) && is_tuned(guest, knob));
+                .restore(&mut self.core.host, Some(id), |guest, knob| ends(knob) && is_tuned(guest, knob));
             self.note_yielded(&steps, why);
         }
     }
@@ -96,9 +104,9 @@ impl Engine {
     /// Ends the turns of a guest whose metadata no longer marks it as a gang.
     pub(super) fn end_turns(&mut self, id: GuestId, name: &str) {
         let why = format!("{name} is no longer marked as a gang");
-        self.abort_trials_of(id, &why);
-        let families = self.families;
-        let steps = self.ledger.restore(&mut self.host, Some(id), |guest, knob| {
+        self.trials.abort_of(&mut self.core, id, &why);
+        let families = self.core.families;
+        let steps = self.core.ledger.restore(&mut self.core.host, Some(id), |guest, knob| {
             families.are_coupled(QUOTA, knob) && is_tuned(guest, QUOTA) && is_tuned(guest, knob)
         });
         self.note_yielded(&steps, &why);
@@ -106,7 +114,7 @@ impl Engine {
 
     fn note_yielded(&mut self, steps: &[Step], why: &str) {
         for step in steps {
-            self.log.note(Some(step.guest), format!("{}, because {why}", describe(step)));
+            self.core.log.note(Some(step.guest), format!("{}, because {why}", describe(step)));
         }
     }
 }

@@ -10,7 +10,7 @@
 //! without competition. Only guests with `<job gang="yes">` in their metadata, and nodes of jobs, are tuned, unless the admin has set a quota.
 
 use super::{
-    Family, Fitted, Kind, Monitor, Plan, Scheduling, Spec, Tried, Undo, names, neediest, priority,
+    Family, Fitted, Kind, Monitor, Plan, Recipe, Scheduling, Spec, Tried, Undo, names, neediest, priority,
     restore_steps, step,
 };
 use crate::decision::Step;
@@ -29,6 +29,14 @@ pub static SPEC: Spec = Spec {
     monitor: Some(&Gang),
     conflict: Tuner::ignores_weights,
     borrows: Some(priority::SHARES),
+    coschedules: true,
+    // The model does not know a job's other hosts: it takes the neighbours for the ones that gain.
+    recipes: &[Recipe {
+        is_for: |_| true,
+        is_modelled: false,
+        on_all_nodes: Some(QUOTA),
+        ..Recipe::new(JOB_TURNS)
+    }],
     ..Spec::new("gang", "cpu", Undo::AtEveryExit, Kind::Tried(&Gang))
 };
 

@@ -10,15 +10,17 @@ pub mod network;
 pub mod placement;
 pub mod priority;
 pub(crate) mod reach;
+mod recipe;
 mod traits;
 pub mod vcpus;
 
 pub(crate) use placement::vcpu as vcpu_affinity;
 pub use placement::{home_node, service_cores, soft_scaling};
 pub(crate) use priority::original_weight;
+pub use recipe::Recipe;
 pub use traits::{Family, Fitted, Kind, Lent, Monitor, Spec, Throughput, Tried, Undo};
 
-use crate::decision::Step;
+use crate::decision::{Decision, Step};
 use crate::holdings::HeldKnob;
 use crate::host::{Guest, Host};
 use crate::knob::{FamilyName, Knob, KnobValue};
@@ -127,6 +129,21 @@ impl Families {
     /// The family of this name.
     pub fn named(self, name: FamilyName) -> Option<&'static dyn Family> {
         self.0.iter().copied().find(|family| family.spec().name == name)
+    }
+
+    /// The special rules of a recipe.
+    pub fn recipe(self, name: &str) -> Recipe {
+        self.specs()
+            .flat_map(|spec| spec.recipes)
+            .find(|it| it.name == name)
+            .copied()
+            .unwrap_or(Recipe::new(""))
+    }
+
+    /// Whether the decision's values follow the load, and so may differ from its recorded steps.
+    pub(crate) fn is_fitted(self, decision: &Decision) -> bool {
+        self.recipe(&decision.recipe).is_fitted
+            || self.named(decision.knob).is_some_and(|family| family.spec().undo == Undo::AtEveryExit)
     }
 
     /// Whether a knob must be restored at every exit, because its owner or its borrower requires that or is unknown.

@@ -27,6 +27,7 @@ pub static SPEC: Spec = Spec {
     modes: &[Mode::Enforce],
     // A limit disappears with its card.
     forgets_missing: true,
+    shares_link: true,
     ..Spec::new("network", "network", Undo::AtEveryExit, Kind::Tried(&Network))
 };
 

@@ -9,7 +9,7 @@
 //! | gang, disk, vcpus, network | tried | yes | yes |
 //! | memory | lent | yes | yes |
 
-use super::{Plan, Scheduling, reach};
+use super::{Plan, Recipe, Scheduling, reach};
 use crate::decision::Step;
 use crate::host::{Guest, Host};
 use crate::identify::Bottleneck;
@@ -70,6 +70,12 @@ pub struct Spec {
     pub is_one_way: bool,
     /// Whether its steps move threads to other cores, caches or memory nodes, which changes what a CPU second is worth.
     pub moves_threads: bool,
+    /// Whether its plans have vCPUs run together, which makes up for the CPU time that they take from a job.
+    pub coschedules: bool,
+    /// Whether it shares out a link, so that traffic is the work of the guests that gain or pay.
+    pub shares_link: bool,
+    /// Its recipes that have special rules.
+    pub recipes: &'static [Recipe],
 }
 
 impl Spec {
@@ -89,6 +95,9 @@ impl Spec {
             forgets_missing: false,
             is_one_way: false,
             moves_threads: false,
+            coschedules: false,
+            shares_link: false,
+            recipes: &[],
         }
     }
 

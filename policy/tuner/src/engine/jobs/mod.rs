@@ -1,10 +1,15 @@
 //! The jobs that have nodes on this host, and the reports by which their hosts find each other (docs/internals/design/0009).
 
+mod local;
 mod members;
+mod offer;
 mod round;
+
+pub(super) use local::Local;
 
 use super::Engine;
 use super::blocks::clock_block_ms;
+use super::probation::Claims;
 use crate::decision::DecisionId;
 use crate::family::gang;
 use crate::host::Host;
@@ -100,6 +105,59 @@ impl Jobs {
         self.all.values().filter_map(|job| job.part.as_ref()).flat_map(Part::reserved)
     }
 
+    /// What probation has to leave to the jobs.
+    pub(super) fn claims(&self) -> Claims {
+        let decisions = self.all.values().filter_map(|job| Some((job.part.as_ref()?.decision?, false)));
+        Claims { guests: self.reserved().collect(), decisions: decisions.collect() }
+    }
+
+    /// Brings the jobs in line with the guests, advances their rounds, and writes the reports.
+    pub(super) fn step(&mut self, local: &mut Local<'_>) {
+        self.note_reverted(local);
+        let host = &local.core.host;
+        for job in self.all.values_mut() {
+            job.nodes.clear();
+            job.members.expire(host.now);
+        }
+        for guest in host.present().filter(|guest| !guest.meta.gang && !guest.state.is_stopped()) {
+            let Some(name) = guest.job() else { continue };
+            let new = || Job { name: name.to_owned(), members: Members::new(host.now), ..Job::default() };
+            self.all.entry(JobKey::of(name)).or_insert_with(new).nodes.insert(guest.id);
+        }
+        self.mark_nodes(local);
+        if self.all.is_empty() {
+            return;
+        }
+        self.drop_lone_changes(local);
+        for key in self.all.keys().copied().collect::<Vec<_>>() {
+            self.step_round(local, key);
+        }
+        self.mark_nodes(local);
+        let host = &local.core.host;
+        for job in self.all.values_mut().filter(|job| job.nodes.is_empty()) {
+            job.report_at = MonoNs::default();
+        }
+        let letters: Vec<Letter> =
+            self.all.iter_mut().filter_map(|(key, job)| job.letter(*key, host)).collect();
+        self.post(letters);
+        self.all.retain(|_, job| !job.nodes.is_empty());
+    }
+
+    fn mark_nodes(&mut self, local: &mut Local<'_>) {
+        let (host, trials) = (&mut local.core.host, &local.trials);
+        host.guests.values_mut().for_each(|guest| (guest.is_node, guest.takes_turns) = (false, false));
+        for job in self.all.values().filter(|job| job.has_several_nodes()) {
+            let decision = job.part.as_ref().and_then(|part| trials.find(part.decision?));
+            let turns = decision
+                .filter(|it| local.core.families.recipe(&it.recipe).on_all_nodes.is_some())
+                .map_or(&[][..], |it| &it.changes);
+            for id in &job.nodes {
+                let Some(guest) = host.guests.get_mut(id) else { continue };
+                (guest.is_node, guest.takes_turns) = (true, turns.iter().any(|step| step.guest == *id));
+            }
+        }
+    }
+
     pub(super) fn has_letters(&self) -> bool {
         !self.outbox.is_empty()
     }
@@ -144,7 +202,7 @@ impl Engine {
     /// The guests whose quota's periods have to begin at the whole tenths of the wall clock's seconds.
     pub fn in_turns(&self) -> impl Iterator<Item = GuestId> {
         let is_limited = |quota: Option<i64>| quota.is_some_and(|quota| quota != gang::NO_LIMIT);
-        let guests = self.host.present().filter(|guest| guest.takes_turns && guest.obstacle().is_none());
+        let guests = self.core.host.present().filter(|guest| guest.takes_turns && guest.obstacle().is_none());
         guests.filter(move |guest| is_limited(guest.knobs.number(gang::QUOTA))).map(|guest| guest.id)
     }
 
@@ -163,7 +221,7 @@ impl Engine {
             Some((Stage::Kept, None)) => "a change is kept, and none is needed here".to_owned(),
             None => job
                 .members
-                .why_not_one(self.host.now, None)
+                .why_not_one(self.core.host.now, None)
                 .unwrap_or_else(|| "no change is in force".to_owned()),
         };
         Some(format!("its nodes run on {hosts}; {state}"))
@@ -171,50 +229,6 @@ impl Engine {
 
     /// Whether the metadata of every guest has been read, so that none can turn out to be a node.
     fn knows_all_guests(&self) -> bool {
-        self.started_at.is_some() && self.host.present().all(|guest| guest.knobs.is_known())
-    }
-
-    /// Brings the jobs in line with the guests, advances their rounds, and writes the reports.
-    pub(super) fn step_jobs(&mut self) {
-        let Self { jobs, host, .. } = self;
-        for job in jobs.all.values_mut() {
-            job.nodes.clear();
-            job.members.expire(host.now);
-        }
-        for guest in host.present().filter(|guest| !guest.meta.gang && !guest.state.is_stopped()) {
-            let Some(name) = guest.job() else { continue };
-            let new = || Job { name: name.to_owned(), members: Members::new(host.now), ..Job::default() };
-            jobs.all.entry(JobKey::of(name)).or_insert_with(new).nodes.insert(guest.id);
-        }
-        self.mark_nodes();
-        if self.jobs.all.is_empty() {
-            return;
-        }
-        self.drop_lone_changes();
-        for key in self.jobs.all.keys().copied().collect::<Vec<_>>() {
-            self.step_round(key);
-        }
-        self.mark_nodes();
-        let Self { jobs, host, .. } = self;
-        for job in jobs.all.values_mut().filter(|job| job.nodes.is_empty()) {
-            job.report_at = MonoNs::default();
-        }
-        let letters: Vec<Letter> =
-            jobs.all.iter_mut().filter_map(|(key, job)| job.letter(*key, host)).collect();
-        jobs.post(letters);
-        jobs.all.retain(|_, job| !job.nodes.is_empty());
-    }
-
-    fn mark_nodes(&mut self) {
-        let Self { jobs, host, trials, .. } = self;
-        host.guests.values_mut().for_each(|guest| (guest.is_node, guest.takes_turns) = (false, false));
-        for job in jobs.all.values().filter(|job| job.has_several_nodes()) {
-            let decision = job.part.as_ref().and_then(|part| trials.find(part.decision?));
-            let turns = decision.filter(|it| it.recipe == gang::JOB_TURNS).map_or(&[][..], |it| &it.changes);
-            for id in &job.nodes {
-                let Some(guest) = host.guests.get_mut(id) else { continue };
-                (guest.is_node, guest.takes_turns) = (true, turns.iter().any(|step| step.guest == *id));
-            }
-        }
+        self.core.started_at.is_some() && self.core.host.present().all(|guest| guest.knobs.is_known())
     }
 }

@@ -7,19 +7,18 @@
 //!
 //! No host leads. Each stays only while the fresh reports of all others name the same round, so whatever ends it on one ends it on all.
 
+use super::local::Local;
 use super::{Job, Jobs};
 use crate::decision::{BEFORE_THAT, Decision, DecisionId, Step};
-use crate::engine::Engine;
 use crate::engine::blocks::{Clock, clock_block_ms};
-use crate::engine::trials::{Blame, End};
+use crate::engine::core::Core;
+use crate::engine::trials::Blame;
 use crate::engine::verdict::Aim;
-use crate::family::{gang, home_node, reach, service_cores, soft_scaling};
+use crate::family::reach;
 use crate::host::Host;
-use crate::knob::FamilyName;
-use crate::propose::{Proposal, Proposals, propose};
+use crate::propose::Proposal;
 use std::collections::BTreeSet;
 use trimtab_base::job::{Ending, JobKey, Round};
-use trimtab_base::mode::Mode;
 use trimtab_base::units::{GuestId, HostId, MonoNs, UnixMs};
 
 /// A round is called only after the job's hosts have been the same for this long.
@@ -91,18 +90,22 @@ impl Part {
 }
 
 impl Jobs {
-    /// Notes that a decision is being reverted, which ends its round.
-    pub(in crate::engine) fn reverted(&mut self, decision: DecisionId, outcome: &str, blame: Blame) {
-        let why = outcome.split(BEFORE_THAT).next().unwrap_or(outcome);
-        let why = why.strip_prefix("reverted: ").unwrap_or(why);
-        if let Some(part) = self.part_of(decision) {
-            part.reverted.get_or_insert_with(|| (why.to_owned(), blame == Blame::Recipe));
+    /// Takes note of the decisions that have been reverted, which ends their rounds.
+    pub(super) fn note_reverted(&mut self, local: &mut Local<'_>) {
+        for (decision, outcome, blame) in local.trials.newly_reverted.drain(..) {
+            let why = outcome.split(BEFORE_THAT).next().unwrap_or(&outcome);
+            let why = why.strip_prefix("reverted: ").unwrap_or(why);
+            if let Some(part) = self.part_of(decision) {
+                part.reverted.get_or_insert_with(|| (why.to_owned(), blame == Blame::Recipe));
+            }
         }
     }
 
-    /// Has all hosts check the decision together. Returns `false` if it is not a job's.
-    pub(in crate::engine) fn ask_for_check(&mut self, decision: DecisionId) -> bool {
-        self.part_of(decision).map(|part| part.wants_check = part.check.is_none()).is_some()
+    /// Has all hosts check the decision together.
+    pub(in crate::engine) fn ask_for_check(&mut self, decision: DecisionId) {
+        if let Some(part) = self.part_of(decision) {
+            part.wants_check = part.check.is_none();
+        }
     }
 }
 
@@ -117,46 +120,35 @@ fn is_ahead(host: &Host, start: UnixMs) -> bool {
 }
 
 /// Whether a kept change is still in force. Turns are only if every node has its own.
-fn stands(host: &Host, decision: &Decision) -> bool {
+fn stands(Core { host, families, .. }: &Core, decision: &Decision) -> bool {
     let is_own = |step: &Step| {
         let is_ruled =
             host.guests.get(&step.guest).is_some_and(|it| it.from_rules.knobs.contains_key(&step.knob));
         host.held(step).is_some() && !is_ruled
     };
     let mut steps = decision.changes.iter();
-    if decision.recipe == gang::JOB_TURNS {
-        steps.filter(|step| step.knob == gang::QUOTA).all(is_own)
+    if let Some(knob) = families.recipe(&decision.recipe).on_all_nodes {
+        steps.filter(|step| step.knob == knob).all(is_own)
     } else {
         steps.any(is_own)
     }
 }
 
-impl Engine {
-    /// The job that a change is for, if all its hosts have to decide it. That is so for the CPUs of its nodes; limits on a disk or a
-    /// link, vCPUs, and plans for the whole host are decided here.
-    fn job_of(&self, family: FamilyName, recipe: &str, beneficiary: GuestId) -> Option<JobKey> {
-        let (key, job) = self.jobs.of_node(beneficiary)?;
-        let spec = self.families.named(family)?.spec();
-        let spans_host = [home_node::RECIPE, service_cores::RECIPE, soft_scaling::RECIPE].contains(&recipe);
-        (job.has_several_nodes() && spec.resource == "cpu" && !spec.is_one_way && !spans_host).then_some(key)
-    }
-
-    pub(in crate::engine) fn job_of_proposal(&self, Proposal { plan, .. }: &Proposal) -> Option<JobKey> {
-        self.job_of(plan.family, &plan.recipe, plan.beneficiary).filter(|_| !plan.undoes)
-    }
-
+impl Jobs {
     /// Reverts the changes for a node that no round has decided: they are from before a restart, or before the other nodes were known.
-    pub(super) fn drop_lone_changes(&mut self) {
-        let tried = self.trials.open.iter().filter(|it| it.aim != Aim::Undo).map(|it| &it.decision);
-        let all = tried.chain(self.on_probation());
+    pub(super) fn drop_lone_changes(&mut self, local: &mut Local<'_>) {
+        let tried = local.trials.open.iter().filter(|it| it.aim != Aim::Undo).map(|it| &it.decision);
+        let all = tried.chain(local.probations.decisions(local.trials));
         // Until its knobs have been read, a change cannot be taken back.
-        let is_known = |step: &Step| self.host.guests.get(&step.guest).is_none_or(|it| it.knobs.is_known());
+        let is_known =
+            |step: &Step| local.core.host.guests.get(&step.guest).is_none_or(|it| it.knobs.is_known());
         let for_jobs = all.filter(|it| {
-            self.job_of(it.knob, &it.recipe, it.guest).is_some() && it.changes.iter().all(is_known)
+            self.job_of(local.core, it.knob, &it.recipe, it.guest).is_some()
+                && it.changes.iter().all(is_known)
         });
         for id in for_jobs.map(|it| it.id).collect::<Vec<_>>() {
-            if self.jobs.part_of(id).is_none() {
-                self.take_back(
+            if self.part_of(id).is_none() {
+                local.take_back(
                     id,
                     "it is for a job, whose hosts have not decided it together",
                     Blame::Nothing,
@@ -165,16 +157,11 @@ impl Engine {
         }
     }
 
-    fn take_back(&mut self, decision: DecisionId, why: &str, blame: Blame) {
-        self.end_trials(|it| it.decision.id == decision, &End::Revert { why: why.to_owned(), blame });
-        self.dismiss_decision(decision, why);
-    }
-
     /// Why no round can be called now for a job's proposal, worded to follow a family's name.
-    pub(in crate::engine) fn why_no_round(&self, proposal: &Proposal) -> Option<String> {
-        let key = self.job_of_proposal(proposal)?;
-        let (job, now) = (self.jobs.all.get(&key)?, self.host.now);
-        if let Some(why) = self.why_entangled(job, proposal) {
+    pub(in crate::engine) fn why_no_round(&self, core: &Core, proposal: &Proposal) -> Option<String> {
+        let key = self.job_of_proposal(core, proposal)?;
+        let (job, now) = (self.all.get(&key)?, core.host.now);
+        if let Some(why) = self.why_entangled(core, job, proposal) {
             return Some(why);
         }
         let why = match &job.part {
@@ -193,65 +180,54 @@ impl Engine {
         Some(format!("waits for all hosts of job {} ({why})", job.name))
     }
 
-    /// Says so if turns would leave another job's node only the time between them, while nodes of that job run at other times elsewhere.
-    fn why_entangled(&self, job: &Job, Proposal { plan, .. }: &Proposal) -> Option<String> {
-        let near = reach::around(&self.host, job.nodes.clone(), &[]);
-        let spins_near = |id: &GuestId| near.contains(id) && self.host.guests[id].is_always_busy();
-        let reaches_further =
-            |other: &Job| other.members.ids().any(|id| job.members.ids().all(|it| it != id));
-        let mut others = self.jobs.all.values().filter(|_| plan.recipe == gang::JOB_TURNS);
-        let other = others.find(|it| reaches_further(it) && it.nodes.iter().any(spins_near))?;
-        Some(format!(
-            "would stall job {}, which shares CPUs with it here and runs on other hosts, too",
-            other.name
-        ))
-    }
-
     /// Why no trial for this guest can begin, if that is because of a job.
     pub(in crate::engine) fn why_reserved(&self, guest: GuestId) -> Option<String> {
         let reserves = |job: &&Job| job.part.iter().flat_map(Part::reserved).any(|id| id == guest);
-        let job = self.jobs.all.values().find(reserves)?;
+        let job = self.all.values().find(reserves)?;
         Some(format!("the hosts of job {} are measuring a change", job.name))
     }
 
     /// Calls the job's hosts to a round.
-    pub(in crate::engine) fn call_round(&mut self, key: JobKey) {
-        self.leave(key, HAS_COME_TO_WAIT, false);
-        let Some(job) = self.jobs.all.get(&key) else { return };
+    pub(in crate::engine) fn call_round(&mut self, local: &mut Local<'_>, key: JobKey) {
+        self.leave(local, key, HAS_COME_TO_WAIT, false);
+        let Some(job) = self.all.get(&key) else { return };
         let needs = job.members.reports().map(|it| it.block_ms);
-        let block_ms = needs.fold(clock_block_ms(&self.host), u32::max).min(BLOCK_MAX_MS);
-        self.join(key, Round { start: in_ms(&self.host, block_ms.into()), block_ms });
+        let block_ms = needs.fold(clock_block_ms(&local.core.host), u32::max).min(BLOCK_MAX_MS);
+        self.join(local.core, key, Round { start: in_ms(&local.core.host, block_ms.into()), block_ms });
     }
 
     /// Leaves every round.
-    pub(in crate::engine) fn leave_rounds(&mut self, why: &str) {
-        for key in self.jobs.all.keys().copied().collect::<Vec<_>>() {
-            self.leave(key, why, false);
-            let letter = self.jobs.all.get_mut(&key).and_then(|job| job.letter(key, &self.host));
-            self.jobs.post(letter);
+    pub(in crate::engine) fn leave_rounds(&mut self, local: &mut Local<'_>, why: &str) {
+        for key in self.all.keys().copied().collect::<Vec<_>>() {
+            self.leave(local, key, why, false);
+            let letter = self.all.get_mut(&key).and_then(|job| job.letter(key, &local.core.host));
+            self.post(letter);
         }
     }
 
-    pub(super) fn step_round(&mut self, key: JobKey) {
-        if let Some((why, is_failure)) = self.why_over(key) {
-            self.leave(key, &why, is_failure);
+    pub(super) fn step_round(&mut self, local: &mut Local<'_>, key: JobKey) {
+        self.note_reverted(local);
+        if let Some((why, is_failure)) = self.why_over(local, key) {
+            self.leave(local, key, &why, is_failure);
         }
-        let Some(job) = self.jobs.all.get(&key).filter(|job| !job.nodes.is_empty()) else { return };
+        let Some(job) = self.all.get(&key).filter(|job| !job.nodes.is_empty()) else { return };
         match job.part.as_ref().map(|part| part.stage) {
-            None => self.answer_call(key),
+            None => self.answer_call(local.core, key),
             Some(Stage::Called) => {
-                self.answer_call(key);
-                self.begin_round(key);
+                self.answer_call(local.core, key);
+                self.begin_round(local, key);
             }
-            Some(Stage::Tried) if self.has_missed_turns(key) => self.leave(key, HAS_COME_TO_WAIT, false),
-            Some(Stage::Tried) => self.count_votes(key),
-            Some(Stage::Kept) => self.step_check_of(key),
+            Some(Stage::Tried) if self.has_missed_turns(local.core, key) => {
+                self.leave(local, key, HAS_COME_TO_WAIT, false);
+            }
+            Some(Stage::Tried) => self.count_votes(local, key),
+            Some(Stage::Kept) => self.step_check_of(local, key),
         }
     }
 
     /// Why this host cannot stay in its round, and whether the change has failed.
-    fn why_over(&self, key: JobKey) -> Option<(String, bool)> {
-        let (job, host) = (self.jobs.all.get(&key)?, &self.host);
+    fn why_over(&self, local: &Local<'_>, key: JobKey) -> Option<(String, bool)> {
+        let (job, host) = (self.all.get(&key)?, &local.core.host);
         let part = job.part.as_ref()?;
         let has_begun = part.stage != Stage::Called;
         if let Some(ending) = part.reverted.clone().or_else(|| job.members.ending(part.round)) {
@@ -260,7 +236,7 @@ impl Engine {
         let mut nodes = job.nodes.iter().filter_map(|id| host.guests.get(id));
         let drift_ms = part.at(host.wall.0).0.abs_diff(host.sampled_at.0) / 1_000_000;
         let is_undone =
-            |id| self.trials.find(id).is_none_or(|it| it.verdict.is_in_force() && !stands(host, it));
+            |id| local.trials.find(id).is_none_or(|it| it.verdict.is_in_force() && !stands(local.core, it));
         let why = if job.nodes != part.nodes || !job.members.ids().eq(part.hosts.iter().copied()) {
             "a node of the job has come, gone or moved".to_owned()
         } else if let Some(why) = nodes.find_map(|it| Some(format!("{}: {}", it.name, it.obstacle()?))) {
@@ -277,55 +253,55 @@ impl Engine {
         Some((why, false))
     }
 
-    fn leave(&mut self, key: JobKey, why: &str, is_failure: bool) {
-        let Some(job) = self.jobs.all.get_mut(&key) else { return };
+    fn leave(&mut self, local: &mut Local<'_>, key: JobKey, why: &str, is_failure: bool) {
+        let Some(job) = self.all.get_mut(&key) else { return };
         let Some(part) = job.part.take() else { return };
         job.unanswered = if part.stage == Stage::Called { job.unanswered.saturating_add(1) } else { 0 };
-        job.calls_at = self.host.now.after_ms((RETRY_MS.0 << job.unanswered.min(8)).min(RETRY_MS.1));
+        job.calls_at = local.core.host.now.after_ms((RETRY_MS.0 << job.unanswered.min(8)).min(RETRY_MS.1));
         job.end(Ending { round: part.round, why: why.to_owned(), is_failure });
         let why = format!("all hosts of job {} go back: {why}", job.name);
         match part.decision {
-            Some(id) => self.take_back(id, &why, if is_failure { Blame::Recipe } else { Blame::Nothing }),
+            Some(id) => local.take_back(id, &why, if is_failure { Blame::Recipe } else { Blame::Nothing }),
             None if part.stage == Stage::Called => {}
-            None => self.log.note(part.nodes.first().copied(), why),
+            None => local.core.log.note(part.nodes.first().copied(), why),
         }
     }
 
     /// Joins the least round that another host has called, or declines it.
-    fn answer_call(&mut self, key: JobKey) {
-        let Some(job) = self.jobs.all.get(&key) else { return };
+    fn answer_call(&mut self, core: &Core, key: JobKey) {
+        let Some(job) = self.all.get(&key) else { return };
         let is_new = |round: &Round| {
             job.ended.as_ref().is_none_or(|it| it.round != *round)
                 && job.part.as_ref().is_none_or(|it| *round < it.round)
                 && job.members.ending(*round).is_none()
         };
         let called = job.members.reports().filter_map(|it| it.round);
-        let Some(round) = called.filter(|it| is_new(it) && is_ahead(&self.host, it.start)).min() else {
+        let Some(round) = called.filter(|it| is_new(it) && is_ahead(&core.host, it.start)).min() else {
             return;
         };
-        let refusal = job.members.why_not_one(self.host.now, None).or_else(|| {
-            (round.block_ms > BLOCK_MAX_MS || round.block_ms < clock_block_ms(&self.host) / 2)
+        let refusal = job.members.why_not_one(core.host.now, None).or_else(|| {
+            (round.block_ms > BLOCK_MAX_MS || round.block_ms < clock_block_ms(&core.host) / 2)
                 .then(|| "the blocks do not suit its ticks".to_owned())
         });
-        match refusal.or_else(|| self.offer(key).err()) {
+        match refusal.or_else(|| self.offer(core, key).err()) {
             Some(why) => self.decline(key, round, why),
-            None => self.join(key, round),
+            None => self.join(core, key, round),
         }
     }
 
     fn decline(&mut self, key: JobKey, round: Round, why: String) {
-        if let Some(job) = self.jobs.all.get_mut(&key) {
+        if let Some(job) = self.all.get_mut(&key) {
             job.part = None;
             job.end(Ending { round, why, is_failure: false });
         }
     }
 
-    fn join(&mut self, key: JobKey, round: Round) {
-        let guests = match self.guests_for(key) {
+    fn join(&mut self, core: &Core, key: JobKey, round: Round) {
+        let guests = match self.guests_for(core, key) {
             Ok(guests) => guests,
             Err(why) => return self.decline(key, round, why),
         };
-        let Some(job) = self.jobs.all.get_mut(&key) else { return };
+        let Some(job) = self.all.get_mut(&key) else { return };
         job.part = Some(Part {
             round,
             stage: Stage::Called,
@@ -335,106 +311,62 @@ impl Engine {
             wants_check: false,
             asks_at: MonoNs::default(),
             reverted: None,
-            joined: (self.host.sampled_at, self.host.wall.0),
+            joined: (core.host.sampled_at, core.host.wall.0),
             hosts: job.members.ids().collect(),
             nodes: job.nodes.clone(),
             guests,
         });
-        let letter = job.letter(key, &self.host);
-        self.jobs.post(letter);
+        let letter = job.letter(key, &core.host);
+        self.post(letter);
     }
 
     /// The job's nodes and their neighbours, unless another job needs one of them.
-    fn guests_for(&self, key: JobKey) -> Result<BTreeSet<GuestId>, String> {
-        let nodes = self.jobs.all.get(&key).map(|job| job.nodes.clone()).unwrap_or_default();
-        let guests = reach::around(&self.host, nodes, &[]);
+    fn guests_for(&self, core: &Core, key: JobKey) -> Result<BTreeSet<GuestId>, String> {
+        let nodes = self.all.get(&key).map(|job| job.nodes.clone()).unwrap_or_default();
+        let guests = reach::around(&core.host, nodes, &[]);
         let needs_one = |job: &&Job| job.part.iter().flat_map(Part::reserved).any(|id| guests.contains(&id));
-        let mut others = self.jobs.all.iter().filter(|(other, _)| **other != key).map(|(_, job)| job);
+        let mut others = self.all.iter().filter(|(other, _)| **other != key).map(|(_, job)| job);
         match others.find(needs_one) {
             Some(_) => Err("another job's change is being measured".to_owned()),
             None => Ok(guests),
         }
     }
 
-    /// This host's change for the job: cores of its own if they can be had. An error if it needs one that rests after a failure, or
-    /// turns that it may not take: turns on the other hosts alone would slow the job.
-    fn offer(&self, key: JobKey) -> Result<Option<Proposal>, String> {
-        let host = &self.host;
-        if host.config.mode != Mode::Enforce || self.paused {
-            return Ok(None);
-        }
-        let Proposals { mut safe, rejected } = propose(host, self.families, &[]);
-        let is_for_job = |it: &Proposal| self.job_of_proposal(it) == Some(key);
-        safe.retain(is_for_job);
-        let barred =
-            rejected.iter().find(|it| it.proposal.plan.recipe == gang::JOB_TURNS && is_for_job(&it.proposal));
-        let rest =
-            |it: &Proposal| self.chooser.knowledge.backoff_until(&it.profile, &it.plan.recipe, host.now);
-        let rests_until = safe.iter().filter_map(rest).min();
-        let pins =
-            |it: &Proposal| self.families.named(it.plan.family).is_some_and(|it| it.spec().moves_threads);
-        let (cores, others) = safe.into_iter().partition(pins);
-        let pick = |safe| self.chooser.pick(Proposals { safe, rejected: Vec::new() }, host).0;
-        match (pick(cores).or_else(|| pick(others)), rests_until) {
-            (None, Some(until)) => {
-                Err(format!("its change was taken back, and rests until {}", host.time_of(until)))
-            }
-            (Some(offer), _) => match self.jobs.all.get(&key).and_then(|job| self.why_entangled(job, &offer))
-            {
-                Some(why) => Err(format!("its change {why}")),
-                None => Ok(Some(offer)),
-            },
-            (None, None) => barred.map_or(Ok(None), |it| Err(format!("its change {}", it.why))),
-        }
-    }
-
     /// Whether this host has begun a trial without a change, and would now take turns.
-    fn has_missed_turns(&self, key: JobKey) -> bool {
-        let Some(Job { part: Some(Part { decision: None, nodes, .. }), .. }) = self.jobs.all.get(&key) else {
+    fn has_missed_turns(&self, core: &Core, key: JobKey) -> bool {
+        let Some(Job { part: Some(Part { decision: None, nodes, .. }), .. }) = self.all.get(&key) else {
             return false;
         };
-        nodes.iter().filter_map(|id| self.host.guests.get(id)).any(|it| it.finding.waits_for_cpus)
-            && matches!(self.offer(key), Ok(Some(offer)) if offer.plan.recipe == gang::JOB_TURNS)
+        nodes.iter().filter_map(|id| core.host.guests.get(id)).any(|it| it.finding.waits_for_cpus)
+            && matches!(self.offer(core, key), Ok(Some(offer)) if core.families.recipe(&offer.plan.recipe).on_all_nodes.is_some())
     }
 
-    /// Ends this host's own trials and checks of these guests.
-    fn clear(&mut self, guests: &BTreeSet<GuestId>) {
-        self.end_trials(
-            |it| !it.affects.is_disjoint(guests),
-            &End::interrupted("a job's hosts begin to measure"),
-        );
-        self.end_checks_of(guests);
-    }
-
-    fn begin_round(&mut self, key: JobKey) {
-        let Some((job, part)) = self.jobs.all.get(&key).and_then(|job| Some((job, job.part.as_ref()?)))
-        else {
+    fn begin_round(&mut self, local: &mut Local<'_>, key: JobKey) {
+        let Some((job, part)) = self.all.get(&key).and_then(|job| Some((job, job.part.as_ref()?))) else {
             return;
         };
         let outsider =
             job.members.outsider(part.round).map(|name| format!("{name} has not answered the call"));
-        let (clock, is_due) = (part.clock(part.round.start), self.host.wall.0 >= part.round.start);
+        let (clock, is_due) = (part.clock(part.round.start), local.core.host.wall.0 >= part.round.start);
         if outsider.is_none() {
-            self.clear(&part.guests.clone());
+            local.clear(&part.guests.clone());
         }
         if !is_due {
             return;
         }
-        let decision = outsider.map_or_else(|| self.offer(key), Err).and_then(|offer| {
-            offer
-                .map(|it| self.start_trial(&it, Some(clock)).map_err(|why| format!("its change {why}")))
-                .transpose()
+        let decision = outsider.map_or_else(|| self.offer(local.core, key), Err).and_then(|offer| {
+            offer.map(|it| local.start(&it, clock).map_err(|why| format!("its change {why}"))).transpose()
         });
-        match (decision, self.jobs.all.get_mut(&key).and_then(|job| job.part.as_mut())) {
+        match (decision, self.all.get_mut(&key).and_then(|job| job.part.as_mut())) {
             (Ok(decision), Some(part)) => (part.stage, part.decision) = (Stage::Tried, decision),
             (Ok(_), None) => {}
-            (Err(why), _) => self.leave(key, &why, false),
+            (Err(why), _) => self.leave(local, key, &why, false),
         }
     }
 
-    fn count_votes(&mut self, key: JobKey) {
-        let Some(Job { name, members, part: Some(part), .. }) = self.jobs.all.get_mut(&key) else { return };
-        let trial = self.trials.open.iter().find(|it| Some(it.decision.id) == part.decision);
+    fn count_votes(&mut self, local: &mut Local<'_>, key: JobKey) {
+        let Some(Job { name, members, part: Some(part), .. }) = self.all.get_mut(&key) else { return };
+        let trial = local.trials.open.iter().find(|it| Some(it.decision.id) == part.decision);
         part.is_for = trial.is_none_or(|it| it.vote.is_some());
         if !part.is_for || !members.reports().all(|it| it.is_for) {
             return;
@@ -443,23 +375,26 @@ impl Engine {
         let agreed =
             if hosts > 1 { format!("; all {hosts} hosts of job {name} agree") } else { String::new() };
         match (trial.map(|it| it.decision.id), part.decision) {
-            (Some(id), _) => self.carry(id, &agreed),
+            (Some(id), _) => local.carry(id, &agreed),
             (None, Some(_)) => part.stage = Stage::Kept,
             (None, None) if !members.reports().any(|it| it.has_change) => {
-                self.leave(key, "no host has had a change to try", false);
+                self.leave(local, key, "no host has had a change to try", false);
             }
             (None, None) => {
                 part.stage = Stage::Kept;
-                self.log.note(part.nodes.first().copied(), format!("a change is kept elsewhere{agreed}"));
+                local
+                    .core
+                    .log
+                    .note(part.nodes.first().copied(), format!("a change is kept elsewhere{agreed}"));
             }
         }
     }
 
     /// Agrees on the next check, begins it, and forgets it when it is over.
-    fn step_check_of(&mut self, key: JobKey) {
-        let guests = self.guests_for(key);
-        let host = &self.host;
-        let Some(Job { members, part: Some(part), .. }) = self.jobs.all.get_mut(&key) else { return };
+    fn step_check_of(&mut self, local: &mut Local<'_>, key: JobKey) {
+        let guests = self.guests_for(local.core, key);
+        let host = &local.core.host;
+        let Some(Job { members, part: Some(part), .. }) = self.all.get_mut(&key) else { return };
         let block_ms = u64::from(part.round.block_ms);
         let asked = members.reports().filter_map(|it| it.check).filter(|start| is_ahead(host, *start));
         let own = (std::mem::take(&mut part.wants_check) && host.now >= part.asks_at)
@@ -477,8 +412,11 @@ impl Engine {
             part.check = Some(Check { start, has_begun: is_due });
             let (guests, decision, clock) = (part.guests.clone(), part.decision, part.clock(start));
             if is_agreed {
-                self.clear(&guests);
-                decision.filter(|_| is_due).into_iter().for_each(|id| self.check_by_clock(id, clock));
+                local.clear(&guests);
+                decision
+                    .filter(|_| is_due)
+                    .into_iter()
+                    .for_each(|id| local.probations.check_by_clock(local.core, local.trials, id, clock));
             } else if is_due {
                 // Two jobs that are in each other's way must not ask in step.
                 let blocks = 1 + (key.0 ^ start.0.unsigned_abs()) % 7;

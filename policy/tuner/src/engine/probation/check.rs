@@ -1,11 +1,11 @@
 //! One check of a kept change: lifts it for a block, measures a block with it, and puts it back in force whatever happens meanwhile.
 
-use super::Probation;
+use super::{Claims, Probation, Probations, is_payer_below};
 use crate::decision::{Decision, DecisionId, Effect, Step};
-use crate::engine::Engine;
 use crate::engine::assessment::mark_disturbed;
 use crate::engine::blocks::{Arm, Blocks, Clock, Progress};
-use crate::engine::trials::{UNRESPONSIVE_MAX_MS, stand_in};
+use crate::engine::core::Core;
+use crate::engine::trials::{Trials, UNRESPONSIVE_MAX_MS, stand_in};
 use crate::engine::work::subjects;
 use crate::family::Plan;
 use crate::host::Guest;
@@ -26,22 +26,34 @@ pub(super) struct Check {
     stand_ins: Vec<Step>,
 }
 
-impl Engine {
+impl Probations {
     /// Begins the check of a decision that all hosts of its job have agreed on.
-    pub(in crate::engine) fn check_by_clock(&mut self, id: DecisionId, clock: Clock) {
+    pub(in crate::engine) fn check_by_clock(
+        &mut self,
+        core: &mut Core,
+        trials: &Trials,
+        id: DecisionId,
+        clock: Clock,
+    ) {
         let is_it = |it: &Probation| it.decisions.contains(&id) && it.check.is_none();
-        if let Some(at) = self.probations.iter().position(is_it).filter(|_| !self.paused) {
-            let mut it = self.probations.remove(at);
-            self.begin_check(&mut it, Some(clock));
-            self.probations.push(it);
+        if let Some(at) = self.all.iter().position(is_it).filter(|_| !core.paused) {
+            let mut it = self.all.remove(at);
+            self.begin_check(core, trials, &Claims::default(), &mut it, Some(clock));
+            self.all.push(it);
         }
     }
 
     /// Begins a check, unless a trial or another check affects one of its guests.
-    pub(super) fn begin_check(&mut self, it: &mut Probation, clock: Option<Clock>) {
-        let host = &self.host;
-        let decisions: Vec<&Decision> =
-            it.decisions.iter().filter_map(|id| self.trials.kept.get(id)).collect();
+    pub(super) fn begin_check(
+        &mut self,
+        core: &mut Core,
+        trials: &Trials,
+        jobs: &Claims,
+        it: &mut Probation,
+        clock: Option<Clock>,
+    ) {
+        let host = &core.host;
+        let decisions: Vec<&Decision> = it.decisions.iter().filter_map(|id| trials.kept.get(id)).collect();
         let (Some(newest), Some(tried)) = (decisions.last(), it.family.tried()) else { return };
         let knobs: BTreeSet<_> =
             decisions.iter().flat_map(|it| &it.changes).map(|it| (it.guest, it.knob)).collect();
@@ -69,45 +81,48 @@ impl Engine {
         let is_settled =
             |id: &GuestId| host.guests.get(id).is_none_or(|guest| guest.stable_since < host.sampled_at);
         if plan.steps.is_empty()
-            || !affects.iter().all(|id| (clock.is_some() || is_settled(id)) && self.is_free_for(*id, clock))
+            || !affects
+                .iter()
+                .all(|id| (clock.is_some() || is_settled(id)) && !self.is_taken(trials, jobs, *id))
         {
             return;
         }
-        let subjects = subjects(host, it.family, &decisions, &affects);
-        let blocks = Blocks::new(host, it.family, &newest.recipe, subjects, Arm::On).by(clock);
+        let subjects = subjects(host, core.families, it.family, &decisions, &affects);
+        let blocks =
+            Blocks::new(host, it.family, core.families.recipe(&newest.recipe), subjects, Arm::On).by(clock);
         let (arm, steps) = (blocks.toss(host.now, newest.id), plan.steps);
         it.check = Some(Check { blocks, affects, steps, stand_ins: Vec::new() });
-        (it.load, it.checked) = ((host.profile.clone(), self.is_payer_below(&decisions)), host.now);
-        self.switch_check(it, arm);
+        (it.load, it.checked) = ((host.profile.clone(), is_payer_below(core, &decisions)), host.now);
+        self.switch_check(core, it, arm);
     }
 
-    fn switch_check(&mut self, it: &mut Probation, arm: Arm) {
+    fn switch_check(&mut self, core: &mut Core, it: &mut Probation, arm: Arm) {
         let Some(check) = &mut it.check else { return };
-        let (now, lifted_at) = (self.host.now, check.blocks.switched);
+        let (now, lifted_at) = (core.host.now, check.blocks.switched);
         if !check.blocks.begin(arm, now) {
             return;
         }
         if arm == Arm::On {
-            it.lift_ms = (now.ms_since(lifted_at) as f64).max(check.blocks.length_ms(&self.host) as f64);
+            it.lift_ms = (now.ms_since(lifted_at) as f64).max(check.blocks.length_ms(&core.host) as f64);
             it.credit_ms -= it.lift_ms;
-            self.ledger.take_back(&mut self.host, &check.stand_ins);
+            core.ledger.take_back(&mut core.host, &check.stand_ins);
             self.lifted.extend(check.steps.iter().map(|step| (step.guest, step.knob)));
-            self.resume_lifted();
+            self.resume_lifted(core);
         } else if it.family.is_one_way {
             check.stand_ins =
-                check.steps.iter().filter_map(|it| stand_in(&self.host, self.families, it)).collect();
-            self.ledger.fit(&mut self.host, &check.stand_ins);
+                check.steps.iter().filter_map(|it| stand_in(&core.host, core.families, it)).collect();
+            core.ledger.fit(&mut core.host, &check.stand_ins);
         } else {
-            self.ledger.lift(&mut self.host, &check.steps);
+            core.ledger.lift(&mut core.host, &check.steps);
         }
     }
 
     /// Returns whether the change is still in force.
-    pub(super) fn step_check(&mut self, it: &mut Probation) -> bool {
+    pub(super) fn step_check(&mut self, core: &mut Core, trials: &mut Trials, it: &mut Probation) -> bool {
         let Some(check) = &mut it.check else { return true };
-        let now = self.host.now;
+        let now = core.host.now;
         let is_lost = |step: &Step| {
-            self.host.guests.get(&step.guest).is_none_or(|guest| {
+            core.host.guests.get(&step.guest).is_none_or(|guest| {
                 let is_silent =
                     guest.unresponsive_since.is_some_and(|at| now.ms_since(at) >= UNRESPONSIVE_MAX_MS);
                 is_silent || guest.obstacle().is_some()
@@ -115,47 +130,47 @@ impl Engine {
         };
         let is_stuck = check.blocks.is_turning() && now.ms_since(check.blocks.switched) >= TURNING_MAX_MS;
         if is_stuck || check.steps.iter().any(is_lost) {
-            self.end_check(it);
+            self.end_check(core, it);
             return true;
         }
         if check.blocks.arm == Arm::Off {
             // Findings stay as they were, so that nothing is proposed for what the change cures.
-            mark_disturbed(&mut self.host, Some(&check.affects), now.after_ms(1));
+            mark_disturbed(&mut core.host, Some(&check.affects), now.after_ms(1));
         }
-        check.blocks.count(&self.host);
-        match check.blocks.advance(&self.host, &self.assessment) {
+        check.blocks.count(&core.host);
+        match check.blocks.advance(&core.host, &core.assessment) {
             Progress::Measuring => {}
-            Progress::Halfway(arm) => self.switch_check(it, arm),
+            Progress::Halfway(arm) => self.switch_check(core, it, arm),
             Progress::Paired(compared) => {
-                let newest = it.decisions.last().and_then(|id| self.trials.kept.get(id));
+                let newest = it.decisions.last().and_then(|id| trials.kept.get(id));
                 if let Some(newest) = newest
-                    && let Some((why, worth)) = it.judge(&self.host, newest, compared)
+                    && let Some((why, worth)) = it.judge(core, newest, compared)
                 {
                     // It is the present load that it does not suit.
-                    let (now, config) = ((now, self.log.wall), &self.host.config.arbiter);
-                    let lesson = self.chooser.knowledge.learn(
-                        &self.host.profile,
+                    let (now, config) = ((now, core.log.wall), &core.host.config.arbiter);
+                    let lesson = core.chooser.knowledge.learn(
+                        &core.host.profile,
                         &newest.recipe,
                         false,
                         worth,
                         now,
                         config,
                     );
-                    self.log.effects.push(Effect::Learn(lesson));
-                    self.dismiss(it, &why);
+                    core.log.effects.push(Effect::Learn(lesson));
+                    it.dismiss(core, trials, &why);
                     return false;
                 }
-                self.end_check(it);
+                self.end_check(core, it);
             }
         }
         true
     }
 
     /// Starts to measure the checks whose knobs are all turned.
-    pub(in crate::engine) fn start_check_blocks(&mut self) {
-        let Self { probations, host, .. } = self;
+    pub(in crate::engine) fn start_blocks(&mut self, core: &mut Core) {
+        let host = &mut core.host;
         for check in
-            probations.iter_mut().filter_map(|it| it.check.as_mut()).filter(|it| it.blocks.is_turning())
+            self.all.iter_mut().filter_map(|it| it.check.as_mut()).filter(|it| it.blocks.is_turning())
         {
             let is_written = |it: &Step| {
                 host.guests.get(&it.guest).is_none_or(|guest| guest.knobs.goal(it.knob).is_none())
@@ -168,38 +183,40 @@ impl Engine {
     }
 
     /// Ends a check in progress, and puts the change back in force.
-    pub(super) fn end_check(&mut self, it: &mut Probation) {
+    pub(super) fn end_check(&mut self, core: &mut Core, it: &mut Probation) {
         let was_lifted = it.is_lifted();
-        self.switch_check(it, Arm::On);
+        self.switch_check(core, it, Arm::On);
         if let Some(mut check) = it.check.take() {
             if was_lifted {
-                let settled = check.blocks.turned(self.host.now);
-                mark_disturbed(&mut self.host, Some(&check.affects), settled);
+                let settled = check.blocks.turned(core.host.now);
+                mark_disturbed(&mut core.host, Some(&check.affects), settled);
             }
-            it.plan_next(&self.host);
+            it.plan_next(&core.host);
         }
     }
 
     /// Ends all checks in progress.
-    pub(in crate::engine) fn end_checks(&mut self) {
-        self.end_checks_if(|_| true);
+    pub(in crate::engine) fn end_checks(&mut self, core: &mut Core) {
+        self.end_checks_if(core, |_| true);
     }
 
     /// Ends the checks that affect any of these guests.
-    pub(in crate::engine) fn end_checks_of(&mut self, guests: &BTreeSet<GuestId>) {
-        self.end_checks_if(|check| !check.affects.is_disjoint(guests));
+    pub(in crate::engine) fn end_checks_of(&mut self, core: &mut Core, guests: &BTreeSet<GuestId>) {
+        self.end_checks_if(core, |check| !check.affects.is_disjoint(guests));
     }
 
-    fn end_checks_if(&mut self, ends: impl Fn(&Check) -> bool) {
-        let mut all = std::mem::take(&mut self.probations);
-        all.iter_mut().filter(|it| it.check.as_ref().is_some_and(&ends)).for_each(|it| self.end_check(it));
-        self.probations = all;
+    fn end_checks_if(&mut self, core: &mut Core, ends: impl Fn(&Check) -> bool) {
+        let mut all = std::mem::take(&mut self.all);
+        all.iter_mut()
+            .filter(|it| it.check.as_ref().is_some_and(&ends))
+            .for_each(|it| self.end_check(core, it));
+        self.all = all;
     }
 
     /// Puts lifted knobs back in force, as soon as their guests may be tuned.
-    pub(super) fn resume_lifted(&mut self) {
-        let Self { lifted, host, ledger, .. } = self;
-        lifted.retain(|&(id, knob)| {
+    pub(super) fn resume_lifted(&mut self, core: &mut Core) {
+        let Core { host, ledger, .. } = core;
+        self.lifted.retain(|&(id, knob)| {
             let Some(guest) = host.guests.get_mut(&id).filter(|guest| guest.knobs.is_lifted(knob)) else {
                 return false;
             };

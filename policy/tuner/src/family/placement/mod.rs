@@ -28,7 +28,9 @@ pub mod soft_scaling;
 
 pub use super::reach::{EMULATOR, role};
 
-use super::{Family, Kind, Plan, Scheduling, Spec, Tried, Undo, names, neediest, restore_steps, step};
+use super::{
+    Family, Kind, Plan, Recipe, Scheduling, Spec, Tried, Undo, names, neediest, restore_steps, step,
+};
 use crate::decision::Step;
 use crate::host::{Guest, Host};
 use crate::identify::{Bottleneck, GuestRole};
@@ -46,6 +48,18 @@ use trimtab_base::units::GuestId;
 pub static SPEC: Spec = Spec {
     conflict: Tuner::places_threads,
     moves_threads: true,
+    recipes: &[
+        // The model does not know what memory on another node costs.
+        Recipe { is_for: |_| true, spans_host: true, goes_home: true, ..Recipe::new(home_node::RECIPE) },
+        // Guests that came later are served, too.
+        Recipe {
+            is_for: |guest| guest.finding.role.does_io(),
+            spans_host: true,
+            is_fitted: true,
+            ..Recipe::new(service_cores::RECIPE)
+        },
+        Recipe { spans_host: true, saves_energy: true, ..Recipe::new(soft_scaling::RECIPE) },
+    ],
     ..Spec::new("placement", "cpu", Undo::AtFinalStop, Kind::Tried(&Placement))
 };
 

@@ -1,0 +1,89 @@
+//! Which changes are a job's, and which of them this host brings to a round.
+
+use super::{Job, Jobs};
+use crate::engine::core::Core;
+use crate::family::reach;
+use crate::knob::FamilyName;
+use crate::propose::{Proposal, Proposals, propose};
+use trimtab_base::job::JobKey;
+use trimtab_base::mode::Mode;
+use trimtab_base::units::GuestId;
+
+impl Jobs {
+    /// The job that a change is for, if all its hosts have to decide it. That is so for the CPUs of its nodes; limits on a disk or a
+    /// link, vCPUs, and plans for the whole host are decided here.
+    pub(super) fn job_of(
+        &self,
+        core: &Core,
+        family: FamilyName,
+        recipe: &str,
+        beneficiary: GuestId,
+    ) -> Option<JobKey> {
+        let (key, job) = self.of_node(beneficiary)?;
+        let spec = core.families.named(family)?.spec();
+        let spans_host = core.families.recipe(recipe).spans_host;
+        (job.has_several_nodes() && spec.resource == "cpu" && !spec.is_one_way && !spans_host).then_some(key)
+    }
+
+    pub(in crate::engine) fn job_of_proposal(
+        &self,
+        core: &Core,
+        Proposal { plan, .. }: &Proposal,
+    ) -> Option<JobKey> {
+        self.job_of(core, plan.family, &plan.recipe, plan.beneficiary).filter(|_| !plan.undoes)
+    }
+
+    /// Says so if turns would leave another job's node only the time between them, while nodes of that job run at other times elsewhere.
+    pub(super) fn why_entangled(
+        &self,
+        core: &Core,
+        job: &Job,
+        Proposal { plan, .. }: &Proposal,
+    ) -> Option<String> {
+        let near = reach::around(&core.host, job.nodes.clone(), &[]);
+        let spins_near = |id: &GuestId| near.contains(id) && core.host.guests[id].is_always_busy();
+        let reaches_further =
+            |other: &Job| other.members.ids().any(|id| job.members.ids().all(|it| it != id));
+        let mut others =
+            self.all.values().filter(|_| core.families.recipe(&plan.recipe).on_all_nodes.is_some());
+        let other = others.find(|it| reaches_further(it) && it.nodes.iter().any(spins_near))?;
+        Some(format!(
+            "would stall job {}, which shares CPUs with it here and runs on other hosts, too",
+            other.name
+        ))
+    }
+
+    /// This host's change for the job: cores of its own if they can be had. An error if it needs one that rests after a failure, or
+    /// turns that it may not take: turns on the other hosts alone would slow the job.
+    pub(super) fn offer(&self, core: &Core, key: JobKey) -> Result<Option<Proposal>, String> {
+        let host = &core.host;
+        if host.config.mode != Mode::Enforce || core.paused {
+            return Ok(None);
+        }
+        let Proposals { mut safe, rejected } = propose(host, core.families, &[]);
+        let is_for_job = |it: &Proposal| self.job_of_proposal(core, it) == Some(key);
+        safe.retain(is_for_job);
+        let barred = rejected.iter().find(|it| {
+            core.families.recipe(&it.proposal.plan.recipe).on_all_nodes.is_some() && is_for_job(&it.proposal)
+        });
+        let rest =
+            |it: &Proposal| core.chooser.knowledge.backoff_until(&it.profile, &it.plan.recipe, host.now);
+        let rests_until = safe.iter().filter_map(rest).min();
+        let pins =
+            |it: &Proposal| core.families.named(it.plan.family).is_some_and(|it| it.spec().moves_threads);
+        let (cores, others) = safe.into_iter().partition(pins);
+        let pick = |safe| core.chooser.pick(Proposals { safe, rejected: Vec::new() }, host).0;
+        match (pick(cores).or_else(|| pick(others)), rests_until) {
+            (None, Some(until)) => {
+                Err(format!("its change was taken back, and rests until {}", host.time_of(until)))
+            }
+            (Some(offer), _) => {
+                match self.all.get(&key).and_then(|job| self.why_entangled(core, job, &offer)) {
+                    Some(why) => Err(format!("its change {why}")),
+                    None => Ok(Some(offer)),
+                }
+            }
+            (None, None) => barred.map_or(Ok(None), |it| Err(format!("its change {}", it.why))),
+        }
+    }
+}

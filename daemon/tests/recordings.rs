@@ -48,7 +48,7 @@ fn a_job_beside_a_burner_would_take_turns() {
 #[test]
 fn a_writer_would_be_helped_beside_burners_that_do_not_spin() {
     assert!(share("writer", "writer", "profile", "io") >= 0.95);
-    assert_eq!(first_trial("writer", &[]), None);
+    assert!(first_trial("writer", &[]).is_none_or(|[guest, _]| guest != "writer"));
     let rule = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&rule, "[rule.burners]\nguests = \"*\"\nindependent = true\n").unwrap();
     assert_eq!(first_trial("writer", &["--config", rule.path().to_str().unwrap()]).unwrap()[0], "writer");

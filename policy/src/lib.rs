@@ -13,5 +13,5 @@ pub use trimtab_tuner as tuner;
 pub use cluster::{health, power};
 pub use tuner::{
     advice, config, decision, engine, family, figure, gain, host, identify, knob, knobs, knowledge, metrics,
-    model, objective, propose, rates, rules, sample, trial, tuners,
+    model, objective, propose, rates, rules, sample, spin, trial, tuners,
 };

@@ -123,7 +123,7 @@ impl TrackedGuest {
     pub fn apply_reading(&mut self, reading: GuestReading) -> (Vec<ThreadSample>, PsiSet) {
         let next = &mut self.next;
         next.vcpus = vcpus(&reading.threads).or(next.vcpus);
-        next.together = reading.together;
+        (next.together, next.spin) = (reading.together, reading.spin);
         next.throttled_ns = reading.throttled_ns;
         next.memory = reading.memory;
         if let Some(readings) = reading.readings {

@@ -6,7 +6,7 @@ use crate::handle::View;
 use crate::records::{GuestRecord, ManagerRecord, OffRecord, OriginalRecord, SignRecord};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use trimtab_policy::advice::may_be_job;
+use trimtab_policy::advice::{may_be_job, spinning};
 use trimtab_policy::cluster::health::{Severity, Sign, Standing};
 use trimtab_policy::cluster::view::HostOff;
 use trimtab_policy::decision::HeldKnob;
@@ -95,7 +95,7 @@ impl ControlLoop {
             vcpus: guest.next.vcpus,
             weight: known.map_or(DEFAULT_WEIGHT, Guest::weight),
             job: known.and_then(Guest::job).map(str::to_owned).or_else(|| guest.next.meta.job.clone()),
-            job_state: self.engine.job_state(id).or_else(|| may_be_job(known?)),
+            job_state: self.engine.job_state(id).or_else(|| may_be_job(known?)).or_else(|| spinning(known?)),
             cpu_cores: value("cpu_cores"),
             run_delay: value("run_delay"),
             wait_per_slice_ms: value("wait_per_slice_ms"),

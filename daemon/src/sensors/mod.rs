@@ -43,6 +43,7 @@ use together::Overlap;
 use trimtab_policy::knob::Name;
 use trimtab_policy::metrics::Catalogue;
 use trimtab_policy::sample::{CpuGroups, HostSample, PsiSet, ThreadSample, Wanted};
+use trimtab_policy::spin::SpinSample;
 use trimtab_policy::topology::CpuSet;
 use trimtab_policy::tuners::Tuner;
 use vhost::VhostFinder;
@@ -124,6 +125,8 @@ pub struct GuestReading {
     pub psi: PsiSet,
     /// Fraction of the time in which all its vCPUs ran simultaneously, if requested.
     pub together: Option<f64>,
+    /// What the samples of its vCPUs' code show, if requested.
+    pub spin: Option<SpinSample>,
     /// Total time for which CPU quotas have throttled it.
     pub throttled_ns: Option<u64>,
     /// Its memory per NUMA node; empty in ticks that do not read it.
@@ -310,7 +313,8 @@ impl Sensors {
         let phase = self.phase(pid);
         self.want_thread_io(pid, wanted.thread_io && phase % self.ticks(EXPENSIVE_MS) < 2);
         let threads = self.guest(pid)?;
-        let together = self.together(pid, wanted.together, &threads);
+        let has_perf = |thread: &ThreadSample| self.perf.level(thread.last_cpu) != perf::Level::Off;
+        let (together, spin) = self.together.of(&self.config.proc_root, pid, &threads, wanted, has_perf);
         let (throttled_ns, memory) = self.guest_limits(pid, wanted.limits);
         let is_new = self.guests.get(&pid).is_some_and(|guest| guest.sampled_at == guest.found_at);
         let readings = (is_new || phase.is_multiple_of(self.ticks(READING_MS))).then(|| {
@@ -320,7 +324,15 @@ impl Sensors {
             }
             readings
         });
-        Some(GuestReading { threads, psi: self.guest_psi(pid), together, throttled_ns, memory, readings })
+        Some(GuestReading {
+            threads,
+            psi: self.guest_psi(pid),
+            together,
+            spin,
+            throttled_ns,
+            memory,
+            readings,
+        })
     }
 
     /// The number of ticks in this time, but at least one.
@@ -347,16 +359,6 @@ impl Sensors {
             self.guests.remove(&pid);
         }
         threads
-    }
-
-    /// Fraction of the time since the last call in which all vCPUs ran simultaneously. Expensive, so only measured while `wanted`.
-    fn together(&mut self, pid: i32, wanted: bool, threads: &[ThreadSample]) -> Option<f64> {
-        if !wanted {
-            self.together.forget(pid);
-            return None;
-        }
-        let has_perf = |thread: &ThreadSample| self.perf.level(thread.last_cpu) != perf::Level::Off;
-        self.together.of(&self.config.proc_root, pid, threads, has_perf)
     }
 
     /// Reads the guest's throttled time and its memory per NUMA node. `quota_changed` forces a new search for quotas.

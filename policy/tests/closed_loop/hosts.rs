@@ -46,6 +46,13 @@ impl Shape {
     }
 }
 
+/// Takes all perf events away, as Debian's default does.
+pub(crate) fn deny_perf(w: &mut World) {
+    w.has_perf = false;
+    w.sensing =
+        |_, sample| sample.guests.values_mut().flat_map(|it| &mut it.threads).for_each(|it| it.perf = None);
+}
+
 /// Starts a guest without metadata.
 pub(crate) fn start(w: &mut World, load: Load, vcpus: u32) -> GuestId {
     start_with(w, load, vcpus, GuestMeta::default())
@@ -61,6 +68,15 @@ pub(crate) fn start_demo_writer(w: &mut World, weight: Option<u32>) -> GuestId {
     let id = start_with(w, Load::Writer, 1, GuestMeta { weight, ..GuestMeta::default() });
     let it = guest(w, id);
     (it.cost, it.device, it.program.traits.request_bytes) = (7.7, 0.32, 65_536);
+    id
+}
+
+/// Starts a guest that answers so many requests a second over the network.
+pub(crate) fn start_service(w: &mut World, clients_per_s: f64) -> GuestId {
+    let id = start(w, Load::Writer, 1);
+    let it = guest(w, id);
+    (it.cost, it.program.clients_per_s) = (4.0, Some(clients_per_s));
+    (it.program.traits.sends, it.program.traits.request_bytes) = (true, 200);
     id
 }
 

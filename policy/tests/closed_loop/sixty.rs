@@ -14,13 +14,13 @@ const TUNING_S: u32 = 15 * 60;
 /// The static settings are measured with the loads of one in this many seconds.
 const STRIDE_S: u32 = 30;
 
-/// 30 burners, marked as independent, and 30 writers, each with its memory on one node.
+/// 30 burners and 30 writers without metadata, each with its memory on one node.
 fn sixty(seed: u64) -> World {
     let draw = &mut Draw(seed);
     let mut w = SHAPE.host(Constants::drawn(draw), seed);
     for _ in 0..30 {
         for (load, sizes) in [(Load::Burner, [2, 4, 4, 8, 16]), (Load::Writer, [1, 2, 2, 4, 8])] {
-            let id = hosts::start_with(&mut w, load, draw.of(&sizes), hosts::independent());
+            let id = hosts::start(&mut w, load, draw.of(&sizes));
             hosts::vary(&mut w, id, draw);
         }
     }
@@ -82,11 +82,14 @@ struct Gains {
 }
 
 /// What happens in `strides` after the tuning.
-fn gains(seed: u64, has_phases: bool, strides: u32) -> Gains {
+fn gains(seed: u64, has_phases: bool, has_perf: bool, strides: u32) -> Gains {
     let (mut w, mut by_hand) = (sixty(seed), sixty(seed));
     let guests: Vec<(GuestId, Load)> = w.host.guests.iter().map(|(id, guest)| (*id, guest.load)).collect();
     if has_phases {
         hosts::give_phases(&mut w, Changes::Idling, &mut Draw(seed).fork());
+    }
+    if !has_perf {
+        hosts::deny_perf(&mut w);
     }
     by_hand.pass(1);
     w.seconds(TUNING_S);
@@ -121,34 +124,37 @@ fn gains(seed: u64, has_phases: bool, strides: u32) -> Gains {
 }
 
 /// Trimtab's mean gain over that of the best static settings.
-fn of_best(seeds: Range<u64>, has_phases: bool, strides: u32) -> f64 {
-    let came: Vec<Gains> = seeds.map(|seed| gains(seed, has_phases, strides)).collect();
+fn of_best(seeds: Range<u64>, has_phases: bool, has_perf: bool, strides: u32) -> f64 {
+    let came: Vec<Gains> = seeds.map(|seed| gains(seed, has_phases, has_perf, strides)).collect();
     hosts::mean(came.iter().map(|it| it.tuned)) / hosts::mean(came.iter().map(|it| it.best))
 }
 
 /// The bounds in docs/figures.toml are for the full set; one host varies more.
 #[test]
 fn sixty_steady_guests_get_most_of_what_the_best_setting_gives() {
-    let part = of_best(6..7, false, 4);
+    let part = of_best(6..7, false, true, 4);
     assert!(part >= 0.7, "{part}");
 }
 
 /// Its guests first go to their home nodes, one of which is fuller. Cores for I/O would come out of that node's share.
 #[test]
 fn guests_on_the_fuller_node_keep_what_they_are_entitled_to() {
-    assert_eq!(gains(14, false, 6).harmed, 0);
+    assert_eq!(gains(14, false, true, 6).harmed, 0);
 }
 
 #[test]
 fn sixty_guests_with_phases_get_half_of_it() {
-    let part = of_best(2..3, true, 6);
+    let part = of_best(2..3, true, true, 6);
     assert!(part >= 0.5, "{part}");
 }
 
 #[test]
 #[ignore = "only a part of cargo xtask bench hosts"]
 fn many_hosts_of_sixty_guests() {
-    hosts::print(&[false, true].map(|has_phases| of_best(hosts::seeds(50), has_phases, 20)));
+    hosts::print(
+        &[(false, true), (true, true), (false, false)]
+            .map(|(has_phases, has_perf)| of_best(hosts::seeds(50), has_phases, has_perf, 20)),
+    );
 }
 
 /// The gain of a writer or a gang of two among independent burners of two vCPUs. There are two busy vCPUs for each CPU.

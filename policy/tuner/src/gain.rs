@@ -24,7 +24,7 @@ pub struct Gain {
 
 /// The one-sided confidence of each end of a gain's interval.
 const CONFIDENCE: f64 = 0.975;
-/// A guest is owed once it has lost this part of its work,
+/// A guest is owed once it may well have lost this part of its work,
 const OWED_LOSS: f64 = 0.02;
 /// while the part of its entitlement that it got is below the floor plus this margin,
 const OWED_MARGIN: f64 = 0.055;
@@ -108,11 +108,11 @@ impl Tally {
         self
     }
 
-    /// The seconds that the guest would have needed more without the change, and half of their interval. What was never measured may
-    /// have cost all its time.
-    fn saved(&self) -> (f64, f64) {
-        let (ratio, half) = self.ratio.unwrap_or((1.0, 1.0));
-        (self.seconds * (ratio - 1.0), self.seconds * half)
+    /// The seconds that the guest would have needed more without the change, and how far their interval reaches down and up. The error
+    /// of a ratio is a factor, so a large gain that is measured roughly is no possible loss. What was never measured may have cost all its time.
+    fn saved(&self) -> [f64; 3] {
+        let each = |(ratio, half): (f64, f64)| [ratio - 1.0, ratio * half / (ratio + half).max(1e-9), half];
+        self.ratio.map_or([0.0, 1.0, 1.0], each).map(|part| self.seconds * part)
     }
 }
 
@@ -126,8 +126,8 @@ pub(crate) struct Account {
     pub(crate) since: UnixMs,
     /// The seconds in which the guest has worked.
     pub(crate) seconds: f64,
-    /// For each of [`Tallies`], the seconds saved and half of their interval.
-    booked: [(f64, f64); 2],
+    /// For each of [`Tallies`], the seconds saved and the reach of their interval.
+    booked: [[f64; 3]; 2],
     /// The CPU time that it has had, and that it was entitled to and could have used, in seconds of running alone.
     cpu: (f64, f64),
     has_pairs: bool,
@@ -151,15 +151,15 @@ impl Account {
     /// Whether losses that were each allowed have added up to too much. `floor` is the part of its entitlement that a guest must get.
     pub(crate) fn is_owed(&self, gain: &Gain, floor: f64) -> bool {
         self.seconds >= OWED_AFTER_S
-            && gain.mean < -OWED_LOSS
+            && f64::midpoint(gain.mean, gain.low) < -OWED_LOSS
             && self.cpu.0 < (floor + OWED_MARGIN).min(1.0) * self.cpu.1
     }
 
     /// Closes the tallies of a change.
     pub(crate) fn book(&mut self, tallies: &Tallies) {
         for (booked, tally) in self.booked.iter_mut().zip(tallies) {
-            let (saved, half) = tally.saved();
-            *booked = (booked.0 + saved, combined(booked.1, half));
+            let [saved, down, up] = tally.saved();
+            *booked = [booked[0] + saved, combined(booked[1], down), combined(booked[2], up)];
             self.has_pairs |= tally.ratio.is_some();
         }
     }
@@ -173,8 +173,8 @@ impl Account {
         let is_measured = self.has_pairs || open.iter().any(|tallies| tallies[0].ratio.is_some());
         let [one, other] = [0, 1].map(|n| {
             let each = open.iter().map(|tallies| tallies[n].saved());
-            let (saved, half) = each.fold(self.booked[n], |sum, it| (sum.0 + it.0, sum.1 + it.1));
-            [saved, saved - half, saved + half].map(|seconds| (seconds / self.seconds).max(-1.0))
+            let [saved, down, up] = each.fold(self.booked[n], |sum, it| [0, 1, 2].map(|i| sum[i] + it[i]));
+            [saved, saved - down, saved + up].map(|seconds| (seconds / self.seconds).max(-1.0))
         });
         let other = if is_gang && one[0] < 0.0 { one } else { other };
         let midway = ((1.0 + one[0]) * (1.0 + other[0])).sqrt() - 1.0;
@@ -222,6 +222,15 @@ mod tests {
         tally.pass(90.0);
         tally.add(Pair { off: 0.4, on: 0.4, noise: None });
         assert!((tally.ratio() - 1.1).abs() < 1e-9);
+    }
+
+    #[test]
+    fn a_large_gain_that_is_measured_roughly_is_no_possible_loss() {
+        let mut tally = tally(3.0, &[(0.03, 0.38), (0.11, 0.40), (0.06, 0.37)]);
+        tally.pass(150.0);
+        tally.add(Pair { off: 0.07, on: 0.39, noise: Some(1e-3) });
+        let gain = Account { seconds: 170.0, ..Account::default() }.gain(&[&[tally; 2]], false).unwrap();
+        assert!(gain.low > 0.5, "{gain:?}");
     }
 
     #[test]

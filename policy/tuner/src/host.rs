@@ -12,12 +12,14 @@ use crate::identify::disks::Disks;
 use crate::identify::habits::{Anomaly, CurrentHabit};
 use crate::identify::memory::MemoryUse;
 use crate::identify::network::{Link, PROGRESS_PER_S, Traffic};
+use crate::identify::service::Clients;
 use crate::identify::{Bottleneck, Finding, GuestRole};
 use crate::knob::{FamilyName, Knob, KnobValue};
 use crate::knobs::Knobs;
 use crate::objective::{Score, Term};
 use crate::rules::RuleSettings;
 use crate::sample::{DEFAULT_WEIGHT, Definition, GuestMeta, GuestState};
+use crate::spin::{Coupling, Spin};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -107,6 +109,12 @@ pub struct Guest {
     /// Whether Trimtab has cost it work, and it has had less than its entitlement, both over its whole account. No change may then take
     /// CPU time from it.
     pub is_owed: bool,
+    /// What the kept changes that help it have been measured to bring: 0.5 is half as much again.
+    pub granted: f64,
+    /// What is known about the spinning of its vCPUs.
+    pub spin: Spin,
+    /// Whether it has clients.
+    pub clients: Clients,
 }
 
 impl Guest {
@@ -166,17 +174,37 @@ impl Guest {
         self.is_node && self.traffic.packets >= PROGRESS_PER_S
     }
 
-    /// Whether none of its vCPUs ever sleeps.
+    /// Whether several of its vCPUs never sleep, or its only one.
     pub fn is_always_busy(&self) -> bool {
         let features = &self.finding.features;
-        features.all_vcpus_busy() || (self.known_vcpus() == 1 && features.busiest_vcpu() >= 0.9)
+        features.busy_vcpus() > 1 || (self.known_vcpus() == 1 && features.busiest_vcpu() >= 0.9)
     }
 
-    /// Whether several of its vCPUs are always all busy, so that they may be spinning while they wait for each other. CPU time then
-    /// proves nothing.
+    /// Whether the admin says that its vCPUs do not wait for each other.
+    pub(crate) fn is_marked_independent(&self) -> bool {
+        self.from_rules.independent.unwrap_or(self.meta.independent) && !self.meta.gang
+    }
+
+    /// How its vCPUs depend on each other while several are busy. The admin's word counts more than a measurement.
+    pub fn coupling(&self) -> Coupling {
+        match self.spin.verdict {
+            _ if self.is_marked_independent() => Coupling::Independent,
+            measured @ Coupling::Spinning(_) => measured,
+            _ if self.meta.gang => Coupling::Spinning(None),
+            // Its ranks may be waiting for those of other nodes.
+            _ if self.is_mpi() => Coupling::Unknown,
+            measured => measured,
+        }
+    }
+
+    /// Whether several of its vCPUs are always busy, and not known to be independent. CPU time then proves nothing.
     pub fn may_spin(&self) -> bool {
-        let is_independent = self.from_rules.independent.unwrap_or(self.meta.independent) && !self.meta.gang;
-        !is_independent && self.finding.features.all_vcpus_busy()
+        self.coupling() != Coupling::Independent && self.finding.features.busy_vcpus() > 1
+    }
+
+    /// Whether it is a service, which is judged by its latency.
+    pub fn serves(&self) -> bool {
+        self.finding.features.serves()
     }
 
     /// The state that prevents tuning, if any.
@@ -227,7 +255,8 @@ impl Guest {
             other_loss: *other_loss,
             run: features.run,
             wait: features.wait,
-            is_serial: *role == GuestRole::Io,
+            is_serial: *role == GuestRole::Io && !self.serves(),
+            serves: self.serves(),
             ..Term::default()
         })
     }
@@ -293,6 +322,11 @@ impl Host {
     /// The most knob changes in one decision.
     pub fn max_changes(&self) -> usize {
         self.config.arbiter.max_changes(self.topology.cpus.len())
+    }
+
+    /// Whether the guests' code can be sampled, which takes perf events.
+    pub(crate) fn can_sample(&self) -> bool {
+        self.present().any(|guest| guest.spin.is_sampled)
     }
 
     /// Minute of the local day.

@@ -14,6 +14,10 @@ use trimtab_base::units::{MonoNs, UnixMs};
 /// The admin's revert counts as this many consecutive failures: by default a back-off of eight minutes, then sixteen.
 const VETO_FAILURES: u32 = 4;
 
+/// With each failure in a row beyond this many, the longest back-off doubles, up to so many times: by default a week.
+const HOPELESS: u32 = 10;
+const HOPELESS_TIMES_MAX: u64 = 168;
+
 /// The standard deviation of a predicted gain. A measurement with this error has the same weight as the model.
 const MODEL_ERROR: f64 = 0.1;
 /// At this age, even a perfect measurement is as uncertain as the model.
@@ -193,7 +197,11 @@ pub fn backoff_ms(failures: u32, config: &ArbiterConfig) -> u64 {
     if failures == 0 {
         return 0;
     }
-    config.backoff_first_ms.saturating_mul(2u64.saturating_pow(failures - 1)).min(config.backoff_max_ms)
+    let hopeless = 2u64.saturating_pow(failures.saturating_sub(HOPELESS)).min(HOPELESS_TIMES_MAX);
+    config
+        .backoff_first_ms
+        .saturating_mul(2u64.saturating_pow(failures - 1))
+        .min(config.backoff_max_ms * hopeless)
 }
 
 #[cfg(test)]
@@ -207,7 +215,8 @@ mod tests {
         let config = ArbiterConfig::default();
         let series: Vec<u64> = (0..9).map(|n| backoff_ms(n, &config) / 1000).collect();
         assert_eq!(series, [0, 60, 120, 240, 480, 960, 1920, 3600, 3600]);
-        assert_eq!(backoff_ms(u32::MAX, &config), config.backoff_max_ms);
+        let hours = [10, 11, 15, 20, u32::MAX].map(|failures| backoff_ms(failures, &config) / 3_600_000);
+        assert_eq!(hours, [1, 2, 32, 168, 168]);
     }
 
     #[test]

@@ -27,5 +27,6 @@ mod rule_check;
 pub mod rules;
 pub mod sample;
 mod share;
+pub mod spin;
 pub mod trial;
 pub mod tuners;

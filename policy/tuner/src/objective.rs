@@ -24,12 +24,15 @@ pub struct Term {
     pub weight: u32,
     /// Estimated speed relative to running alone, 0..=1, as far as it follows from waiting for CPUs.
     pub speed: f64,
-    /// The part of that speed which it loses otherwise: to shared cores and caches, and to Trimtab's limit on its disk.
+    /// The part of that speed which it loses otherwise: to spinning, to shared cores and caches, and to Trimtab's limit on its disk.
     #[serde(default)]
     pub other_loss: f64,
     /// Whether it waits for its own I/O, and so needs more of the CPUs than it uses.
     #[serde(default)]
     pub is_serial: bool,
+    /// Whether it is a service, which would use no more CPU time if it were faster.
+    #[serde(default)]
+    pub serves: bool,
     /// CPU that it gets, in CPUs.
     pub run: f64,
     /// CPU that its threads wait for, in CPUs.
@@ -66,7 +69,13 @@ impl Term {
     /// The CPU time that it would use alone. A starving guest has no speed to extrapolate from, so its wait time is
     /// used.
     fn wanted(&self) -> f64 {
-        if self.speed > SPEED_MIN { self.run / self.speed } else { self.run + self.wait }
+        if self.serves {
+            self.run
+        } else if self.speed > SPEED_MIN {
+            self.run / self.speed
+        } else {
+            self.run + self.wait
+        }
     }
 }
 
@@ -80,6 +89,9 @@ pub struct Score {
     /// The CPUs that they share; 0 when no guest is active.
     #[serde(default)]
     pub capacity: f64,
+    /// The CPUs that each unit of weight could have, after all guests have handed on what they do not claim.
+    #[serde(default)]
+    pub level: f64,
 }
 
 impl Score {
@@ -116,7 +128,7 @@ pub fn score(mut terms: Vec<Term>, capacity: f64, floor_pct: f64) -> Score {
             (f64::from(t.weight) * level).min(t.claim()).max(f64::from(t.weight) * capacity / weights);
         t.floor = floor_pct / 100.0 * t.want.min(t.entitled);
     }
-    Score { value: Some(value), terms, capacity }
+    Score { value: Some(value), terms, capacity, level }
 }
 
 /// The CPUs for each unit of weight once every guest has handed on what it does not claim (weighted max-min fairness).

@@ -6,6 +6,7 @@ use crate::host::{Guest, Host};
 use crate::model::{Baseline, Prediction, is_elastic};
 use crate::objective::{Score, Term};
 use crate::reason::why;
+use crate::spin::Coupling;
 use std::collections::BTreeSet;
 use trimtab_base::units::GuestId;
 
@@ -50,6 +51,8 @@ pub(crate) const MIN_SPEEDUP: f64 = 0.01;
 const INCIDENTAL: f64 = 0.25;
 /// A change is not tried if it is expected to cost vCPUs that may be spinning this much of their time together.
 pub(crate) const STALLING: f64 = 0.02;
+/// Samples soon tell whether vCPUs spin if chance has them run together for this part of the time.
+const SEEN_TOGETHER: f64 = 0.05;
 
 /// From this many elastic guests on, one window of CPU time says too little about each of them.
 const CROWD: usize = 16;
@@ -156,8 +159,10 @@ pub(crate) fn gainers(
     steps: &[Step],
     speeds: impl Iterator<Item = (GuestId, f64, f64)>,
 ) -> BTreeSet<GuestId> {
+    // What services gain must not pass for the gain of another guest.
+    let serves = |id: &GuestId| host.guests.get(id).is_some_and(Guest::serves);
     let gains: Vec<(GuestId, f64)> = speeds
-        .filter(|(_, now, then)| *then >= now + MIN_SPEEDUP)
+        .filter(|(id, now, then)| *then >= now + MIN_SPEEDUP && serves(id) == serves(&beneficiary))
         .map(|(id, now, then)| (id, then / now - 1.0))
         .collect();
     let own = gains.iter().find(|(id, _)| *id == beneficiary).map_or(0.0, |(_, gain)| *gain);
@@ -176,23 +181,34 @@ fn stalls(host: &Host, plan: &Plan, then: &Prediction) -> Option<String> {
     Some(format!("would take CPU time from {}, whose vCPUs {}", guest.name, may_spin(guest)))
 }
 
-/// A guest that may be spinning, and whose vCPUs would run together less by this fraction in `worse` than in `better`. Each vCPU
-/// that runs less lowers that time by as much.
+/// A guest that may be spinning, and would lose this fraction of its work in `worse` against `better`. Each vCPU that runs less lowers the
+/// time together by as much. Guests are left out if blocks can tell: by their own figure, or by samples of vCPUs that
+/// still run together now and then.
 pub(crate) fn stalled<'h>(host: &'h Host, better: &Score, worse: &Score, by: f64) -> Option<&'h Guest> {
-    host.present().filter(|guest| guest.may_spin()).find(|guest| {
-        let speeds = better.term(guest.id).zip(worse.term(guest.id));
-        speeds.is_some_and(|(better, worse)| {
-            (1.0 - worse.speed / better.speed) * f64::from(guest.known_vcpus()) > by
-        })
+    let can_sample = host.can_sample();
+    host.present().filter(|guest| guest.may_spin() && guest.finding.features.figure.is_none()).find(|guest| {
+        let Some((better, worse)) = better.term(guest.id).zip(worse.term(guest.id)) else { return false };
+        let vcpus = f64::from(guest.finding.features.busy_vcpus());
+        let loss_apart = match guest.coupling() {
+            Coupling::Unknown
+                if can_sample && !guest.is_mpi() && worse.speed.powf(vcpus) >= SEEN_TOGETHER =>
+            {
+                return false;
+            }
+            Coupling::Unknown => 1.0,
+            known => known.loss_apart(),
+        };
+        (1.0 - worse.speed / better.speed) * (1.0 + loss_apart * (vcpus - 1.0)) > by
     })
 }
 
-/// Says that a guest's vCPUs may be spinning, and how to deny that.
+/// Says why a guest's vCPUs have to run together, and what the admin can do if that is not known.
 pub(crate) fn may_spin(guest: &Guest) -> &'static str {
-    if guest.is_mpi() {
-        "run a job's ranks"
-    } else {
-        "may be spinning (if they do not, mark them as independent)"
+    match guest.coupling() {
+        _ if guest.is_mpi() => "run a job's ranks",
+        Coupling::Spinning(_) => "spin while they wait for each other",
+        _ if guest.spin.is_sampled => "may be spinning (if they do not, mark them as independent)",
+        _ => "may be spinning (allow perf events to have that measured, or mark them as independent)",
     }
 }
 

@@ -16,6 +16,7 @@ use crate::sample::{
     BlockSample, CpuTimes, GuestSample, MemoryStats, NetSample, PerfEvents, Psi, PsiSet, Sample, ThreadRole,
     ThreadSample,
 };
+use crate::spin::SpinSample;
 use crate::trial::mean;
 use cpu_time::Polling;
 use serde::{Deserialize, Serialize};
@@ -198,6 +199,8 @@ pub struct GuestRates {
     pub throttled: Option<f64>,
     /// The vCPU overlap, if measured: the fraction of the interval in which all vCPUs ran at once.
     pub together: Option<f64>,
+    /// What the samples of its vCPUs' code show, if requested.
+    pub spin: Option<SpinSample>,
     /// The guest's disks have no request counters, because another process serves them (vhost-user).
     pub uncounted_disk: bool,
     /// Pressure in its own cgroup (v2).
@@ -418,13 +421,7 @@ fn guest_rates(begin: &GuestSample, end: &GuestSample, dt_s: f64) -> GuestRates 
         role.last_cpu = thread.last_cpu.or(role.last_cpu);
     }
     let throttled = per_s(begin.throttled_ns, end.throttled_ns, dt_s).map(|ns| ns / 1e9);
-    let mut left = throttled.unwrap_or(0.0);
-    // Subtract throttled time from the waits, starting with the vCPUs, which sort first.
-    for role in &mut roles {
-        let part = left.min(role.wait);
-        role.wait -= part;
-        left -= part;
-    }
+    cpu_time::take_off_throttling(&mut roles, throttled.unwrap_or(0.0));
     let wanted = end.threads.iter().filter(|t| !t.role.is_service()).count() as u32;
     let complete = vcpus_seen > 0 && vcpus_seen == wanted && !end.state.is_stopped();
     let total = |f: fn(&RoleRates) -> f64| complete.then(|| roles.iter().map(f).sum());
@@ -438,6 +435,7 @@ fn guest_rates(begin: &GuestSample, end: &GuestSample, dt_s: f64) -> GuestRates 
         storage_bps: totals.read.zip(totals.written),
         throttled,
         together: end.together,
+        spin: end.spin,
         pressure: pressure(&begin.psi, &end.psi, dt_s),
         figure: end.figure,
         readings: end.readings.clone(),

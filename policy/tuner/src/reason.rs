@@ -37,10 +37,11 @@ pub(crate) fn cause(host: &Host, guest: &Guest, bottleneck: Bottleneck) -> Strin
         Bottleneck::Cpu | Bottleneck::IoService => {
             let others = others(host, guest);
             let is_one = host.guests.values().any(|other| other.name == others);
-            format!(
-                "waits {lost:.0} % of its time for CPUs that {others} {}",
-                if is_one { "fills" } else { "fill" }
-            )
+            let waits = match finding.features.wait_per_slice_s.filter(|_| guest.serves()) {
+                Some(s) => format!("serves requests and waits {:.2} ms before each time slice", 1e3 * s),
+                None => format!("waits {lost:.0} % of its time"),
+            };
+            format!("{waits} for CPUs that {others} {}", if is_one { "fills" } else { "fill" })
         }
         Bottleneck::CoScheduling => {
             let together = finding.features.together.unwrap_or_default() * 100.0;

@@ -8,6 +8,7 @@ pub use trimtab_base::topology::{CpuGroups, DiskPlace};
 use crate::figure::Figure;
 use crate::holdings::Holdings;
 use crate::knob::{FamilyName, Knob, KnobValue, Name};
+use crate::spin::SpinSample;
 use crate::tuners::Tuner;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -414,6 +415,8 @@ pub struct Wanted {
     pub thread_io: bool,
     /// How often all its vCPUs run at once.
     pub together: bool,
+    /// Whether they spin while they wait for each other.
+    pub spin: bool,
     /// Its cgroup limits, which may have just changed.
     pub limits: bool,
 }
@@ -458,6 +461,8 @@ pub struct GuestSample {
     pub polled: Option<(MonoNs, u64)>,
     /// The vCPU overlap, if requested: the fraction of the time since the last sample in which all vCPUs ran at once.
     pub together: Option<f64>,
+    /// What the samples of its vCPUs' code show, if requested.
+    pub spin: Option<SpinSample>,
     /// Its writable disks.
     pub disks: Arc<[DiskPlace]>,
     /// Its definition, once that has been read.

@@ -96,14 +96,23 @@ fn constraints(claims: &[Claim]) -> Vec<CpuSet> {
 
 /// Each guest's weighted max-min fair share of the host, in CPUs.
 pub(crate) fn fair_shares(host: &Host) -> BTreeMap<GuestId, f64> {
-    let scale = host.cpus().len() as f64 / host.capacity().max(1e-9);
+    share_out(host, host.score.terms.iter(), host.capacity())
+}
+
+/// The same for only these guests, on this many CPUs.
+pub(crate) fn share_out<'t>(
+    host: &Host,
+    terms: impl Iterator<Item = &'t Term> + Clone,
+    cpus: f64,
+) -> BTreeMap<GuestId, f64> {
+    let scale = host.cpus().len() as f64 / cpus.max(1e-9);
     let all = host.cpus();
     let claim = |term: &Term| {
         let vcpus = f64::from(host.guests.get(&term.guest).map_or(1, Guest::known_vcpus));
         Claim { affinity: all.clone(), demand: term.want.min(vcpus) * scale, weight: f64::from(term.weight) }
     };
-    let claims: Vec<Claim> = host.score.terms.iter().map(claim).collect();
-    host.score.terms.iter().zip(fill(&claims)).map(|(term, got)| (term.guest, got / scale)).collect()
+    let claims: Vec<Claim> = terms.clone().map(claim).collect();
+    terms.zip(fill(&claims)).map(|(term, got)| (term.guest, got / scale)).collect()
 }
 
 #[cfg(test)]

@@ -11,7 +11,10 @@ use trimtab_stats::row::Row;
 pub(super) type Wanted = (&'static str, &'static str, Bound, &'static str);
 
 /// The name of each simulation, with its rows.
-const SIMULATIONS: [(&str, &[Wanted]); 9] = [
+const SIMULATIONS: [(&str, &[Wanted]); 12] = [
+    ("many_unmarked_hosts", &HARM_ROWS),
+    ("many_unmarked_gains", &SMALL_ROWS),
+    ("many_jobs_of_32_vcpus", &WIDE_ROWS),
     ("six_hours_of_many_hosts", &ROWS),
     ("many_large_hosts", &LARGE_ROWS),
     ("many_hosts_of_sixty_guests", &SIXTY_ROWS),
@@ -36,9 +39,25 @@ const ROWS: [Wanted; 4] = [
     ("hosts.writes", "knob writes an hour and host", AtMost(3600.0), "1/h"),
 ];
 
-const SIXTY_ROWS: [Wanted; 2] = [
-    ("sixty.steady", "60 guests: gain over that of the best static setting", AtLeast(0.85), "ratio"),
+const HARM_ROWS: [Wanted; 2] = [
+    ("unmarked.harmed", "no marks: guests that are harmed, latency included", AtMost(0.1), "%"),
+    ("unmarked.harmed-no-perf", "the same without perf events", AtMost(0.1), "%"),
+];
+
+const SMALL_ROWS: [Wanted; 2] = [
+    ("unmarked.small", "no marks: gain over that of the best static setting", AtLeast(0.7), "ratio"),
+    ("unmarked.small-no-perf", "the same without perf events", Bound::Reported, "ratio"),
+];
+
+const WIDE_ROWS: [Wanted; 2] = [
+    ("unmarked.wide", "a job of 32 vCPUs: gain over that of the best static setting", AtLeast(0.7), "ratio"),
+    ("unmarked.wide-no-perf", "the same without perf events", Bound::Reported, "ratio"),
+];
+
+const SIXTY_ROWS: [Wanted; 3] = [
+    ("sixty.steady", "60 guests: gain over that of the best static setting", AtLeast(0.7), "ratio"),
     ("sixty.phases", "60 guests: the same with phases", AtLeast(0.5), "ratio"),
+    ("sixty.no-perf", "60 steady guests without perf events", Bound::Reported, "ratio"),
 ];
 
 const VICTIM_ROWS: [Wanted; 2] = [

@@ -1,66 +1,148 @@
-//! Measures how often all vCPUs of a guest run simultaneously, for which the kernel has no counter.
+//! Measures how often all busy vCPUs of a guest run simultaneously, and whether they spin in between. The kernel has no counter for either.
 //!
-//! Its records of context switches give that exactly. Where perf events are denied, as Debian does by default, or the records are too
-//! many, run times are sampled.
+//! Its records of context switches give the first exactly. Where perf events are denied, as Debian does by default, or the records are too
+//! many, run times are sampled, and spinning is not seen.
 
+mod code;
 mod sampled;
 mod switches;
 
+use code::Code;
 use sampled::Sampler;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 use switches::Switches;
-use trimtab_policy::sample::{ThreadRole, ThreadSample};
+use trimtab_policy::sample::{ThreadRole, ThreadSample, Wanted};
+use trimtab_policy::spin::SpinSample;
 
 /// Minimum observation time for a usable mean.
 const MIN_OBSERVED: Duration = Duration::from_millis(200);
+/// A vCPU is idle if the busiest is runnable for this many times as long.
+const IDLE_TIMES: u64 = 3;
 
-/// The watched guests.
+/// One guest while it is watched.
+#[derive(Debug, Default)]
+struct Watch {
+    /// The time for which each vCPU's thread had run or waited at the last reading.
+    runnable_ns: BTreeMap<i32, u64>,
+    /// The threads of the busy vCPUs, and whether their code is to be sampled.
+    subject: (Vec<i32>, bool),
+    /// Their switches, unless their run times are sampled.
+    switches: Option<Switches>,
+}
+
+impl Watch {
+    /// The threads of the vCPUs that have been busy since the last call; at first, all. A job need not have a rank on each vCPU.
+    fn busy<'t>(&mut self, vcpus: impl Iterator<Item = &'t ThreadSample> + Clone) -> Vec<i32> {
+        let total = |it: &ThreadSample| it.run_ns.unwrap_or(0).saturating_add(it.wait_ns.unwrap_or(0));
+        let before =
+            std::mem::replace(&mut self.runnable_ns, vcpus.clone().map(|it| (it.tid, total(it))).collect());
+        let lately = |it: &ThreadSample| Some(total(it).saturating_sub(*before.get(&it.tid)?));
+        let most = vcpus.clone().filter_map(lately).max().unwrap_or(0);
+        vcpus
+            .filter(|it| it.starved || lately(it).is_none_or(|ns| ns >= most / IDLE_TIMES))
+            .map(|it| it.tid)
+            .collect()
+    }
+}
+
+/// The watched guests, by PID.
 #[derive(Debug, Default)]
 pub(super) struct Overlap {
-    /// By PID: the threads of the vCPUs, and their switches unless they are sampled.
-    guests: BTreeMap<i32, (Vec<i32>, Option<Switches>)>,
+    guests: BTreeMap<i32, Watch>,
+    /// What has been learned of each vCPU's thread. It outlasts a watch, because the vCPUs of a wide guest seldom run together.
+    code: BTreeMap<(i32, i32), Code>,
     sampler: Sampler,
 }
 
 impl Overlap {
-    /// Fraction of the time since the last call in which all vCPUs ran. The first call starts watching and returns `None`, and so does
-    /// the first after a vCPU has come or gone. `has_perf` says whether a thread may have perf events.
+    /// Fraction of the time since the last call in which all busy vCPUs ran, and the samples of their code, as far as `wanted`. The first
+    /// call starts watching and returns nothing, and so does the first after a vCPU has begun or ended its work. `has_perf` says whether
+    /// a thread may have perf events.
     pub(super) fn of(
         &mut self,
         proc_root: &Path,
         pid: i32,
         threads: &[ThreadSample],
+        wanted: Wanted,
         has_perf: impl Fn(&ThreadSample) -> bool,
-    ) -> Option<f64> {
+    ) -> (Option<f64>, Option<SpinSample>) {
         let vcpus = || threads.iter().filter(|thread| matches!(thread.role, ThreadRole::Vcpu(_)));
-        let tids: Vec<i32> = vcpus().map(|thread| thread.tid).collect();
-        let has_perf = vcpus().all(has_perf);
-        if self.guests.get(&pid).is_none_or(|(known, _)| *known != tids) {
+        let has_perf = (wanted.together || wanted.spin) && vcpus().all(has_perf);
+        if !wanted.together && !has_perf {
             self.forget(pid);
-            let switches = has_perf.then(|| Switches::open(&tids).ok()).flatten();
-            self.guests.insert(pid, (tids, switches));
+            return (None, None);
         }
-        let (tids, switches) = self.guests.get_mut(&pid)?;
-        if let Some(Ok(overlap)) = switches.as_mut().filter(|_| has_perf).map(Switches::overlap) {
-            return overlap;
+        let watch = self.guests.entry(pid).or_default();
+        let tids = watch.busy(vcpus());
+        let is_same = tids == watch.subject.0;
+        let seen = watch.switches.as_mut().filter(|_| has_perf && is_same).and_then(|it| it.read().ok());
+        let is_new = !is_same || wanted.spin != watch.subject.1;
+        if is_new || seen.is_none() {
+            watch.switches = None;
         }
-        *switches = None;
-        self.sampler.of(proc_root, pid, tids)
+        if is_new && has_perf {
+            watch.switches =
+                Switches::open(&tids, wanted.spin).or_else(|_| Switches::open(&tids, false)).ok();
+        }
+        watch.subject = (tids, wanted.spin);
+        let (tids, needs_sampler) = (&watch.subject.0, watch.switches.is_none() && wanted.together);
+        if !is_same || !needs_sampler {
+            self.sampler.forget(pid);
+        }
+        let Some(seen) = seen.flatten() else {
+            return (needs_sampler.then(|| self.sampler.of(proc_root, pid, tids)).flatten(), None);
+        };
+        let count = |samples: Vec<Vec<_>>| {
+            let mut sum = SpinSample::default();
+            for (tid, samples) in tids.iter().zip(samples) {
+                self.code.entry((pid, *tid)).or_default().count(&samples, &mut sum);
+            }
+            sum
+        };
+        (Some(seen.together), seen.samples.map(count))
     }
 
-    /// Stops watching the processes that no longer exist.
+    /// Forgets the processes that no longer exist.
     pub(super) fn retain(&mut self, exists: impl Fn(i32) -> bool) {
+        self.code.retain(|(pid, _), _| exists(*pid));
         for (pid, _) in self.guests.extract_if(.., |pid, _| !exists(*pid)) {
             self.sampler.forget(pid);
         }
     }
 
     /// Stops watching a process.
-    pub(super) fn forget(&mut self, pid: i32) {
+    fn forget(&mut self, pid: i32) {
         if self.guests.remove(&pid).is_some() {
             self.sampler.forget(pid);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_vcpu_without_a_rank_is_left_out_and_one_that_starves_is_not() {
+        let vcpu = |(tid, run_ns, wait_ns, starved)| ThreadSample {
+            tid,
+            role: ThreadRole::Vcpu(0),
+            run_ns: Some(run_ns),
+            guest_ns: None,
+            wait_ns: Some(wait_ns),
+            slices: None,
+            starved,
+            blkio_ns: None,
+            last_cpu: None,
+            read_bytes: None,
+            write_bytes: None,
+            perf: None,
+        };
+        let mut watch = Watch::default();
+        assert_eq!(watch.busy([1, 2, 3, 4].map(|tid| vcpu((tid, 0, 0, false))).iter()), [1, 2, 3, 4]);
+        let later = [(1, 900, 100, false), (2, 50, 950, false), (3, 10, 90, false), (4, 0, 0, true)];
+        assert_eq!(watch.busy(later.map(vcpu).iter()), [1, 2, 4]);
     }
 }

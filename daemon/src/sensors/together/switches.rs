@@ -1,8 +1,10 @@
 //! The overlap of threads from the kernel's records of their context switches (`PERF_RECORD_SWITCH` in perf_event_open(2)).
 //!
-//! The records wait in a buffer until the next tick, so nothing wakes up among the vCPUs.
+//! The same buffers take samples of the instruction pointers, if those are wanted. The records wait there until the next tick, so nothing
+//! wakes up among the vCPUs.
 
 use super::MIN_OBSERVED;
+use super::code::Bin;
 use perf_event::events::Software;
 use perf_event::{Builder, Clock, SampleFlag, Sampler};
 use rustix::time::{ClockId, clock_gettime};
@@ -12,11 +14,19 @@ use std::time::Duration;
 
 /// Size of a thread's buffer. It is locked memory, of which an unprivileged user has 516 KiB for each CPU.
 const BUFFER: usize = 32 * 1024;
-/// Size of a record: a header and the time.
-const RECORD: usize = 16;
-/// With this many records a buffer may have been full, and the kernel drops the newest.
-const FULL: usize = BUFFER / RECORD - 8;
+/// Size of a record's header.
+const HEADER: usize = 8;
+/// With this many bytes a buffer may have been full, and the kernel drops the newest records.
+const FULL: usize = BUFFER - 128;
+/// The run time between two samples. It is no divisor of any scheduler tick.
+const SAMPLE_NS: u64 = 1_130_000;
+/// Samples are left out for this long after a thread has come onto a CPU: cold caches slow some code more than other.
+const WARM_UP: Duration = Duration::from_micros(200);
 /// From <linux/perf_event.h>.
+const PERF_RECORD_MISC_CPUMODE_MASK: u16 = 7;
+const PERF_RECORD_MISC_KERNEL: u16 = 1;
+const PERF_RECORD_MISC_USER: u16 = 2;
+const PERF_RECORD_SAMPLE: u32 = 9;
 const PERF_RECORD_SWITCH: u32 = 14;
 const PERF_RECORD_MISC_SWITCH_OUT: u16 = 1 << 13;
 
@@ -25,6 +35,7 @@ pub(super) struct Switches {
     /// Each thread's buffer, and its run time in ns at the last reading.
     threads: Vec<(Sampler, u64)>,
     at: Duration,
+    is_sampling: bool,
 }
 
 impl std::fmt::Debug for Switches {
@@ -34,35 +45,57 @@ impl std::fmt::Debug for Switches {
 }
 
 /// What a thread has done since the last reading.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Course {
     runs_at_first: bool,
     /// When it came onto a CPU (`true`) or left it.
     switches: Vec<(Duration, bool)>,
+    /// When it was sampled, and where it was unless that was the host's kernel or cannot be seen.
+    samples: Vec<(Duration, Option<Bin>)>,
+    /// When its buffer filled up.
+    filled: Option<Duration>,
+}
+
+/// What the threads have done since the last reading.
+#[derive(Debug)]
+pub(super) struct Seen {
+    /// The fraction of the time in which all ran.
+    pub(super) together: f64,
+    /// Each thread's samples, with whether all ran at that moment; `None` if the guest's code cannot be seen.
+    pub(super) samples: Option<Vec<Vec<(Bin, bool)>>>,
 }
 
 impl Switches {
-    pub(super) fn open(tids: &[i32]) -> io::Result<Self> {
+    /// The timer of a sample interrupts a KVM guest in the host's kernel, which then supplies the guest's address
+    /// (`perf_instruction_pointer`). So samples need the right to observe the kernel, which CAP_PERFMON gives.
+    pub(super) fn open(tids: &[i32], is_sampling: bool) -> io::Result<Self> {
         let open = |tid: &i32| {
             let mut builder = Builder::new(Software::TASK_CLOCK);
             builder.observe_pid(*tid).any_cpu().enabled(true).context_switch(true);
             builder.sample(SampleFlag::TIME).sample_id_all(true).clockid(Clock::MONOTONIC);
+            if is_sampling {
+                builder
+                    .sample(SampleFlag::IP)
+                    .sample_period(SAMPLE_NS)
+                    .exclude_kernel(false)
+                    .exclude_guest(false);
+            }
             Ok((builder.build()?.sampled(BUFFER)?, 0))
         };
-        Ok(Self { threads: tids.iter().map(open).collect::<io::Result<_>>()?, at: now() })
+        Ok(Self { threads: tids.iter().map(open).collect::<io::Result<_>>()?, at: now(), is_sampling })
     }
 
-    /// Fraction of the time since the last call in which all threads ran. If a buffer has filled up, it covers the time until then.
-    /// An error if that is too short.
-    pub(super) fn overlap(&mut self) -> io::Result<Option<f64>> {
+    /// What has happened since the last call. If a buffer has filled up, it covers the time until then. An error if that is too short.
+    pub(super) fn read(&mut self) -> io::Result<Option<Seen>> {
         let (from, to) = (self.at, now());
         if to.saturating_sub(from) < MIN_OBSERVED {
             return Ok(None);
         }
         self.at = to;
         let courses = self.threads.iter_mut().map(|(buffer, ran)| read(buffer, ran));
-        let overlap = overlap(&courses.collect::<io::Result<Vec<_>>>()?, from..to);
-        overlap.map(Some).ok_or_else(|| io::Error::other("too many context switches"))
+        let seen = overlap(&courses.collect::<io::Result<Vec<_>>>()?, from..to);
+        let seen = seen.ok_or_else(|| io::Error::other("too many context switches"))?;
+        Ok(Some(Seen { samples: seen.samples.filter(|_| self.is_sampling), ..seen }))
     }
 }
 
@@ -71,22 +104,35 @@ fn now() -> Duration {
 }
 
 fn read(buffer: &mut Sampler, ran_ns: &mut u64) -> io::Result<Course> {
-    let mut switches = Vec::new();
+    let (mut course, mut bytes) = (Course::default(), 0);
     while let Some(record) = buffer.next_record() {
-        if record.ty() == PERF_RECORD_SWITCH {
-            let time = record.to_contiguous().first_chunk().copied().ok_or(io::ErrorKind::InvalidData)?;
-            let at = Duration::from_nanos(u64::from_ne_bytes(time));
-            switches.push((at, record.misc() & PERF_RECORD_MISC_SWITCH_OUT == 0));
+        let body = record.to_contiguous();
+        // The time is the last word of both kinds of record, and a sample's address the first.
+        let (Some(first), Some(last)) = (body.first_chunk(), body.last_chunk()) else { continue };
+        let (address, at) = (u64::from_ne_bytes(*first), Duration::from_nanos(u64::from_ne_bytes(*last)));
+        let mode = record.misc() & PERF_RECORD_MISC_CPUMODE_MASK;
+        match record.ty() {
+            PERF_RECORD_SWITCH => {
+                course.switches.push((at, record.misc() & PERF_RECORD_MISC_SWITCH_OUT == 0));
+            }
+            PERF_RECORD_SAMPLE => {
+                // KVM does not know the address of an encrypted guest.
+                let is_guests = mode != PERF_RECORD_MISC_KERNEL && address != 0;
+                course.samples.push((at, is_guests.then(|| Bin::of(address, mode == PERF_RECORD_MISC_USER))));
+            }
+            _ => {}
         }
+        bytes += HEADER + body.len();
+        course.filled = course.filled.or((bytes >= FULL).then_some(at));
     }
     let before = std::mem::replace(ran_ns, buffer.read()?);
     // Without a switch it has run all the time, or not at all.
     let has_run = Duration::from_nanos(ran_ns.saturating_sub(before)) > MIN_OBSERVED / 2;
-    Ok(Course { runs_at_first: switches.first().map_or(has_run, |(_, arrives)| !arrives), switches })
+    Ok(Course { runs_at_first: course.switches.first().map_or(has_run, |(_, arrives)| !arrives), ..course })
 }
 
-fn overlap(courses: &[Course], time: Range<Duration>) -> Option<f64> {
-    let filled = courses.iter().filter_map(|course| Some(course.switches.get(FULL)?.0));
+fn overlap(courses: &[Course], time: Range<Duration>) -> Option<Seen> {
+    let filled = courses.iter().filter_map(|course| course.filled);
     let (start, end) = (time.start, filled.fold(time.end, Duration::min));
     let observed = end.checked_sub(start).filter(|observed| *observed >= MIN_OBSERVED)?;
     let mut switches: Vec<(Duration, usize, bool)> = Vec::new();
@@ -96,14 +142,37 @@ fn overlap(courses: &[Course], time: Range<Duration>) -> Option<f64> {
     }
     switches.sort_by_key(|(at, ..)| *at);
     let mut runs: Vec<bool> = courses.iter().map(|course| course.runs_at_first).collect();
-    let (mut since, mut together) = (start, Duration::ZERO);
+    let (mut since, mut together) = (start, Vec::new());
     for (at, thread, arrives) in switches.into_iter().chain([(end, 0, false)]) {
         if !runs.contains(&false) {
-            together += at.saturating_sub(since);
+            together.push(since..at);
         }
         (*runs.get_mut(thread)?, since) = (arrives, at);
     }
-    Some(together.div_duration_f64(observed))
+    let all = || courses.iter().flat_map(|course| &course.samples);
+    let is_visible = 2 * all().filter(|(_, bin)| bin.is_some()).count() > all().count();
+    Some(Seen {
+        together: together
+            .iter()
+            .map(|it| it.end.saturating_sub(it.start))
+            .sum::<Duration>()
+            .div_duration_f64(observed),
+        samples: is_visible
+            .then(|| courses.iter().map(|course| course.sort_samples(&together, start..end)).collect()),
+    })
+}
+
+impl Course {
+    /// The usable samples in this `time`, each with whether it lies in one of the spans in which all threads ran `together`.
+    fn sort_samples(&self, together: &[Range<Duration>], time: Range<Duration>) -> Vec<(Bin, bool)> {
+        let sorted = |&(at, bin): &(Duration, Option<Bin>)| {
+            let switched = self.switches[..self.switches.partition_point(|it| it.0 <= at)].last();
+            let is_warm = switched.is_none_or(|(came, _)| at >= *came + WARM_UP);
+            let span = together.get(together.partition_point(|it| it.end <= at));
+            (is_warm && time.contains(&at)).then_some((bin?, span.is_some_and(|it| it.contains(&at))))
+        };
+        self.samples.iter().filter_map(sorted).collect()
+    }
 }
 
 #[cfg(test)]
@@ -116,11 +185,15 @@ mod tests {
     /// A thread that switches at these milliseconds.
     fn course(runs_at_first: bool, times: impl IntoIterator<Item = u64>) -> Course {
         let switch = |(n, ms)| (Duration::from_millis(ms), (n % 2 == 0) != runs_at_first);
-        Course { runs_at_first, switches: times.into_iter().enumerate().map(switch).collect() }
+        Course {
+            runs_at_first,
+            switches: times.into_iter().enumerate().map(switch).collect(),
+            ..Course::default()
+        }
     }
 
     fn until(end_ms: u64, courses: &[Course]) -> f64 {
-        overlap(courses, Duration::ZERO..Duration::from_millis(end_ms)).unwrap()
+        overlap(courses, Duration::ZERO..Duration::from_millis(end_ms)).unwrap().together
     }
 
     #[test]
@@ -140,10 +213,23 @@ mod tests {
 
     #[test]
     fn the_time_after_a_full_buffer_does_not_count() {
-        let found = until(60_000, &[course(true, 1..=(BUFFER / RECORD) as u64), course(true, [])]);
+        let full = |ms| Course { filled: Some(Duration::from_millis(ms)), ..course(true, 1..=ms) };
+        let found = until(60_000, &[full(2_000), course(true, [])]);
         assert!((found - 0.5).abs() < 0.001, "{found}");
-        let restless = course(true, (0..BUFFER as u64).map(|n| n / 20));
-        assert_eq!(overlap(&[restless], Duration::ZERO..Duration::from_secs(1)), None);
+        assert!(overlap(&[full(100)], Duration::ZERO..Duration::from_secs(1)).is_none());
+    }
+
+    #[test]
+    fn samples_know_whether_the_others_ran_and_cold_or_hidden_ones_are_left_out() {
+        let bin = Bin::of(1, false);
+        let sorted = |bin| {
+            let samples =
+                [100_100, 150_000, 250_000, 350_000].map(|us| (Duration::from_micros(us), bin)).into();
+            let courses = [Course { samples, ..course(false, [100]) }, course(true, [200, 300])];
+            overlap(&courses, Duration::ZERO..Duration::from_secs(1)).unwrap().samples
+        };
+        assert_eq!(sorted(Some(bin)).unwrap()[0], [(bin, true), (bin, false), (bin, true)]);
+        assert_eq!(sorted(None), None);
     }
 
     /// Sampling finds them together for a sixth of the time.
@@ -163,9 +249,9 @@ mod tests {
                 });
             }
             let tids: Vec<i32> = tids.iter().take(2).collect();
-            let opened = [&tids[..], &tids[..1], &tids[1..]].map(Switches::open);
+            let opened = [&tids[..], &tids[..1], &tids[1..]].map(|tids| Switches::open(tids, false));
             std::thread::sleep(3 * MIN_OBSERVED);
-            let found = opened.map(|it| it.and_then(|mut it| it.overlap()));
+            let found = opened.map(|it| it.and_then(|mut it| Ok(it.read()?.map(|seen| seen.together))));
             is_over.store(true, Ordering::Relaxed);
             found
         });

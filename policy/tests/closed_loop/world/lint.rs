@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use trimtab_policy::decision::{Decision, DecisionId, Effect, Holdings, Mode, Step, Turn, Verdict};
 use trimtab_policy::family::Families;
 use trimtab_policy::family::Undo;
-use trimtab_policy::family::priority::NICE;
+use trimtab_policy::family::priority::{NICE, SHARES};
 use trimtab_policy::family::{disk, gang, memory, service_cores, vcpus};
 use trimtab_policy::knob::{FamilyName, Knob, KnobValue};
 use trimtab_policy::sample::GuestState;
@@ -175,7 +175,9 @@ impl Lint {
             let mut kept =
                 self.decisions.values().filter(|d| d.verdict.is_in_force()).flat_map(|d| &d.changes);
             let resumed = kept.any(|was| (was.guest, was.knob, &was.to) == (c.guest, c.knob, &c.to));
-            let decided = planned || resumed || fitted || instead || self.ruled.contains(&c.knob);
+            // Shares that a guest abuses go back at once.
+            let is_back = c.knob == SHARES && self.truth.get(&(c.guest, c.knob)) == Some(&c.to);
+            let decided = planned || is_back || resumed || fitted || instead || self.ruled.contains(&c.knob);
             self.check(decided, || format!("nobody decided {c:?}"));
             self.check(mode == Mode::Enforce, || format!("turned in {mode:?}"));
             self.check(!g.meta.excluded && g.state == GuestState::Running, || {

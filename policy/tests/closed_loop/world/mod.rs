@@ -3,6 +3,7 @@
 pub(crate) mod host;
 pub(crate) mod lint;
 pub(crate) mod ram;
+mod spin;
 mod tape;
 
 use host::{Host, Large, Load};
@@ -41,6 +42,9 @@ pub(crate) struct World {
     pub(crate) last: Tick,
     /// Changes each sample before the engine sees it. It is given the number of the tick.
     pub(crate) sensing: fn(u64, &mut Sample),
+    /// Whether perf events can sample the guests' code.
+    pub(crate) has_perf: bool,
+    spin: BTreeMap<GuestId, spin::Sensor>,
     /// Knobs whose steps are refused.
     pub(crate) refuse: BTreeSet<(GuestId, Knob)>,
     /// Guests whose metadata cannot be written.
@@ -87,6 +91,8 @@ impl World {
             refuse: BTreeSet::new(),
             unwritable: BTreeSet::new(),
             unanswered: BTreeMap::new(),
+            has_perf: true,
+            spin: BTreeMap::new(),
             late: false,
             mute: false,
             slow: 0,
@@ -220,7 +226,11 @@ impl World {
         (self.sensing)(self.ticks, &mut sample);
         let at = sample.at;
         for (id, guest) in &mut sample.guests {
-            guest.together = guest.together.filter(|_| self.engine.wanted(*id, at).together);
+            let (wanted, sensor) = (self.engine.wanted(*id, at), self.spin.entry(*id).or_default());
+            let real = self.host.guests.get(id).zip(guest.together);
+            guest.spin =
+                real.and_then(|(it, together)| sensor.read(it, together, wanted.spin && self.has_perf));
+            guest.together = guest.together.filter(|_| wanted.together || guest.spin.is_some());
         }
         // Every scenario checks replays on the way, unless it is long or large.
         if self.ticks == 4 && self.tape.is_none() && !self.is_long && self.host.guests.len() <= 16 {

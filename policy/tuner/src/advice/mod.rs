@@ -2,7 +2,7 @@
 
 mod network;
 
-pub use network::may_be_job;
+pub use network::{may_be_job, spinning};
 
 use crate::family::placement::seats;
 use crate::family::vcpus::{could_use_more_vcpus, idle_cpus};

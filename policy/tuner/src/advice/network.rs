@@ -6,6 +6,7 @@ use crate::host::{Guest, Host};
 use crate::identify::Bottleneck;
 use crate::identify::network::Direction;
 use crate::sample::{Definition, GuestMeta};
+use crate::spin::Coupling;
 
 /// From this many packets a second on, the thread behind a single queue costs a good part of a CPU.
 const MANY_PACKETS: f64 = 20_000.0;
@@ -58,25 +59,32 @@ fn job(guest: &Guest) -> Option<Advice> {
     Some(Advice { reason: format!("It {}.", may_be_job(guest)?), xml: xml.to_owned() })
 }
 
-/// Says so if a guest without a mark may run ranks of an MPI job, and how to mark it. Worded to follow the guest's name.
+/// What the samples say about the guest's busy vCPUs, if they say anything.
+pub fn spinning(guest: &Guest) -> Option<String> {
+    match guest.spin.verdict {
+        _ if guest.finding.features.busy_vcpus() < 2 => None,
+        Coupling::Unknown => None,
+        Coupling::Independent => Some("its busy vCPUs were measured not to wait for each other".to_owned()),
+        spins @ Coupling::Spinning(_) => Some(format!(
+            "its vCPUs were measured to spin for about {:.0} % of the time in which one of them has no CPU",
+            10.0 * (10.0 * spins.loss_apart()).round()
+        )),
+    }
+}
+
+/// Says so if a guest without a mark may be a node of an MPI job, and how to mark it. Worded to follow the guest's name.
 pub fn may_be_job(guest: &Guest) -> Option<String> {
-    let is_denied = guest.from_rules.independent.unwrap_or(guest.meta.independent) || guest.meta.excluded;
+    let is_denied = guest.is_marked_independent() || guest.meta.excluded;
     if guest.is_mpi() || is_denied || !guest.finding.role.is_active() {
         return None;
     }
-    let (sign, job) = if guest.is_always_busy() && guest.traffic.talks() {
-        (
-            "may be a node of an MPI job: it never sleeps, and exchanges messages. Give all nodes one name",
-            "<job>NAME</job>",
-        )
-    } else if guest.may_spin() {
-        (
-            "may run an MPI job: its vCPUs never sleep. If all ranks are in it, mark it",
-            "<job gang=\"yes\">NAME</job>",
-        )
-    } else {
+    // A job within one guest needs no mark.
+    if !guest.is_always_busy() || !guest.traffic.talks() {
         return None;
-    };
+    }
+    let sign =
+        "may be a node of an MPI job: it never sleeps, and exchanges messages. Give all nodes one name";
+    let job = "<job>NAME</job>";
     let command =
         format!("virsh metadata {} --uri urn:trimtab:guest:1 --key trimtab --live --config", guest.id);
     // `--set` would replace its other settings.

@@ -63,7 +63,7 @@ config_section! {
         /// How long a kind of change is not retried after its first failure. Doubles with each further failure.
         // A host with nothing to gain sees at most one change a minute.
         backoff_first_ms: u64 = 60_000, range 1_000..=86_400_000;
-        /// The longest back-off.
+        /// The longest back-off for ten failures in a row. Each further one doubles it, up to 168 times.
         backoff_max_ms: u64 = 3_600_000, range 1_000..=604_800_000, at_least backoff_first_ms;
         /// How long a guest is left alone after `trimtabctl restore` or `revert`, so that the admin can inspect it.
         after_command_ms: u64 = 60_000, range 0..=86_400_000;

@@ -21,6 +21,9 @@ const BUSY_SMOOTHING: f64 = 0.3;
 const USUAL_MS: u64 = 30_000;
 /// The ticks needed to assess a guest, since a single one may be an outlier.
 const POINTS_MIN: usize = 2;
+/// No further probe for spinning begins while this many vCPUs are probed, nor for vCPUs that wait less than this many CPUs.
+const PROBED_VCPUS: u32 = 64;
+const PROBED_WAIT: f64 = 0.1;
 
 /// The recent measurements on which findings and trials are based.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -73,6 +76,11 @@ impl Assessment {
         }
         self.watts.retain(|(at, _)| host.now.ms_since(*at) <= keep_ms);
         self.watts.extend(rates.host.cpu_watts.map(|watts| (rates.at, watts)));
+        for (id, of_guest) in &rates.guests {
+            let Some(guest) = host.guests.get_mut(id) else { continue };
+            guest.clients.update(of_guest, rates.at);
+            guest.spin.add(of_guest.spin);
+        }
         let idle = ByAffinity::new(host);
         let findings: Vec<(GuestId, Finding)> = host
             .present()
@@ -109,6 +117,7 @@ impl Assessment {
                 .and_modify(|guest| (guest.original_weight, guest.limited) = (weight, limited));
         }
         self.assess_host(host);
+        begin_probes(host);
         rates
     }
 
@@ -156,6 +165,8 @@ impl Assessment {
         features.usual_pace =
             guest.current_habit.habit.and_then(|habit| guest.usual_pace.get(&habit)).copied();
         features.is_queued = guest.traffic.is_queued;
+        features.answers = guest.clients.are_answered(host.now) && !guest.is_mpi();
+        features.spinning = features.overlap().map_or(0.0, |it| guest.coupling().loss_apart() * (1.0 - it));
         Some(if guest.limited { features.throttling_as_wait() } else { features })
     }
 
@@ -213,6 +224,21 @@ impl Assessment {
         host.usual_capacity = Some(self.capacity_since(host, host.now.before_ms(USUAL_MS).max(self.cpus.1)));
         host.score =
             score(host.present().filter_map(Guest::term).collect(), capacity, host.config.arbiter.floor_pct);
+    }
+}
+
+/// Begins the probes for spinning that are due. A guest whose vCPUs do not wait for CPUs is left in peace.
+fn begin_probes(host: &mut Host) {
+    let now = host.now;
+    let mut vcpus: u32 = host.present().filter(|it| it.spin.is_probed(now)).map(Guest::known_vcpus).sum();
+    for guest in host.guests.values_mut().filter(|it| !it.is_marked_independent()) {
+        let features = &guest.finding.features;
+        if features.busy_vcpus() < 2 {
+            guest.spin.sleeps();
+        } else if vcpus < PROBED_VCPUS && guest.spin.is_probe_due(now) && features.vcpu().1 >= PROBED_WAIT {
+            vcpus += guest.known_vcpus();
+            guest.spin.begin_probe(now);
+        }
     }
 }
 

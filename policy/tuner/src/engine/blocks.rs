@@ -6,7 +6,7 @@
 //! ```
 
 use super::assessment::Assessment;
-use super::work::{Measure, Side, Subject, Subjects, Unit};
+use super::work::{Compared, CpuTime, GuestPair, Measure, Side, Subject, Subjects, Unit};
 use crate::family::{Recipe, Spec, vcpu_affinity};
 use crate::host::Host;
 use crate::identify::{GuestRole, cache, role};
@@ -98,8 +98,9 @@ type Mean = (f64, Option<f64>);
 struct Worked {
     /// Its speed by each of its measures.
     speeds: Vec<Option<Mean>>,
-    /// The CPU time that it got, and that it was entitled to and could use.
+    /// The CPU time that it got, that it was entitled to, and the part of that which it could use.
     run: f64,
+    entitled: f64,
     due: f64,
     /// What its CPU time is worth on the cores that it shares; 1 if the change moves no threads.
     core_speed: f64,
@@ -111,34 +112,6 @@ struct Block {
     guests: BTreeMap<GuestId, Worked>,
     watts: Option<Mean>,
     transients: f64,
-}
-
-/// One guest in both blocks of a pair.
-#[derive(Clone, Debug)]
-pub(super) struct GuestPair {
-    pub(super) name: String,
-    pub(super) weight: u32,
-    pub(super) vcpus: u32,
-    /// Whether it is known to spin, so that its CPU time is not its work.
-    pub(super) spins: bool,
-    pub(super) side: Side,
-    /// Its work, if both blocks show it.
-    pub(super) work: Option<(Measure, Pair)>,
-    /// The other measures that both show.
-    pub(super) guards: Vec<(Measure, Pair)>,
-    /// Its CPU time without the change, and what it was entitled to and could use with it.
-    pub(super) run: f64,
-    pub(super) due: f64,
-}
-
-/// Two neighbouring blocks.
-#[derive(Clone, Debug)]
-pub(super) struct Compared {
-    pub(super) guests: BTreeMap<GuestId, GuestPair>,
-    /// The power of CPUs and memory.
-    pub(super) watts: Option<Pair>,
-    /// The CPU time of transient guests, without and with the change.
-    pub(super) transients: (f64, f64),
 }
 
 /// What a tick has led to.
@@ -319,12 +292,12 @@ impl Blocks {
         self.clock.map_or(own, |clock| own.max(clock.settled().before_ms(slack_ms)))
     }
 
-    /// Whether the I/O of every guest that the change is for has been measured.
+    /// Whether the I/O or the figure of every guest that the change is for has been measured.
     fn has_statistics(&self, host: &Host, assessment: &Assessment, from: MonoNs, since: MonoNs) -> bool {
         let gainers = self.subjects.iter().filter(|(_, it)| it.side == Side::Gains);
         let answers =
             |id: &GuestId| host.guests.get(id).is_some_and(|it| host.is_present(it) && it.is_counted());
-        gainers.filter(|(id, it)| it.measures[0].unit.is_io() && answers(id)).all(|(&id, it)| {
+        gainers.filter(|(id, it)| it.measures[0].unit.is_rare() && answers(id)).all(|(&id, it)| {
             assessment.history.points(id, from, host.now).any(|p| it.measures[0].unit.of(p, since).is_some())
         })
     }
@@ -337,7 +310,7 @@ impl Blocks {
             let guest = host.guests.get(&id).filter(|guest| guest.unresponsive_since.is_none())?;
             let features = assessment.history.features(id, until, until.ms_since(from) + 1, from)?;
             let is_idle = role(&features, subject.role, &host.config.identify) == GuestRole::Idle;
-            if is_idle && !subject.is_queued && subject.measures[0].unit != Unit::Promptness {
+            if is_idle && !subject.seems_idle && subject.measures[0].unit != Unit::Promptness {
                 return None;
             }
             let speed = |measure: &Measure| {
@@ -345,13 +318,14 @@ impl Blocks {
                 let ticks = points.filter_map(|p| Some(measure.unit.of(p, since)? * measure.scale));
                 block_mean(&ticks.collect::<Vec<_>>())
             };
-            let due =
-                host.score.term(id).map_or(features.run, |term| term.want.min(term.entitled * capacity));
+            let term = host.score.term(id);
+            let entitled = term.map_or(features.run, |term| term.entitled * capacity);
+            let due = term.map_or(entitled, |term| term.want.min(entitled));
             let speeds = subject.measures.iter().map(speed).collect();
             let cpus = guest.knobs.values.get(&vcpu_affinity(0)).and_then(KnobValue::cpus);
             let on_its_cores = || cache::core_speed(&host.topology, &host.busy, cpus, features.run);
             let core_speed = if self.moves_threads { on_its_cores() } else { 1.0 };
-            Some((id, Worked { speeds, run: features.run, due, core_speed }))
+            Some((id, Worked { speeds, run: features.run, entitled, due, core_speed }))
         };
         Block {
             guests: self.subjects.iter().filter_map(worked).collect(),
@@ -370,14 +344,12 @@ impl Blocks {
             let speeds = off.speeds.iter().zip(&on.speeds).map(|(off, on)| pair(*off, *on));
             // What busier siblings cost is assumed, not measured, so it can only speak against a change.
             let crowding = (on.core_speed / off.core_speed).min(1.0);
-            let worth = |it: &Measure, pair: Pair| {
-                (*it, Pair { on: pair.on * if it.unit.is_time() { crowding } else { 1.0 }, ..pair })
+            let worth = |(it, pair): (&Measure, Option<Pair>)| {
+                pair.map(|pair| Pair { on: pair.on * if it.unit.is_time() { crowding } else { 1.0 }, ..pair })
             };
-            let mut measures = subject.measures.iter().zip(speeds).map(|(it, pair)| Some(worth(it, pair?)));
-            let (work, guards) = (measures.next()?, measures.flatten().collect());
-            let Subject { weight, vcpus, spins, side, .. } = *subject;
-            let (name, run, due) = (subject.name.clone(), off.run, on.due);
-            Some((*id, GuestPair { name, weight, vcpus, spins, side, work, guards, run, due }))
+            let speeds = subject.measures.iter().zip(speeds).map(worth).collect();
+            let cpu = CpuTime { off: off.run, on: on.run, entitled: on.entitled, due: on.due };
+            Some((*id, GuestPair::new(subject.clone(), speeds, cpu)))
         };
         Compared {
             guests: self.subjects.iter().filter_map(guest).collect(),

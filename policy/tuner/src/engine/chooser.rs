@@ -7,7 +7,7 @@
 use super::rejection::Rejection;
 use crate::config::ArbiterConfig;
 use crate::family::home_node;
-use crate::host::Host;
+use crate::host::{Guest, Host};
 use crate::knowledge::Knowledge;
 use crate::objective::{Score, Term};
 use crate::propose::{Proposal, Proposals};
@@ -168,7 +168,9 @@ impl Chooser {
             }
         }
         let proven = |p: &Proposal| self.knowledge.is_proven(&p.profile, &p.plan.recipe);
-        let kind = |p: &Proposal| (self.restores_floors(p, host), proven(p));
+        // Plans for other guests include what the services need.
+        let serves = |p: &Proposal| host.guests.get(&p.plan.beneficiary).is_some_and(Guest::serves);
+        let kind = |p: &Proposal| (self.restores_floors(p, host), !serves(p), proven(p));
         let first = offers.iter().map(kind).max();
         let (mut offers, others): (Vec<_>, Vec<_>) = offers.into_iter().partition(|p| Some(kind(p)) == first);
         let promises: Vec<_> = offers

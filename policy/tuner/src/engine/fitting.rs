@@ -1,6 +1,7 @@
 //! Adjusts held limits to the current load. This continues while paused, so that a limit is lifted once it is not needed.
 
 use super::Engine;
+use super::gains::Outcomes;
 use crate::decision::{Effect, Step};
 use crate::family::{Plan, Spec};
 use crate::host::Guest;
@@ -53,7 +54,9 @@ impl Engine {
     /// Adds the limit of a guest that has come later to the kept decision that it extends, so that it is lifted and reverted with that.
     /// Returns whether the step may be written. Without such a decision, nothing would ever ask whether the limit helps.
     fn join_decision(&mut self, family: &Spec, step: &Step) -> bool {
-        let Some(tried) = family.tried().filter(|_| self.core.host.held(step).is_none()) else { return true };
+        // Another family may hold a knob that this one borrows.
+        let is_new = self.core.host.held(step).is_none() || family.borrows == Some(step.knob);
+        let Some(tried) = family.tried().filter(|_| is_new) else { return true };
         let near = tried.affected_guests(
             &self.core.host,
             &Plan::new(family, "", step.guest, vec![step.clone()], String::new()),
@@ -65,9 +68,13 @@ impl Engine {
             near.iter().flat_map(|it| &it.changes).any(|it| (it.guest, it.knob) == (step.guest, step.knob));
         if let Some(decision) = near.first_mut().filter(|_| !is_listed) {
             decision.changes.push(step.clone());
+            if self.core.host.held(step).is_some() {
+                // From now on it shares a probation with the decision that holds the knob.
+                self.trials.newly_kept.push((decision.id, Outcomes::default()));
+            }
             self.core.log.effects.push(Effect::Record(decision.clone()));
         }
-        !near.is_empty()
+        !near.is_empty() || self.core.host.held(step).is_some_and(|held| held.original == step.to)
     }
 }
 

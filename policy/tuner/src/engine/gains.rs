@@ -1,7 +1,6 @@
 //! Keeps each guest's account of what the changes have brought it, from the pairs of trials and probation.
 
-use super::blocks::Compared;
-use super::work::{Subjects, Unit};
+use super::work::{Compared, Subjects, Unit};
 use crate::gain::{Account, Tallies, Tally};
 use crate::host::{Guest, Host};
 use std::collections::BTreeMap;
@@ -21,14 +20,8 @@ impl Outcomes {
     /// Adds a pair of blocks.
     pub(super) fn add(&mut self, compared: &Compared) {
         for (id, guest) in &compared.guests {
-            let Some((measure, work)) = guest.work.filter(|(it, _)| it.unit != Unit::Promptness) else {
-                continue;
-            };
-            let other =
-                guest.guards.first().filter(|_| measure.unit.is_together()).map_or(work, |(_, pair)| *pair);
-            let [one, second] = self.0.entry(*id).or_default();
-            one.add(work);
-            second.add(other);
+            let Some(pairs) = guest.bounds() else { continue };
+            self.0.entry(*id).or_default().iter_mut().zip(pairs).for_each(|(tally, pair)| tally.add(pair));
         }
     }
 
@@ -36,6 +29,11 @@ impl Outcomes {
     pub(super) fn loss(&self, guest: &Guest) -> f64 {
         let Some([one, other]) = self.0.get(&guest.id) else { return 0.0 };
         1.0 - if guest.meta.gang { one.ratio() } else { one.ratio().min(other.ratio()) }
+    }
+
+    /// The guest's speed with the change over that without, if the change helps it, and else 1.
+    pub(super) fn granted(&self, guest: GuestId) -> f64 {
+        self.0.get(&guest).map_or(1.0, |[one, other]| one.ratio().min(other.ratio()).max(1.0))
     }
 
     /// The same measurements, for the time from now on.

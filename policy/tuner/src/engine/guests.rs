@@ -25,8 +25,8 @@ pub(super) enum GuestEvent {
     BadMetadata(String),
     /// It may no longer be tuned, for the given reason.
     Blocked(String),
-    /// Its metadata marked it as a gang, and no longer does.
-    NoGangAnyMore,
+    /// A quota that Trimtab holds has lost its meaning, for a reason that follows the guest's name.
+    QuotaOutdated(&'static str),
     /// It was in the previous sample but is not in this one.
     Missing,
     /// It has been missing for `GONE_AFTER_MS`.
@@ -49,7 +49,11 @@ pub(super) fn update(host: &mut Host, sample: &Sample) -> Vec<(GuestId, GuestEve
         let was_blocked = why_blocked(guest).is_some();
         let unclear = seen.meta.unclear.as_ref().filter(|why| guest.meta.unclear.as_ref() != Some(*why));
         events.extend(unclear.map(|why| (id, GuestEvent::BadMetadata(why.clone()))));
-        events.extend((guest.meta.gang && !seen.meta.gang).then_some((id, GuestEvent::NoGangAnyMore)));
+        if guest.meta.gang && !seen.meta.gang {
+            events.push((id, GuestEvent::QuotaOutdated("is no longer marked as a gang")));
+        } else if guest.meta.vcpus_max.is_some() != seen.meta.vcpus_max.is_some() {
+            events.push((id, GuestEvent::QuotaOutdated("has another maximum of vCPUs")));
+        }
         copy_sample(guest, seen, sample);
         events.extend(why_blocked(guest).filter(|_| !was_blocked).map(|why| (id, GuestEvent::Blocked(why))));
     }

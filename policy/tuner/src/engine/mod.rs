@@ -28,7 +28,6 @@ mod fitting;
 mod gains;
 mod guests;
 mod habits;
-mod harm;
 mod jobs;
 mod ledger;
 mod lending;
@@ -265,7 +264,7 @@ impl Engine {
             GuestEvent::Restarted => {
                 self.trials.abort_of(&mut self.core, id, &format!("{name} was restarted"));
             }
-            GuestEvent::NoGangAnyMore => self.end_turns(id, &name),
+            GuestEvent::QuotaOutdated(why) => self.end_quota(id, &format!("{name} {why}")),
             GuestEvent::Gone => {}
         }
     }
@@ -379,6 +378,7 @@ impl Engine {
             .any(|(blocks, _)| blocks.subjects.get(&guest.id).is_some_and(work::Subject::is_watched));
         Wanted {
             thread_io: guest.finding.role.does_io(),
+            spin: tried || guest.spin.is_probed(at),
             together: tried
                 || self
                     .core

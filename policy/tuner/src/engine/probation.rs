@@ -5,13 +5,13 @@
 
 mod check;
 
-use super::blocks::{Arm, Blocks, Compared, chance};
+use super::blocks::{Arm, Blocks, chance};
 use super::core::Core;
 use super::gains::Outcomes;
 use super::trials::{Blame, Trials};
 use super::verdict::{Aim, Case, Ruling};
-use super::work::{Subjects, gainers};
-use crate::decision::{BEFORE_THAT, Decision, DecisionId, Step, Verdict};
+use super::work::{Compared, Subjects, gainers, revise};
+use crate::decision::{BEFORE_THAT, Decision, DecisionId, Effect, Step, Verdict};
 use crate::family::{Family, Spec};
 use crate::host::{Guest, Host};
 use crate::knob::Knob;
@@ -112,8 +112,9 @@ impl Probation {
     ) -> Option<(String, Option<(f64, f64)>)> {
         let host = &core.host;
         let most = max_pairs(&host.config.trial);
-        self.tallies.add(&compared);
         self.compared.push(compared);
+        revise(host, &mut self.compared);
+        self.tallies.add(&self.compared[self.compared.len() - 1]);
         self.compared.drain(..self.compared.len().saturating_sub(most));
         let aim = if core.families.recipe(&newest.recipe).saves_energy { Aim::Energy } else { Aim::Gain };
         let last = |count: usize| {
@@ -156,6 +157,23 @@ impl Probation {
                 self.decisions.remove(i - 1);
             }
         }
+    }
+
+    /// Dismisses the change, and has its recipe back off. It is the present load that it does not suit.
+    fn fail(&mut self, core: &mut Core, trials: &mut Trials, why: &str, worth: Option<(f64, f64)>) {
+        if let Some(newest) = self.decisions.last().and_then(|id| trials.kept.get(id)) {
+            let Core { host, chooser, log, .. } = core;
+            let lesson = chooser.knowledge.learn(
+                &host.profile,
+                &newest.recipe,
+                false,
+                worth,
+                (host.now, log.wall),
+                &host.config.arbiter,
+            );
+            log.effects.push(Effect::Learn(lesson));
+        }
+        self.dismiss(core, trials, why);
     }
 
     /// Reverts the decisions, newest first, down to the knobs' originals.
@@ -252,12 +270,19 @@ impl Probations {
         let knobs: BTreeSet<_> = decision.changes.iter().map(|step| (step.guest, step.knob)).collect();
         let shares = |it: &mut Probation| {
             let mut steps = it.decisions.iter().filter_map(|id| kept.get(id)).flat_map(|it| &it.changes);
-            steps.any(|step| knobs.contains(&(step.guest, step.knob)))
+            steps.any(|step| {
+                let is_tied = |(guest, knob): &(GuestId, Knob)| {
+                    *guest == step.guest && core.families.are_coupled(*knob, step.knob)
+                };
+                knobs.contains(&(step.guest, step.knob))
+                    || (family.borrows == Some(step.knob) && knobs.iter().any(is_tied))
+            })
         };
         let earlier: Vec<Probation> = self.all.extract_if(.., shares).collect();
         let mut decisions: Vec<DecisionId> =
             earlier.iter().flat_map(|it| it.decisions.clone()).chain([id]).collect();
         decisions.sort_unstable();
+        decisions.dedup();
         let lift_ms =
             Blocks::new(&core.host, family, core.families.recipe(&decision.recipe), Subjects::new(), Arm::On)
                 .length_ms(&core.host);
@@ -333,6 +358,14 @@ impl Probations {
             }
         }
         self.resume_lifted(core);
+        for guest in core.host.guests.values_mut() {
+            guest.granted = self.granted(guest.id) - 1.0;
+        }
+    }
+
+    /// The guest's speed with the changes in the list that help it, over that without them.
+    fn granted(&self, guest: GuestId) -> f64 {
+        self.all.iter().map(|it| it.tallies.granted(guest)).product()
     }
 
     /// Returns whether the change is still in force.
@@ -391,7 +424,7 @@ impl Probations {
             it.modelled = host.now;
             if let Some(why) = stalls(core, it.family, &decisions).or_else(|| it.overdraws(host, &decisions))
             {
-                it.dismiss(core, trials, &why);
+                it.fail(core, trials, &why, None);
                 return false;
             }
         }

@@ -10,11 +10,11 @@
 //! may be open at once if they affect no guest in common.
 
 use super::assessment::{Assessment, mark_disturbed};
-use super::blocks::{Arm, Blocks, Compared, Progress};
+use super::blocks::{Arm, Blocks, Progress};
 use super::core::Core;
 use super::gains::Outcomes;
 use super::verdict::{Aim, Case, Ruling};
-use super::work::Side;
+use super::work::{Compared, Side, revise};
 use crate::decision::{Decision, DecisionId, Step};
 use crate::family::{Families, Spec};
 use crate::host::{Guest, Host};
@@ -196,6 +196,9 @@ impl Trial {
         if let Some(step) = self.decision.changes.iter().find(is_lost).filter(|_| self.aim != Aim::Undo) {
             return Some(End::interrupted(format!("{} has no {} any more", step.guest_name, step.knob)));
         }
+        if let Some(why) = self.family.tried().and_then(|it| it.why_pointless(host, &self.decision.changes)) {
+            return Some(End::interrupted(why));
+        }
         let mut gainers = self.blocks.subjects.iter().filter(|(_, it)| it.side == Side::Gains).peekable();
         let rests = |id: &GuestId| host.guests.get(id).is_none_or(|guest| !guest.finding.role.is_active());
         (self.aim != Aim::Undo && gainers.peek().is_some() && gainers.all(|(id, _)| rests(id))).then(|| {
@@ -211,11 +214,12 @@ impl Trial {
 
     /// Adds a pair, and brings the decision's figures up to date.
     fn add(&mut self, host: &Host, compared: Compared) {
-        self.tallies.add(&compared);
         self.compared.push(compared);
+        revise(host, &mut self.compared);
+        self.tallies.add(&self.compared[self.compared.len() - 1]);
         let case = self.case(host);
         let ratios: BTreeMap<GuestId, f64> =
-            case.means().into_iter().map(|(id, (.., pair))| (id, pair.on / pair.off.max(1e-9))).collect();
+            case.reported().into_iter().map(|(id, (.., pair))| (id, pair.on / pair.off.max(1e-9))).collect();
         let (objective, worth) = (case.objective(), case.worth());
         (self.decision.before, self.decision.after) = objective.unzip();
         self.worth = worth;

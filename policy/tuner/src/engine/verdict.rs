@@ -1,13 +1,11 @@
 //! Judges a change by its pairs of blocks: those that it is for must gain, those that pay must lose less, and nobody may suffer.
 
-use super::blocks::{Compared, GuestPair};
-use super::harm::{Harm, harm};
-use super::work::{Measure, Side, Unit};
+use super::work::{Compared, GuestPair, Harm, Measure, Side, Unit, harm};
 use crate::family::{Spec, Throughput};
 use crate::host::Host;
 use crate::trial::{
     Criteria, Evidence, FIRST_PAIRS, Judgement, Pair, Tick, adjust_for_transients, can_detect, gain, judge,
-    look_confidence, max_pairs,
+    look_confidence, max_pairs, mean,
 };
 use std::collections::BTreeMap;
 use trimtab_base::units::GuestId;
@@ -25,6 +23,8 @@ const CLEAR_ERRORS: f64 = 3.0;
 const SUDDEN_LOSS: f64 = 0.25;
 /// The smallest saving of energy that is worth a change.
 const MIN_SAVING: f64 = 0.01;
+/// A larger gain gets no figure: the work without the change is then too small to be measured.
+const GAIN_MAX: f64 = 9.0;
 /// The maximum number of guests listed in a verdict.
 const MAX_NAMED: usize = 4;
 
@@ -169,7 +169,7 @@ impl Case<'_> {
 
     fn throughputs(&self) -> Vec<Throughput> {
         let throughput = |(guest, measure, pair): (&GuestPair, Measure, Pair)| Throughput {
-            weight: guest.weight,
+            weight: guest.subject.weight,
             before: pair.off / measure.scale,
             after: pair.on / measure.scale,
         };
@@ -179,19 +179,20 @@ impl Case<'_> {
     /// Whether the family's own verdict covers the guest. All others are guarded against harm like under any change.
     fn is_shared(&self, guest: &GuestPair) -> bool {
         let unit = if self.family.shares_link { Unit::Network } else { Unit::Disk };
-        guest.side != Side::Beside && guest.work.is_some_and(|(measure, _)| measure.unit == unit)
+        guest.subject.side != Side::Beside && guest.work.is_some_and(|(measure, _)| measure.unit == unit)
     }
 
     fn harm(&self) -> Harm {
         let false_alarms = if self.was_kept { FALSE_ALARMS_KEPT } else { FALSE_ALARMS };
+        let awaits_samples = !self.was_kept && self.compared.len() < FIRST_PAIRS && self.host.can_sample();
         if self.family_verdict().is_none() {
-            return harm(self.host, self.compared, false_alarms);
+            return harm(self.host, self.compared, false_alarms, awaits_samples);
         }
         let mut others = self.compared.to_vec();
         for it in &mut others {
             it.guests.retain(|_, guest| !self.is_shared(guest));
         }
-        harm(self.host, &others, false_alarms)
+        harm(self.host, &others, false_alarms, awaits_samples)
     }
 
     fn no_help(&self) -> String {
@@ -239,9 +240,15 @@ impl Case<'_> {
     fn pairs(&self, counts: impl Fn(Side) -> bool) -> Vec<Pair> {
         let (mut off, mut on, mut noises) = (Vec::<Tick>::new(), Vec::<Tick>::new(), Vec::new());
         for compared in self.compared {
-            let guests = compared.guests.values().filter(|guest| counts(guest.side));
+            let guests = compared.guests.values().filter(|guest| counts(guest.subject.side));
+            // What a service may lose is a matter of harm, and what it gains on the way pays for nobody.
+            let guests = guests.filter(|it| {
+                it.subject.side != Side::Beside || it.work.is_none_or(|(by, _)| !by.unit.is_latency())
+            });
             let works: Vec<(f64, Side, Pair)> = guests
-                .filter_map(|guest| Some((f64::from(guest.weight), guest.side, guest.work?.1)))
+                .filter_map(|guest| {
+                    Some((f64::from(guest.subject.weight), guest.subject.side, guest.work?.1))
+                })
                 .collect();
             if works.is_empty() {
                 continue;
@@ -259,7 +266,7 @@ impl Case<'_> {
     }
 
     /// Each guest's mean speeds without and with the change, by its latest measure.
-    pub(super) fn means(&self) -> BTreeMap<GuestId, (&GuestPair, Measure, Pair)> {
+    fn means(&self) -> BTreeMap<GuestId, (&GuestPair, Measure, Pair)> {
         let mut all: BTreeMap<GuestId, (&GuestPair, Measure, Pair, f64)> = BTreeMap::new();
         for (id, guest) in self.compared.iter().rev().flat_map(|it| &it.guests) {
             let Some((measure, pair)) = guest.work else { continue };
@@ -274,12 +281,21 @@ impl Case<'_> {
         all.into_iter().map(|(id, (guest, measure, mean, _))| (id, (guest, measure, mean))).collect()
     }
 
+    /// Each guest's weight, and the mean speeds that reports may claim for it.
+    pub(super) fn reported(&self) -> BTreeMap<GuestId, (f64, Pair)> {
+        let of = |(id, (guest, ..)): (GuestId, (&GuestPair, Measure, Pair))| {
+            let pairs = || self.compared.iter().filter_map(|it| it.guests.get(&id)?.reported());
+            let (off, on) = (mean(pairs().map(|it| it.off))?, mean(pairs().map(|it| it.on))?);
+            Some((id, (f64::from(guest.subject.weight), Pair { off, on, noise: None })))
+        };
+        self.means().into_iter().filter_map(of).collect()
+    }
+
     /// The objective of the guests that were measured, without and with the change, rescaled to at most 1. A higher value only means
     /// that their speeds were overestimated.
     pub(super) fn objective(&self) -> Option<(f64, f64)> {
         let (mut weights, mut off, mut on) = (0.0, 0.0, 0.0);
-        for (guest, _, pair) in self.means().into_values() {
-            let weight = f64::from(guest.weight);
+        for (weight, pair) in self.reported().into_values() {
             (weights, off, on) = (weights + weight, off + weight * pair.off, on + weight * pair.on);
         }
         let scale = f64::max(weights, off.max(on));
@@ -312,21 +328,28 @@ impl Case<'_> {
         let change = |pair: &Pair| (pair.on / pair.off.max(1e-9) - 1.0).abs();
         let mut guests: Vec<_> = self.means().into_values().collect();
         guests.sort_by(|a, b| change(&b.2).total_cmp(&change(&a.2)));
-        // A job's own speed may change far less.
-        let is_together =
-            guests.iter().any(|(guest, it, _)| guest.side == Side::Gains && it.unit.is_together());
-        let unit = if is_together { " in time together" } else { "" };
         let named = guests
             .iter()
             .take(MAX_NAMED)
-            .map(|(guest, measure, pair)| measure.describe(&guest.name, pair.off, pair.on));
+            .map(|(guest, measure, pair)| measure.describe(&guest.subject.name, pair.off, pair.on));
+        let named = named.collect::<Vec<_>>().join(", ");
+        if guests.iter().any(|(guest, it, _)| guest.subject.side == Side::Gains && it.unit.is_together()) {
+            return format!(
+                "{named}, in {pairs}; what time together is worth to the application was not measured"
+            );
+        }
+        if own.gain > GAIN_MAX {
+            return format!(
+                "more than {} times the work for those it is for in {pairs}; {named}",
+                GAIN_MAX + 1.0
+            );
+        }
         format!(
-            "{:+.1} % (between {:+.1} and {:+.1} %){unit} for {} in {pairs}; {}",
+            "{:+.1} % (between {:+.1} and {:+.1} %) for {} in {pairs}; {named}",
             own.gain * 100.0,
             own.low.max(-1.0) * 100.0,
             own.high * 100.0,
             if self.aim == Aim::Undo { "the guests" } else { "those it is for" },
-            named.collect::<Vec<_>>().join(", ")
         )
     }
 }
@@ -334,18 +357,29 @@ impl Case<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::engine::work::{CpuTime, Subject};
     use crate::family::disk;
+    use crate::identify::GuestRole;
+    use crate::spin::Coupling;
 
     /// Disk limits that bring two writers to their weights, beside a third guest that loses as much as the lighter of them.
     fn ruling(unit: Unit, side: Side) -> Ruling {
         let guest = |n: u8, weight, side, unit, on| {
             let pair = Pair { off: 0.5, on, noise: Some(1e-6) };
-            let (name, work) = (format!("g{n}"), Some((Measure { unit, scale: 1e-7 }, pair)));
-            let (run, due, guards) = (0.1, 0.1, Vec::new());
-            (
-                GuestId([n; 16]),
-                GuestPair { name, weight, vcpus: 1, spins: false, side, work, guards, run, due },
-            )
+            let subject = Subject {
+                name: format!("g{n}"),
+                weight,
+                vcpus: 1,
+                role: GuestRole::Io,
+                side,
+                coupling: Coupling::Independent,
+                measures: vec![Measure { unit, scale: 1e-7 }],
+                granted: 1.0,
+                least: 0.0,
+                seems_idle: false,
+            };
+            let cpu = CpuTime { off: 0.1, on: 0.1, entitled: 0.1, due: 0.1 };
+            (GuestId([n; 16]), GuestPair::new(subject, vec![Some(pair)], cpu))
         };
         let guests = [
             guest(1, 3072, Side::Gains, Unit::Disk, 0.9),

@@ -101,15 +101,14 @@ impl Engine {
         }
     }
 
-    /// Ends the turns of a guest whose metadata no longer marks it as a gang.
-    pub(super) fn end_turns(&mut self, id: GuestId, name: &str) {
-        let why = format!("{name} is no longer marked as a gang");
-        self.trials.abort_of(&mut self.core, id, &why);
+    /// Ends a guest's quota, with the shares that belong to it.
+    pub(super) fn end_quota(&mut self, id: GuestId, why: &str) {
+        self.trials.abort_of(&mut self.core, id, why);
         let families = self.core.families;
         let steps = self.core.ledger.restore(&mut self.core.host, Some(id), |guest, knob| {
             families.are_coupled(QUOTA, knob) && is_tuned(guest, QUOTA) && is_tuned(guest, knob)
         });
-        self.note_yielded(&steps, &why);
+        self.note_yielded(&steps, why);
     }
 
     fn note_yielded(&mut self, steps: &[Step], why: &str) {

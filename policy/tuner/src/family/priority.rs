@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `shares-by-weight` | every active guest's shares in proportion to its weight |
 //! | `shares-x2`, `-x4`, `-x8` | guests that wait on I/O get so many times the shares of their weight, one step at a time |
+//! | `services-first` | services that use less than they are entitled to get 8 times the shares of their weight; the two above include this |
 //! | `nice-by-weight` | without cgroups: the lighter an active guest is than the heaviest one, the nicer it is made |
 //! | `nice-x2`, `-x4`, `-x8` | the same, guests that wait on I/O counting as so many times their weight, one step at a time |
 //! | `shares-default` | back to where they were before Trimtab |
@@ -11,7 +12,9 @@
 //! One nice level is a factor of 1.25 per thread, or per guest with autogroups. Nice values never go below the
 //! original, which would need privileges.
 
-use super::{Family, Kind, Plan, Scheduling, Spec, Tried, Undo, neediest, restore_steps, step};
+use super::{
+    Families, Family, Fitted, Kind, Plan, Scheduling, Spec, Tried, Undo, names, neediest, restore_steps, step,
+};
 use crate::decision::Step;
 use crate::host::{Guest, Host};
 use crate::identify::{Bottleneck, GuestRole};
@@ -26,6 +29,7 @@ use trimtab_base::units::GuestId;
 /// Static description of the priority family.
 pub static SPEC: Spec = Spec {
     conflict: Tuner::ignores_weights,
+    fitted: Some(&Priority),
     ..Spec::new("priority", "cpu", Undo::AtFinalStop, Kind::Tried(&Priority))
 };
 
@@ -33,6 +37,11 @@ pub static SPEC: Spec = Spec {
 pub const SHARES: Knob = Name::new("cpu.shares");
 /// Nice value of every thread of the guest, -20..=19; only where there are no control groups.
 pub const NICE: Knob = Name::new("cpu.nice");
+
+/// A service's shares as a multiple of its weight. They make it run sooner, not more.
+const SERVICE_TIMES: u32 = 8;
+/// Raised shares end when their guest uses this many times its entitlement.
+const OVERDRAWN: f64 = 1.05;
 
 /// The factors by which I/O guests may be boosted.
 const BOOSTS: [u32; 3] = [2, 4, 8];
@@ -81,14 +90,35 @@ impl Tried for Priority {
         let Some(neediest_of_all) = neediest(host.present()) else { return Vec::new() };
         let mut plans: Vec<Plan> =
             by_weight(host).into_iter().chain([restore_plan(host, neediest_of_all)]).collect();
-        let of = |role: GuestRole| neediest(host.present().filter(|guest| guest.finding.role == role));
+        let of = |role: GuestRole| {
+            neediest(host.present().filter(|guest| guest.finding.role == role && !guest.serves()))
+        };
         if let Some(io) = of(GuestRole::Io).or_else(|| of(GuestRole::Mixed)) {
             // Offer only the next boost: the floors leave little room, the model is only accurate to a tenth, and the
             // first boost gains the most.
             plans
                 .extend(BOOSTS.map(|times| boost(host, io, times)).into_iter().find(|p| favours_io(host, p)));
         }
+        let raise =
+            |guest| step(guest, SHARES, shares(host, guest, SERVICE_TIMES)?).filter(|it| it.to > it.from);
+        // Those that wait longest come first, as far as a decision has room for them.
         let limit = host.max_changes();
+        let mut services: Vec<&Guest> = tunable(host).filter(|guest| is_light_service(host, guest)).collect();
+        services.sort_by(|a, b| b.loss().total_cmp(&a.loss()));
+        let (services, raised): (Vec<&Guest>, Vec<Step>) =
+            services.into_iter().filter_map(|it| Some((it, raise(it)?))).take(limit).unzip();
+        let what = format!(
+            "the services get CPU shares for {SERVICE_TIMES} times their weight ({})",
+            names(services.iter().copied())
+        );
+        for plan in plans
+            .iter_mut()
+            .filter(|plan| !plan.undoes && !raised.is_empty() && plan.steps.len() + raised.len() <= limit)
+        {
+            plan.steps.extend(raised.iter().cloned());
+            plan.what = format!("{}, and {what}", plan.what);
+        }
+        plans.extend(neediest(services.into_iter()).map(|it| plan("services-first", it, raised, what)));
         plans.retain(|p| !p.steps.is_empty() && p.steps.len() <= limit);
         plans
     }
@@ -96,6 +126,39 @@ impl Tried for Priority {
     fn is_local(&self) -> bool {
         true
     }
+}
+
+impl Fitted for Priority {
+    /// Takes a service's shares back as soon as it uses them to compute. A check would come too late for its neighbours.
+    fn fit(&self, host: &Host) -> Vec<Step> {
+        let is_raised = |guest: &&Guest| {
+            guest.knobs.held(SHARES).is_some_and(|held| {
+                (guest.finding.role != GuestRole::Io || guest.finding.features.answers)
+                    && overdraws(host, guest)
+                    && held.set > held.original
+                    && shares(host, guest, SERVICE_TIMES / 2).is_some_and(|half| held.set >= half)
+                    && Families::default().borrower(guest.knobs.all_held(), SHARES).is_none()
+            })
+        };
+        let raised = host.present().filter(is_raised).filter(|guest| host.may_tune(guest, SPEC.name));
+        raised.flat_map(|guest| restore_steps(guest, self)).collect()
+    }
+}
+
+/// Whether the guest mostly sleeps, and would not use all that it is entitled to however high its shares were.
+pub(super) fn is_light(host: &Host, guest: &Guest) -> bool {
+    host.score.term(guest.id).is_some_and(|term| {
+        (term.serves || term.is_serial) && term.want * OVERDRAWN / f64::from(term.weight) < host.score.level
+    })
+}
+
+/// Whether the guest uses more than it is entitled to.
+pub(super) fn overdraws(host: &Host, guest: &Guest) -> bool {
+    host.score.term(guest.id).is_some_and(|term| term.run > OVERDRAWN * term.entitled)
+}
+
+fn is_light_service(host: &Host, guest: &Guest) -> bool {
+    guest.serves() && is_light(host, guest)
 }
 
 /// The weight implied by the guest's original CPU shares or nice value.
@@ -174,6 +237,12 @@ pub(super) fn shares(host: &Host, guest: &Guest, times: u32) -> Option<KnobValue
     shares_for(host, guest, guest.weight(), times)
 }
 
+/// The largest multiple of the guest's weight that its shares can be.
+pub(super) fn most_times(host: &Host, guest: &Guest) -> u32 {
+    let most = || Some(range(host.cpu_groups)?.max / shares(host, guest, 1)?.number()?);
+    most().map_or(1, |times| times as u32)
+}
+
 fn shares_for(host: &Host, guest: &Guest, weight: u32, times: u32) -> Option<KnobValue> {
     let whole = i64::from(DEFAULT_WEIGHT);
     let Range { min, max, .. } = range(host.cpu_groups)?;
@@ -197,7 +266,7 @@ fn uses_nice(host: &Host) -> bool {
 
 /// Whether the guest qualifies for a boost.
 fn does_io(guest: &Guest) -> bool {
-    guest.finding.role.does_io()
+    guest.finding.role.does_io() && !guest.serves()
 }
 
 fn plan(recipe: &str, beneficiary: &Guest, steps: Vec<Step>, what: String) -> Plan {
@@ -210,7 +279,8 @@ fn by_weight(host: &Host) -> Option<Plan> {
         let what = "the lighter a guest, the nicer its threads, in proportion to the weights";
         ("nice-by-weight", nice_steps(host, 1), what)
     } else {
-        let steps = tunable(host).filter_map(|guest| step(guest, SHARES, shares(host, guest, 1)?)).collect();
+        let others = tunable(host).filter(|guest| !is_light_service(host, guest));
+        let steps = others.filter_map(|guest| step(guest, SHARES, shares(host, guest, 1)?)).collect();
         ("shares-by-weight", steps, "CPU shares in proportion to the weights")
     };
     let factors: BTreeMap<GuestId, f64> =
@@ -218,7 +288,9 @@ fn by_weight(host: &Host) -> Option<Plan> {
     let factor = |guest: &Guest| factors.get(&guest.id).copied().unwrap_or(1.0);
     let least = active(host).map(factor).fold(f64::INFINITY, f64::min);
     // If all change alike, they change against the host's other processes.
-    let above = |least: f64| neediest(active(host).filter(|guest| factor(guest) > least));
+    let above = |least: f64| {
+        neediest(active(host).filter(|guest| factor(guest) > least && !is_light_service(host, guest)))
+    };
     let beneficiary = above(least).or_else(|| above(1.0))?;
     Some(plan(recipe, beneficiary, steps, what.to_owned()))
 }

@@ -35,6 +35,7 @@ impl Recipe {
             goes_home: false,
             is_fitted: false,
             saves_energy: false,
+
             on_all_nodes: None,
         }
     }

@@ -5,7 +5,8 @@
 //!
 //! | family | kind | fitted | monitor |
 //! |---|---|---|---|
-//! | placement, priority | tried | | |
+//! | placement | tried | | |
+//! | priority | tried | yes | |
 //! | gang, disk, vcpus, network | tried | yes | yes |
 //! | memory | lent | yes | yes |
 
@@ -165,6 +166,11 @@ pub trait Tried: Sync {
 
     /// A reason against the plan that the CPU model cannot see, worded to follow the family's name.
     fn objection(&self, _host: &Host, _plan: &Plan) -> Option<String> {
+        None
+    }
+
+    /// Why an open trial of these steps has lost its reason. That does not count against its recipe.
+    fn why_pointless(&self, _host: &Host, _steps: &[Step]) -> Option<String> {
         None
     }
 

@@ -117,12 +117,12 @@ impl Monitor for Vcpus {
 /// Whether the guest can get the fallback quota. That of a gang is the gang family's.
 fn may_limit(host: &Host, guest: &Guest) -> bool {
     let is_free = guest.admin_value(QUOTA) == Some(&KnobValue::Number(NO_LIMIT));
-    is_free && !guest.meta.gang && host.why_forbidden(guest, gang::SPEC.name).is_none()
+    is_free && !guest.meta.gang && !guest.takes_turns && host.why_forbidden(guest, gang::SPEC.name).is_none()
 }
 
 /// The fallback quota in CPUs, if the guest has one.
 fn limited_to(guest: &Guest) -> Option<i64> {
-    let is_ours = !guest.meta.gang && !guest.from_rules.knobs.contains_key(&QUOTA);
+    let is_ours = !gang::has_its_quota(guest) && !guest.from_rules.knobs.contains_key(&QUOTA);
     let held = guest.knobs.held(QUOTA).filter(|_| is_ours)?;
     Some(held.set.number()? / PERIOD_US)
 }

@@ -4,6 +4,7 @@
 //! change, since earlier ticks are no longer representative.
 
 use super::cache::{Pace, SIBLING_SPEED, UsualPace};
+use crate::figure::Figure;
 use crate::rates::{GuestRates, Rates, by_role};
 use crate::sample::ThreadRole;
 use crate::trial::mean;
@@ -17,6 +18,9 @@ const LOW_OVERLAP: f64 = 0.6;
 
 /// A vCPU that is runnable for this fraction of the time never sleeps. The kernel books a wait only when it ends, hence the slack.
 const ALWAYS_BUSY: f64 = 0.85;
+
+/// A guest whose busiest vCPU and disks are occupied for more than this part of the time sets its own pace.
+const SERVICE_BUSY_MAX: f64 = 0.7;
 
 /// Run and wait of one role in CPUs.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
@@ -78,6 +82,10 @@ pub struct Point {
     pub together: Option<f64>,
     /// The guest has disks, but no request counters for them.
     pub uncounted_disk: bool,
+    /// The run-queue wait before a time slice, where known.
+    pub wait_per_slice_s: Option<f64>,
+    /// The application's own figure, if one has come in this tick.
+    pub figure: Option<Figure>,
 }
 
 impl Point {
@@ -100,6 +108,8 @@ impl Point {
             throttled: rates.throttled.unwrap_or(0.0),
             together: rates.together,
             uncounted_disk: rates.uncounted_disk,
+            wait_per_slice_s: rates.wait_per_slice_s(),
+            figure: rates.figure,
         })
     }
 }
@@ -150,6 +160,14 @@ pub struct Features {
     pub shared_cores: f64,
     /// Whether its messages wait for a full link, however few they are.
     pub is_queued: bool,
+    /// The run-queue wait before a time slice, where known.
+    pub wait_per_slice_s: Option<f64>,
+    /// The application's latest figure in the window.
+    pub figure: Option<Figure>,
+    /// Whether it keeps answering clients.
+    pub answers: bool,
+    /// The part of its CPU time that it is known to lose to spinning.
+    pub spinning: f64,
 }
 
 impl Features {
@@ -186,9 +204,9 @@ impl Features {
     /// Counts throttled time as waiting. Used when Trimtab set the quota on behalf of the guest's neighbours.
     #[must_use]
     pub fn throttling_as_wait(mut self) -> Self {
-        let vcpus = self.roles.iter().filter(|role| !role.role.is_service()).count().max(1) as f64;
+        let throttled = self.throttled_per_run();
         for role in self.roles.iter_mut().filter(|role| !role.role.is_service()) {
-            role.wait += self.throttled / vcpus;
+            role.wait += throttled * role.run;
         }
         self.wait += std::mem::take(&mut self.throttled);
         self
@@ -222,21 +240,39 @@ impl Features {
     pub fn busiest_vcpu(&self) -> f64 {
         self.roles.iter().filter(|r| !r.role.is_service()).map(|r| r.run + r.wait).fold(0.0, f64::max)
     }
-    /// Whether it has several vCPUs, and each is runnable or throttled nearly all the time.
+    /// The throttled time of a vCPU for each second that it runs.
+    fn throttled_per_run(&self) -> f64 {
+        if self.throttled > 0.0 { self.throttled / self.vcpu().0.max(1e-9) } else { 0.0 }
+    }
+    /// The number of vCPUs that are runnable or throttled nearly all the time.
+    pub fn busy_vcpus(&self) -> u32 {
+        let (vcpus, throttled) =
+            (self.roles.iter().filter(|r| !r.role.is_service()), self.throttled_per_run());
+        vcpus.filter(|r| r.run + r.wait + throttled * r.run >= ALWAYS_BUSY).count() as u32
+    }
+    /// Whether it has several vCPUs, and each is busy.
     pub fn all_vcpus_busy(&self) -> bool {
-        let vcpus = || self.roles.iter().filter(|r| !r.role.is_service());
-        let count = vcpus().count();
-        count > 1 && vcpus().all(|r| r.run + r.wait + self.throttled / count as f64 >= ALWAYS_BUSY)
+        let count = self.roles.iter().filter(|r| !r.role.is_service()).count();
+        count > 1 && self.busy_vcpus() as usize == count
+    }
+    /// Whether it is a service: it answers at its clients' rate, and rests in between. Only its latency then shows how well it does.
+    pub fn serves(&self) -> bool {
+        let busy = self.busiest_vcpu() + self.in_flight.unwrap_or(0.0);
+        self.answers && !self.is_queued && busy < SERVICE_BUSY_MAX && self.wait_per_slice_s.is_some()
     }
     /// The time for which its vhost threads wait for CPUs, if no other thread waits as long.
     pub fn vhost_wait(&self) -> Option<f64> {
         let longest = self.roles.iter().max_by(|a, b| a.wait.total_cmp(&b.wait))?;
         (longest.role == ThreadRole::Vhost).then_some(longest.wait)
     }
+    /// The part of the busy vCPUs' run time in which all of them run, if that is measured.
+    pub fn overlap(&self) -> Option<f64> {
+        let busy = Some(self.busy_vcpus()).filter(|busy| *busy > 1)?;
+        Some((self.together? * f64::from(busy) / self.vcpu().0.max(1e-9)).min(1.0))
+    }
     /// Whether the measured vCPU overlap is far below the vCPUs' run time.
     pub fn vcpus_rarely_overlap(&self) -> bool {
-        let vcpus = self.roles.iter().filter(|role| !role.role.is_service()).count().max(1) as f64;
-        self.together.is_some_and(|together| together < LOW_OVERLAP * self.vcpu().0 / vcpus)
+        self.overlap().is_some_and(|overlap| overlap < LOW_OVERLAP)
     }
     fn sum(&self, keep: impl Fn(&RoleLoad) -> bool) -> (f64, f64) {
         self.roles.iter().filter(|r| keep(r)).fold((0.0, 0.0), |(run, wait), r| (run + r.run, wait + r.wait))
@@ -271,6 +307,8 @@ impl Features {
             together: known(|p| p.together),
             uncounted_disk: points.iter().any(|p| p.uncounted_disk),
             counts_instructions,
+            wait_per_slice_s: known(|p| p.wait_per_slice_s),
+            figure: points.iter().rev().find_map(|p| p.figure),
             instructions_per_s: known(|p| p.instructions_per_s).filter(|_| counts_instructions),
             cycles_per_s: known(|p| p.cycles_per_s),
             misses_per_s: known(|p| p.misses_per_s),

@@ -11,6 +11,7 @@ pub mod lost;
 pub mod memory;
 pub mod network;
 pub mod profile;
+pub mod service;
 
 use crate::config::IdentifyConfig;
 use crate::sample::ThreadRole;
@@ -28,7 +29,7 @@ pub enum GuestRole {
     Unknown,
     /// Uses almost no CPU, or is paused.
     Idle,
-    /// Computes, with little I/O.
+    /// Computes or serves requests, with little I/O.
     Cpu,
     /// Mostly waits for its own serial I/O.
     Io,
@@ -133,6 +134,7 @@ pub fn role(features: &Features, was: GuestRole, config: &IdentifyConfig) -> Gue
         (true, false) => GuestRole::Io,
         (true, true) => GuestRole::Mixed,
         (false, false) if is_idle && features.is_queued => GuestRole::Io,
+        (false, false) if features.serves() => GuestRole::Cpu,
         // A saturated vCPU is never idle, however little CPU it gets.
         (false, false) if is_idle => GuestRole::Idle,
         (false, _) => GuestRole::Cpu,
@@ -145,11 +147,11 @@ pub fn role(features: &Features, was: GuestRole, config: &IdentifyConfig) -> Gue
 pub fn speed(features: &Features, role: GuestRole, cpus: usize) -> Option<f64> {
     let speed = match role {
         GuestRole::Unknown | GuestRole::Idle => return None,
+        _ if features.serves() => service::speed(features.wait_per_slice_s?),
         GuestRole::Cpu | GuestRole::Mixed => {
             let (run, wait) = features.vcpu();
             let alone = (run + wait).min(cpus as f64);
-            // Spinning ranks make progress only while all of them run.
-            features.together.unwrap_or(if alone <= 0.0 { 1.0 } else { run / alone })
+            if alone <= 0.0 { 1.0 } else { run / alone }
         }
         // For serial I/O, elapsed = run + wait + device, so the waits are lost time. Cap them at the time in which no
         // thread ran, since helper threads also wait off the critical path. With several requests in flight, waits
@@ -173,7 +175,7 @@ pub struct Finding {
     pub role: GuestRole,
     /// Estimated speed relative to running alone, 0.01..=1; absent unless active.
     pub speed: Option<f64>,
-    /// The part of its speed that it loses although it has a CPU: to shared cores and caches, to a full link, and to Trimtab's limit on its disk.
+    /// The part of its speed that it loses although it has a CPU: to spinning, to shared cores and caches, to a full link, and to Trimtab's limit on its disk.
     pub other_loss: f64,
     /// Whether it loses enough to waiting for CPUs that something may be done about it.
     pub waits_for_cpus: bool,
@@ -219,19 +221,20 @@ impl Finding {
     ) -> Self {
         let role = role(&features, was, config);
         let speed = speed(&features, role, cpus);
-        let waits = speed.is_some_and(|s| (1.0 - s) * 100.0 >= config.contention_pct);
+        let lost = Lost { cpu: 1.0 - speed.unwrap_or(1.0) * (1.0 - features.spinning), ..Lost::default() };
+        let is_prompt = features.serves() && features.wait_per_slice_s < Some(service::WAIT_MIN_S);
+        let waits = lost.cpu * 100.0 >= config.contention_pct && !is_prompt;
         let idle_elsewhere = if waits { idle_elsewhere(&features, role, idle_outside) } else { 0.0 };
         let bottleneck = match speed {
             None if role == GuestRole::Idle => Bottleneck::None,
             None => Bottleneck::Unknown,
             Some(_) if !waits => Bottleneck::None,
             Some(_) if idle_elsewhere >= IDLE_ELSEWHERE_MIN => Bottleneck::PinnedIn,
-            Some(_) if features.vcpus_rarely_overlap() => Bottleneck::CoScheduling,
+            Some(_) if features.spinning > 0.0 && features.vcpus_rarely_overlap() => Bottleneck::CoScheduling,
             Some(_) if role == GuestRole::Io && features.vhost_wait().is_some() => Bottleneck::Network,
             Some(_) if role == GuestRole::Io => Bottleneck::IoService,
             Some(_) => Bottleneck::Cpu,
         };
-        let lost = Lost { cpu: 1.0 - speed.unwrap_or(1.0), ..Lost::default() };
         let mut finding = Self {
             role,
             speed,
@@ -276,10 +279,11 @@ impl Finding {
         *part = part.max(lost);
     }
 
-    /// Takes shared cores and caches into the speed, and the part of it that a full link or Trimtab's limit on its disk costs.
+    /// Takes spinning and shared cores and caches into the speed, and the part of it that a full link or Trimtab's limit on its disk costs.
     pub fn slow_by(&mut self, limit: f64) {
         let cpu_speed = self.cpu_speed();
-        self.other_loss = (1.0 - (1.0 - self.lost.cache) * (1.0 - limit)).min(0.99);
+        self.other_loss =
+            (1.0 - (1.0 - self.features.spinning) * (1.0 - self.lost.cache) * (1.0 - limit)).min(0.99);
         self.speed = cpu_speed.map(|speed| speed * (1.0 - self.other_loss));
     }
 
@@ -295,7 +299,8 @@ impl Finding {
                 .to_owned();
         };
         let Features { run, throttled, disk_bps, ops_per_s, together, .. } = self.features;
-        let (lost, disk) = ((1.0 - speed) * 100.0, disk_bps.unwrap_or_default() / 1e6);
+        let (lost, disk) =
+            ((1.0 - speed * (1.0 - self.features.spinning)) * 100.0, disk_bps.unwrap_or_default() / 1e6);
         let (requests, overlap) = (ops_per_s.unwrap_or_default(), together.unwrap_or_default() * 100.0);
         let (vcpus, service) = (self.features.vcpu().1, self.features.service().1);
         let waits = format!(
@@ -313,6 +318,10 @@ impl Finding {
             Bottleneck::Memory => "has too little memory and reads back what it had to give up".to_owned(),
             Bottleneck::Quota => format!(
                 "is limited by its quota: kept from running {throttled:.2} seconds a second, while it runs {run:.2}"
+            ),
+            Bottleneck::Cpu | Bottleneck::IoService if self.features.serves() => format!(
+                "serves requests, and waits {:.2} ms for a CPU before each time slice",
+                1e3 * service::wait_per_slice_s(speed)
             ),
             Bottleneck::IoService => {
                 format!("{waits}; its I/O is serial, so that every wait delays the next request")

@@ -154,9 +154,13 @@ impl Baseline {
             let Some(mut term) = guest.term() else { continue };
             let (now, then, speed, run) = (self.raw[i], raw[i], term.speed, term.run);
             let factor = |then: f64, now: f64| if now > 1e-9 { then / now } else { 1.0 };
-            let in_turns = then.together.filter(|_| now.together.is_none() && guest.meta.gang);
-            (term.speed, term.run) = if let Some(together) = in_turns {
-                (then.speed * together, run * factor(then.run, now.run))
+            let spinning = guest.finding.features.spinning;
+            if let Some(together) = then.together.filter(|_| now.together.is_none() && spinning > 0.0) {
+                let left = guest.coupling().loss_apart() * (1.0 - together);
+                term.other_loss = 1.0 - (1.0 - guest.finding.lost.cache) * (1.0 - left.min(spinning));
+            }
+            (term.speed, term.run) = if term.serves {
+                ((speed * factor(then.speed, now.speed)).clamp(0.0, 1.0), run)
             } else if is_elastic(guest) && now.speed.min(then.speed) >= SATISFIED {
                 let freed = slowed(speed, now.crowd, then.crowd);
                 (freed, run * factor(freed, speed))
@@ -237,6 +241,8 @@ fn evaluate(
             let s = subjects[c.guest];
             let demand = if is_elastic(s) {
                 c.runnable * (limits[c.guest].cpus / runnable[c.guest].max(1e-9)).min(1.0)
+            } else if s.serves() {
+                c.run
             } else {
                 c.run / s.finding.cpu_speed().unwrap_or(1.0).clamp(0.01, 1.0) * speeds[c.guest]
             };
@@ -309,8 +315,10 @@ fn classes(
         };
         let fills = is_elastic(subject) && subject.finding.waits_for_cpus;
         let mut add = |role: ThreadRole, run: f64, runnable: f64| {
-            let (affinity, computes) =
-                (affinity(role), !role.is_service() && subject.finding.role != GuestRole::Io);
+            let (affinity, computes) = (
+                affinity(role),
+                !role.is_service() && subject.finding.role != GuestRole::Io && !subject.serves(),
+            );
             match classes.iter_mut().rev().take_while(|c| c.guest == guest).find(|c| c.affinity == affinity) {
                 Some(class) => {
                     class.run += run;

@@ -38,6 +38,16 @@ impl Polling {
     }
 }
 
+/// Takes throttled time off the waits: off those of the vCPUs first, and off each in proportion.
+pub(super) fn take_off_throttling(roles: &mut [RoleRates], mut left: f64) {
+    for stage in roles.chunk_by_mut(|a, b| a.role.is_service() == b.role.is_service()) {
+        let wait: f64 = stage.iter().map(|r| r.wait).sum();
+        let part = left.min(wait);
+        stage.iter_mut().filter(|_| part > 0.0).for_each(|r| r.wait *= 1.0 - part / wait);
+        left -= part;
+    }
+}
+
 impl RoleRates {
     fn in_hypervisor(&self) -> Option<f64> {
         Some((self.run - self.in_guest?).max(0.0))

@@ -21,7 +21,10 @@ fn mark(stage: &Stage) {
         let key = "--uri urn:trimtab:guest:1 --key trimtab --live";
         format!("metadata {} {key} --set '{wishes}'", guest.name())
     };
-    stage.host.virsh(&[&wish(job, "<job gang=\"yes\">mpi</job>"), &wish(neighbour, "")]).unwrap();
+    stage
+        .host
+        .virsh(&[&wish(job, "<job gang=\"yes\">mpi</job>"), &wish(neighbour, "<vcpus independent=\"yes\"/>")])
+        .unwrap();
 }
 
 fn holds_nothing(trimtab: &Trimtab) {

@@ -34,6 +34,13 @@ pub(crate) struct Program {
     pub(crate) phases: Option<Phases>,
     /// The part of the time in which a burner or a writer pauses of its own accord.
     pub(crate) pauses: f64,
+    /// The vCPUs on which a burner or a job runs nothing.
+    pub(crate) idle_vcpus: u32,
+    /// Makes a writer a service, whose clients send so many requests a second. Its speed is its latency alone over its latency.
+    pub(crate) clients_per_s: Option<f64>,
+    /// The figure that its application reports for a second, given its true speed and its CPU time.
+    pub(crate) reports: Option<fn(f64, f64) -> f64>,
+    pub(crate) figure: Option<f64>,
     /// What it has really done.
     pub(crate) truth: Truth,
     /// The bytes that it has sent to the network.

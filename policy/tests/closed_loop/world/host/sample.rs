@@ -3,6 +3,7 @@
 use super::{Guest, Host, Priorities, Ram};
 use std::sync::Arc;
 use trimtab_policy::family::memory;
+use trimtab_policy::figure::{Figure, FigureKind};
 use trimtab_policy::knob::KnobValue;
 use trimtab_policy::sample::{
     BlockSample, CpuGroups, CpuTimes, Definition, DiskPlace, GuestSample, HostSample, NetSample, Sample,
@@ -64,6 +65,10 @@ impl Guest {
             name: "vnet0".to_owned(),
             rx_bytes: Some(0),
             tx_bytes: Some(self.program.sent),
+            tx_pkts: self
+                .program
+                .clients_per_s
+                .map(|_| self.program.sent / self.program.traits.request_bytes),
             ..NetSample::default()
         });
         let threads = self.threads.iter_mut().map(|t| ThreadSample {
@@ -96,6 +101,11 @@ impl Guest {
             knobs: (with_knobs && !self.unresponsive).then(|| self.read_knobs()),
             throttled_ns: self.limit.map(|_| self.throttled_ns),
             together: self.overlap.or(Some(together)),
+            figure: self.program.figure.map(|value| Figure {
+                kind: FigureKind::Work,
+                value,
+                from: MonoNs(then),
+            }),
             memory: self.memory.clone(),
             memory_stats: self.ram.as_ref().map(Ram::stats),
             definition: Some(Arc::new(Definition {

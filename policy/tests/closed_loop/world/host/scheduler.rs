@@ -202,7 +202,9 @@ impl Host {
 
     /// Counts the step for guests whose vCPUs all ran in it.
     pub(super) fn count_together(&mut self) {
-        for (id, guest) in self.guests.iter_mut().filter(|(_, guest)| guest.load == Load::Ranks) {
+        for (id, guest) in
+            self.guests.iter_mut().filter(|(_, guest)| matches!(guest.load, Load::Ranks | Load::Burner))
+        {
             if self.current.values().filter(|(running, _)| running == id).count() == guest.vcpus as usize {
                 guest.together_ns += self.step_ns;
             }

@@ -128,7 +128,9 @@ fn stands(Core { host, families, .. }: &Core, decision: &Decision) -> bool {
     };
     let mut steps = decision.changes.iter();
     if let Some(knob) = families.recipe(&decision.recipe).on_all_nodes {
-        steps.filter(|step| step.knob == knob).all(is_own)
+        steps
+            .filter(|step| step.knob == knob && host.guests.get(&step.guest).is_some_and(|it| it.is_node))
+            .all(is_own)
     } else {
         steps.any(is_own)
     }

@@ -1,7 +1,7 @@
 //! One check of a kept change: lifts it for a block, measures a block with it, and puts it back in force whatever happens meanwhile.
 
 use super::{Claims, Probation, Probations, is_payer_below};
-use crate::decision::{Decision, DecisionId, Effect, Step};
+use crate::decision::{Decision, DecisionId, Step};
 use crate::engine::assessment::mark_disturbed;
 use crate::engine::blocks::{Arm, Blocks, Clock, Progress};
 use crate::engine::core::Core;
@@ -87,7 +87,8 @@ impl Probations {
         {
             return;
         }
-        let subjects = subjects(host, core.families, it.family, &decisions, &affects);
+        let mut subjects = subjects(host, core.families, it.family, &decisions, &affects);
+        subjects.iter_mut().for_each(|(id, subject)| subject.granted = self.granted(*id));
         let blocks =
             Blocks::new(host, it.family, core.families.recipe(&newest.recipe), subjects, Arm::On).by(clock);
         let (arm, steps) = (blocks.toss(host.now, newest.id), plan.steps);
@@ -146,18 +147,7 @@ impl Probations {
                 if let Some(newest) = newest
                     && let Some((why, worth)) = it.judge(core, newest, compared)
                 {
-                    // It is the present load that it does not suit.
-                    let (now, config) = ((now, core.log.wall), &core.host.config.arbiter);
-                    let lesson = core.chooser.knowledge.learn(
-                        &core.host.profile,
-                        &newest.recipe,
-                        false,
-                        worth,
-                        now,
-                        config,
-                    );
-                    core.log.effects.push(Effect::Learn(lesson));
-                    it.dismiss(core, trials, &why);
+                    it.fail(core, trials, &why, worth);
                     return false;
                 }
                 self.end_check(core, it);

@@ -263,7 +263,7 @@ impl<'a> Partition<'a> {
         io.sort_by(|a, b| b.loss().total_cmp(&a.loss()).then(a.id.cmp(&b.id)));
         let mut rivals: Vec<&Guest> = host
             .present()
-            .filter(|s| s.finding.role == GuestRole::Cpu && host.may_tune(s, SPEC.name))
+            .filter(|s| s.finding.role == GuestRole::Cpu && !s.serves() && host.may_tune(s, SPEC.name))
             .collect();
         rivals.sort_by_key(|s| (s.weight(), s.id));
         let cores = cores(host, &io);

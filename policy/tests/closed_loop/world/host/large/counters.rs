@@ -66,6 +66,7 @@ pub(super) fn count(host: &mut Host, constants: &Constants, steady: &Steady) {
         count_threads(guest, share, factors, constants);
         count_requests(guest, share, factors);
         guest.together_ns += ns((share.together * factors.traded).min(1.0));
+        guest.program.figure = guest.program.reports.map(|of| of(share.speed * factors.work(), share.run()));
         guest.throttled_ns += ns(share.throttled);
     }
     for (cpu, busy) in host.topology.cpus.iter().zip(&steady.busy) {

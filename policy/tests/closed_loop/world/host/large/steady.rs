@@ -114,9 +114,10 @@ fn flows(n: usize, tenant: &Tenant, cells: &Cells, domain: Priorities) -> Vec<Fl
             Flow { threads: vec![thread], is_stage: true, weight: weight(part), ..flow(thread) }
         })),
         Load::Burner | Load::Ranks => {
-            let each = weight(1.0 / tenant.setting.vcpus().count() as f64);
+            let busy = tenant.setting.vcpus().count() - tenant.guest.program.idle_vcpus as usize;
+            let each = weight(1.0 / busy as f64);
             let mut flows: Vec<Flow> = Vec::new();
-            for thread in (0..threads.len()).filter(|thread| !threads[*thread].0.is_service()) {
+            for thread in (0..threads.len()).filter(|thread| !threads[*thread].0.is_service()).take(busy) {
                 let like = flows.iter().position(|it| threads[it.threads[0]].1 == threads[thread].1);
                 let at = like.unwrap_or_else(|| {
                     flows.push(flow(thread));

@@ -77,8 +77,9 @@ pub(super) fn entitled(host: &Host, tenants: &[Tenant], untouched: &Steady) -> V
     let most = |n: usize| if disk[n] > 0.0 { disk[n] / disk_alone(&tenants[n]) } else { 1.0 };
     let want = |(n, it): (usize, &Tenant)| match it.guest.load {
         Load::Idle => 0.0,
+        Load::Writer if it.guest.program.clients_per_s.is_some() => untouched.guests[n].run(),
         Load::Writer => (most(n) / per_cpu(n)).min(1.0),
-        Load::Burner | Load::Ranks => f64::from(it.guest.vcpus) * it.duty(),
+        Load::Burner | Load::Ranks => f64::from(it.guest.vcpus - it.guest.program.idle_vcpus) * it.duty(),
     };
     let got = share_out(tenants, tenants.iter().enumerate().map(want), cpus);
     got.iter().enumerate().map(|(n, cpus)| cpus * per_cpu(n)).collect()

@@ -79,12 +79,13 @@ impl Writer {
         on_cpus + self.pause_s + device_s(guest) + transfer_s(guest, solver.host)
     }
 
-    /// The requests a second that the limit of its disk allows.
+    /// The requests a second that its clients send, or that the limit of its disk allows.
     fn limit(&self, solver: &Solver) -> f64 {
         let tenant = &solver.tenants[self.guest];
         let traits = &tenant.guest.program.traits;
         let limit = tenant.setting.disk_bytes_per_s.filter(|_| !traits.sends);
-        limit.map_or(f64::INFINITY, |bytes| bytes / traits.request_bytes as f64)
+        let asked = tenant.guest.program.clients_per_s.map_or(f64::INFINITY, |rate| rate * tenant.duty());
+        limit.map_or(asked, |bytes| bytes / traits.request_bytes as f64)
     }
 
     /// Times a stage under the present load, and counts the vCPUs that it interrupts.
@@ -146,7 +147,10 @@ impl Writer {
         share.requests = self.rate;
         // qemu counts the time for which a limit holds a request back as latency.
         share.in_flight = self.rate * (1.0 / self.wanted - on_cpus - self.pause_s).max(device_s(guest));
-        share.speed = self.rate * alone_s(guest, solver.host);
+        share.speed = match guest.program.clients_per_s {
+            Some(_) => (cpu_s(guest) + device_s(guest)) / (on_cpus + beyond_share_s + device_s(guest)),
+            None => self.rate * alone_s(guest, solver.host),
+        };
         share.unspun = share.speed;
     }
 }

@@ -1,114 +1,31 @@
-//! Whose work a change is judged on, and how that work is measured.
+//! How well a guest is doing. Trials, probation, the gains and the reports all ask this module.
+//!
+//! This file says who is judged, and by which [`Measure`]s. [`GuestPair`] says which of them is a guest's work in a pair of blocks, and
+//! [`harm`] how much it may lose.
+
+mod harm;
+mod measure;
+mod pair;
+
+pub(super) use harm::{Harm, harm};
+pub(super) use measure::{Measure, Unit};
+pub(super) use pair::{Compared, CpuTime, GuestPair, revise};
 
 use crate::decision::Decision;
 use crate::family::{Families, Spec};
+use crate::figure::{Figure, FigureKind};
 use crate::host::{Guest, Host};
 use crate::identify::GuestRole;
-use crate::identify::features::Point;
 use crate::propose::{self, MIN_SPEEDUP};
+use crate::spin::Coupling;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use trimtab_base::units::{GuestId, MonoNs};
+use trimtab_base::units::GuestId;
 
-/// Less overlap counts as this much, like the lowest speed. A job that has none could not be compared with itself.
-const TOGETHER_MIN: f64 = 0.01;
-/// The most vCPUs of unmarked guests whose overlap one trial measures, which may cost 250 reads a second for each.
+/// The most vCPUs of guests that only may be spinning whose overlap one trial measures, which may cost 250 reads a second for each.
 const WATCHED_VCPUS: u32 = 32;
-
-/// How a guest's work is measured.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Unit {
-    /// Bytes to and from disks.
-    Disk,
-    /// Disk requests (a guest that only flushes moves no bytes).
-    Requests,
-    /// Bytes over the network.
-    Network,
-    /// Bytes that a node sends, which grow as fast as its job advances. Packets would not do: the slower the job, the more of them
-    /// are mere acknowledgements.
-    Progress,
-    /// Time in which all vCPUs run at once. Unless it `is_watched`, they are taken to be scheduled independently. `by_instructions`
-    /// multiplies it by the instructions of a CPU second, which is all that shows a better core, cache or memory node.
-    Together { is_watched: bool, by_instructions: bool },
-    /// Instructions.
-    Instructions,
-    /// CPU time of the vCPUs.
-    Cpu,
-    /// The time in which an idle guest waits for no CPU.
-    Promptness,
-}
-
-impl Unit {
-    /// The work in one tick. Statistics of I/O can span several ticks, and count only if they begin after `since`.
-    pub(super) fn of(self, p: &Point, since: MonoNs) -> Option<f64> {
-        let io = |rate: Option<f64>| rate.filter(|_| p.stats_from.is_none_or(|from| from >= since));
-        match self {
-            Self::Disk => io(p.disk_bps),
-            Self::Requests => io(p.ops_per_s),
-            Self::Network => io(p.net_bps),
-            Self::Progress => io(p.sent_bps),
-            Self::Together { is_watched, by_instructions } => {
-                let vcpus = p.roles.iter().filter(|load| !load.role.is_service());
-                let together = if is_watched { p.together? } else { vcpus.map(|load| load.run).product() };
-                let pace = if by_instructions { p.instructions_per_s? / p.vcpu_run.max(1e-9) } else { 1.0 };
-                Some(together.max(TOGETHER_MIN) * pace)
-            }
-            Self::Instructions => p.instructions_per_s,
-            Self::Cpu => Some(p.vcpu_run),
-            Self::Promptness => Some(1.0 - p.roles.iter().map(|load| load.wait).sum::<f64>()),
-        }
-    }
-
-    /// Whether it is the time in which all vCPUs run.
-    pub(super) fn is_together(self) -> bool {
-        matches!(self, Self::Together { .. })
-    }
-
-    /// Whether it is time on a CPU, which does not show how fast that CPU is.
-    pub(super) fn is_time(self) -> bool {
-        matches!(self, Self::Cpu | Self::Together { by_instructions: false, .. })
-    }
-
-    /// Whether it comes from libvirt's statistics, which may be rare.
-    pub(super) fn is_io(self) -> bool {
-        matches!(self, Self::Disk | Self::Requests | Self::Network | Self::Progress)
-    }
-}
-
-/// One measure of a guest's work.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct Measure {
-    pub(super) unit: Unit,
-    /// Turns the work into a speed relative to running alone.
-    pub(super) scale: f64,
-}
-
-impl Measure {
-    /// Describes the speeds without and with a change in the measure's own unit.
-    pub(super) fn describe(self, name: &str, off: f64, on: f64) -> String {
-        let (was, is) = (off / self.scale, on / self.scale);
-        match self.unit {
-            Unit::Disk => format!("{name} {:.1} -> {:.1} MB/s", was / 1e6, is / 1e6),
-            Unit::Network if was.max(is) < 1e5 => {
-                format!("{name} {:.1} -> {:.1} kB/s of network", was / 1e3, is / 1e3)
-            }
-            Unit::Progress => format!("{name} sends {:.1} -> {:.1} kB/s", was / 1e3, is / 1e3),
-            Unit::Network => format!("{name} {:.1} -> {:.1} MB/s of network", was / 1e6, is / 1e6),
-            Unit::Requests => format!("{name} {was:.0} -> {is:.0} requests/s"),
-            Unit::Together { by_instructions: true, .. } => {
-                format!("{name} {:+.0} %", (on / off - 1.0) * 100.0)
-            }
-            Unit::Together { .. } => {
-                format!("all vCPUs of {name} at once {:.0} -> {:.0} % of the time", was * 100.0, is * 100.0)
-            }
-            Unit::Instructions => format!("{name} {:.2} -> {:.2} G instructions/s", was / 1e9, is / 1e9),
-            Unit::Cpu => format!("{name} {was:.2} -> {is:.2} CPU"),
-            Unit::Promptness => {
-                format!("{name} waits {:.1} -> {:.1} %", (1.0 - was) * 100.0, (1.0 - is) * 100.0)
-            }
-        }
-    }
-}
+/// The same with perf events, which need no reads between ticks.
+const SAMPLED_VCPUS: u32 = 256;
 
 /// What a change is expected to mean to a guest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -129,14 +46,16 @@ pub(super) struct Subject {
     pub(super) vcpus: u32,
     pub(super) role: GuestRole,
     pub(super) side: Side,
-    /// Whether it is known to spin, so that only the time together is its work.
-    pub(super) spins: bool,
-    /// The first is its work. It must not suffer by any of them.
+    /// How its vCPUs depend on each other, as far as was known at the start.
+    pub(super) coupling: Coupling,
+    /// In the order in which they tell its work. It must not suffer by any of them.
     pub(super) measures: Vec<Measure>,
+    /// Its speed with the other kept changes that help it, over that without them.
+    pub(super) granted: f64,
     /// Its CPU time at the start, or its floor if that was less.
     pub(super) least: f64,
-    /// Whether it works although it seems idle, because it waits for a full link.
-    pub(super) is_queued: bool,
+    /// Whether it works although it may seem idle: it serves few requests, or waits for a full link.
+    pub(super) seems_idle: bool,
 }
 
 /// The guests that a change is judged on.
@@ -170,17 +89,20 @@ pub(super) fn subjects(
     let pay: BTreeSet<GuestId> = lose.map(|it| it.guest).chain(changed).collect();
     let side = |guest: &Guest| match (gain.contains(&guest.id), pay.contains(&guest.id)) {
         (true, _) => Side::Gains,
-        (false, true) => Side::Pays,
-        (false, false) => Side::Beside,
+        // A service's latency is a limit for the change, and is not weighed against the others' work.
+        (false, true) if !guest.serves() || family.resource != "cpu" => Side::Pays,
+        (false, _) => Side::Beside,
     };
     // A guest that was given a vCPU at its own wish can use it.
     let spins = |guest: &Guest| !family.is_one_way && (guest.may_spin() || is_gang(guest));
     let mut spinners: Vec<&Guest> = guests().filter(|guest| spins(guest)).collect();
     spinners.sort_by_key(|guest| (Reverse(guest.is_mpi()), side(guest) as u8, guest.vcpus));
-    let mut vcpus = 0;
+    let (mut vcpus, most) = (0, if host.can_sample() { SAMPLED_VCPUS } else { WATCHED_VCPUS });
     spinners.retain(|guest| {
         vcpus += guest.known_vcpus();
-        guest.meta.gang || vcpus <= WATCHED_VCPUS
+        guest.coupling() != Coupling::Unknown
+            || (family.coschedules && side(guest) == Side::Gains)
+            || vcpus <= most
     });
     let subject = |guest: &Guest| {
         let term = host.score.term(guest.id)?;
@@ -191,6 +113,11 @@ pub(super) fn subjects(
             // Spinning ranks may well get further with less CPU time.
             measures.retain(|it| it.unit != work.unit && (it.unit.is_io() || side(guest) != Side::Gains));
             measures.insert(0, work);
+        }
+        // Limits on a disk or a link are judged by what they share out.
+        let is_shared = family.resource != "cpu" && !family.is_one_way && side(guest) != Side::Beside;
+        if !is_shared {
+            add_latency_and_figure(guest, &mut measures);
         }
         let least = term.run.min(term.floor);
         (!measures.is_empty()).then(|| (guest.id, Subject::new(guest, side(guest), measures, least)))
@@ -207,16 +134,39 @@ impl Subject {
             vcpus: guest.known_vcpus(),
             role,
             side,
-            spins: is_gang(guest),
+            coupling: guest.coupling(),
             measures,
             least,
-            is_queued: guest.traffic.is_queued,
+            seems_idle: guest.traffic.is_queued || guest.serves(),
+            granted: 1.0 + guest.granted,
         }
     }
 
     /// Whether the overlap of its vCPUs has to be measured.
     pub(super) fn is_watched(&self) -> bool {
         self.measures.iter().any(|it| matches!(it.unit, Unit::Together { is_watched: true, .. }))
+    }
+}
+
+/// A service's CPU time, I/O and count of requests only follow its clients. Any other guest that answers clients and still sleeps
+/// must not get slower to answer. The application's own figure comes before all that the host can see.
+fn add_latency_and_figure(guest: &Guest, measures: &mut Vec<Measure>) {
+    let features = &guest.finding.features;
+    if guest.serves() {
+        measures.clear();
+    }
+    if features.answers && features.busy_vcpus() == 0 {
+        measures.push(Measure { unit: Unit::Latency, scale: 1.0 });
+    }
+    let tells = |it: &Figure| it.value > 0.0 && (it.kind == FigureKind::Latency || !guest.serves());
+    if let Some((figure, speed)) = features.figure.filter(tells).zip(guest.finding.speed) {
+        measures.insert(
+            0,
+            Measure {
+                unit: Unit::Own(figure.kind),
+                scale: speed / measure::as_speed(figure.kind, figure.value),
+            },
+        );
     }
 }
 
@@ -248,8 +198,13 @@ fn by_traffic(guest: &Guest, family: &Spec, side: Side) -> Option<Measure> {
 /// What the guest is there for comes first: its dominant I/O, else the time in which its vCPUs run `together`, else their work.
 fn measures(host: &Host, guest: &Guest, together: Option<Measure>) -> Vec<Measure> {
     let (features, config) = (&guest.finding.features, &host.config.identify);
-    let measure = |unit, rate: Option<f64>| {
-        Some(Measure { unit, scale: guest.finding.speed? / rate.filter(|rate| *rate > 0.0)? })
+    let measure = |unit: Unit, rate: Option<f64>| {
+        let speed = if unit.is_cpu() && features.spinning > 0.0 {
+            guest.finding.cpu_speed()
+        } else {
+            guest.finding.speed
+        };
+        Some(Measure { unit, scale: speed? / rate.filter(|rate| *rate > 0.0)? })
     };
     let bytes = |bps: Option<f64>| bps.unwrap_or_default() / (config.io_min_kib_per_s * 1024.0);
     let disk = bytes(features.disk_bps).max(features.ops_per_s.unwrap_or_default() / config.io_min_ops_per_s);

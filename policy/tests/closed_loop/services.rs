@@ -1,0 +1,103 @@
+//! Guests that serve requests at their clients' rate, without any mark.
+
+use super::hosts::{self, Shape};
+use super::world::host::{Constants, Load, Truth};
+use super::world::{PRIORITY, World};
+use trimtab_policy::identify::Bottleneck;
+use trimtab_policy::sample::GuestMeta;
+use trimtab_policy::units::GuestId;
+
+/// A service, and a guest of two vCPUs for each load, on two CPUs.
+fn beside(clients_per_s: f64, loads: &[Load]) -> (World, GuestId, Vec<GuestId>) {
+    let mut w = Shape::flat(2).host(Constants::default(), 1);
+    w.is_long = false;
+    let service = hosts::start_service(&mut w, clients_per_s);
+    let others = loads.iter().map(|load| hosts::start(&mut w, *load, 2)).collect();
+    (w, service, others)
+}
+
+#[track_caller]
+fn harmless(w: &mut World, seconds: u32) -> Vec<Truth> {
+    let done = hosts::during(w, |w| w.seconds(seconds));
+    assert!(!done.iter().any(|it| it.is_harmed()), "{done:?}\n{}", w.story());
+    w.assert_clean();
+    done
+}
+
+#[test]
+fn a_service_that_waits_has_a_bottleneck_and_is_helped_however_light_it_is() {
+    for clients_per_s in [2.0, 40.0, 300.0] {
+        let (mut w, service, _) = beside(clients_per_s, &[Load::Burner; 2]);
+        w.seconds(11);
+        assert_eq!(w.engine.host().guests[&service].finding.bottleneck, Bottleneck::Cpu, "{clients_per_s}");
+        let done = harmless(&mut w, 300);
+        assert!(done[0].gain() > 0.3, "{clients_per_s}: {done:?}\n{}", w.story());
+    }
+}
+
+#[test]
+fn a_service_that_does_not_wait_is_left_alone() {
+    let (mut w, ..) = beside(40.0, &[Load::Idle]);
+    w.seconds(120);
+    assert_eq!(w.writes, 0, "{}", w.story());
+}
+
+#[test]
+fn a_service_neither_suffers_by_turns_nor_blocks_them_whoever_comes_first() {
+    for late in [None, Some((0, Load::Writer)), Some((1, Load::Ranks))] {
+        let (mut w, service, others) = beside(40.0, &[Load::Ranks, Load::Burner]);
+        if let Some((n, load)) = late {
+            let id = [service, others[0]][n];
+            w.host.set_load(id, Load::Idle);
+            w.seconds(120);
+            w.host.set_load(id, load);
+        }
+        let done = harmless(&mut w, 900);
+        assert!(done[1].gain() > 0.5, "{late:?}: {done:?}\n{}", w.story());
+        w.stop(true);
+        assert!(w.at_originals(), "{late:?}: {}", w.differences());
+    }
+}
+
+#[test]
+fn there_are_no_turns_beside_a_service_that_cannot_be_protected() {
+    let (mut w, service, _) = beside(40.0, &[Load::Ranks, Load::Burner]);
+    hosts::guest(&mut w, service).meta =
+        GuestMeta { excluded_knobs: [PRIORITY].into(), ..GuestMeta::default() }.into();
+    w.seconds(60);
+    assert!(
+        w.decisions().any(|it| it.outcome.starts_with("reverted: g000 answers more slowly")),
+        "{}",
+        w.story()
+    );
+}
+
+#[test]
+fn a_service_that_begins_to_compute_loses_its_shares_within_seconds() {
+    for first in [Load::Burner, Load::Ranks] {
+        let (mut w, service, _) = beside(40.0, &[first, Load::Burner]);
+        w.seconds(90);
+        assert!(w.engine.host().guests[&service].knobs.holds_any(), "{}", w.story());
+        w.host.set_load(service, Load::Burner);
+        w.seconds(8);
+        let cpus = w.measure(service, 5).1;
+        assert!(cpus < 0.7, "{first:?}: {cpus}\n{}", w.story());
+        w.assert_clean();
+    }
+}
+
+#[test]
+fn many_heartbeats_do_not_take_the_help_from_a_busier_service() {
+    let (mut w, ..) = beside(700.0, &[Load::Burner; 2]);
+    for _ in 0..20 {
+        hosts::start_service(&mut w, 1.0);
+    }
+    assert!(harmless(&mut w, 120)[0].gain() > 0.2, "{}", w.story());
+}
+
+#[test]
+fn a_count_of_requests_does_not_hide_the_gain_in_latency() {
+    let (mut w, service, _) = beside(40.0, &[Load::Burner; 2]);
+    hosts::guest(&mut w, service).program.reports = Some(|_, _| 40.0);
+    assert!(harmless(&mut w, 300)[0].gain() > 0.3, "{}", w.story());
+}

@@ -69,6 +69,8 @@ impl<L: Lookups> Inspector<L> {
                     Role::Special(format!("on a file system that may be missing there ({})", mount.kind));
             } else if files::is_exported(&path).await? {
                 disk.role = Role::Special("in an NFS export that may not be mounted there".to_owned());
+            } else if top.sight.stamp().is_none_or(|stamp| stamp.inode.is_none()) {
+                disk.role = Role::hidden();
             }
         }
         Ok(())

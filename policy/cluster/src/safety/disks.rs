@@ -229,7 +229,7 @@ fn check_copyable(disk: &Disk, setting: Disks) -> Result<(), String> {
         (Role::ReadOnly, _) => {
             return Err("is read-only, so it cannot be copied: eject it, or share it".to_owned());
         }
-        (Role::Special(what), _) => what.as_str(),
+        (Role::Special(what), _) if disk.role != Role::hidden() => what.as_str(),
         (_, Layer { source: Source::File(_) | Source::Volume(..), sight: Sight::Path(..) }) => {
             match (disk.format.as_str(), setting) {
                 ("raw" | "qcow2", Disks::Copied) => return Ok(()),

@@ -82,6 +82,14 @@ pub enum Role {
     Special(String),
 }
 
+impl Role {
+    /// A writable disk in a directory that trimtabd cannot enter, which may lead to a share. Only an exclusive creation of the copy makes
+    /// that safe. A daemon that lacks it knows no difference to any other special disk, and refuses.
+    pub fn hidden() -> Self {
+        Self::Special("in a closed directory, which needs a newer trimtabd there".to_owned())
+    }
+}
+
 /// An image or a state file, and what a host finds in its place.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layer {

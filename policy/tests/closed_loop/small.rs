@@ -113,7 +113,13 @@ fn tuned(seed: u64, has_perf: bool, seconds: u32) -> (f64, Vec<Truth>) {
     let done = hosts::during(&mut w, |w| w.seconds(seconds));
     w.assert_clean();
     for it in w.host.guests.values().filter(|it| it.program.truth.is_harmed()) {
-        eprintln!("host {seed}, perf {has_perf}: {} {:?} {:.1?}", it.name, it.load, it.program.truth);
+        eprintln!(
+            "host {seed}, perf {has_perf}: {} {:?} {:.1?}\n{}",
+            it.name,
+            it.load,
+            it.program.truth,
+            w.story()
+        );
     }
     (hosts::host_gain(&w, &done), done)
 }
@@ -129,6 +135,14 @@ fn harmed(seeds: Range<u64>, seconds: u32) -> [f64; 2] {
 #[test]
 fn nobody_is_harmed_on_a_few_unmarked_hosts() {
     assert_eq!(harmed(0..6, 3600), [0.0; 2]);
+}
+
+/// Shares by weight would leave a writer of low weight waiting, although it has less than it is entitled to.
+#[test]
+fn a_light_writer_does_not_pay_for_the_weights_of_others() {
+    for seed in [16, 155] {
+        assert!(!tuned(seed, true, 7200).1.iter().any(|it| it.is_harmed()), "host {seed}");
+    }
 }
 
 #[test]

@@ -37,7 +37,8 @@ fn one_step_after_the_other_and_back() {
     assert_eq!(plan(shares("4096"), "shares-x4"), "w.shares=8192");
     assert_eq!(plan(shares("8192"), "shares-x8"), "w.shares=16384");
     assert_eq!(plan(shares("8192"), "shares-default"), "w.shares=1024");
-    assert_eq!(plan(shares("8192"), "shares-by-weight"), "w.shares=2048");
+    assert_eq!(plan(shares("8192"), "shares-by-weight"), "", "a light guest keeps its standing");
+    assert_eq!(plan(shares("2048").turned("a", "cpu.shares", "4096"), "shares-by-weight"), "a.shares=1024");
     let last = Priority.plans(&shares("16384").host());
     assert!(!last.iter().any(|p| p.recipe.starts_with("shares-x")), "{last:?}");
     let nice = || Setting::neighbours(Nice).turned("a", "cpu.nice", "3").turned("b", "cpu.nice", "3");

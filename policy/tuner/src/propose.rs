@@ -175,10 +175,14 @@ pub(crate) fn gainers(
 /// Says so if the plan would keep vCPUs that may be spinning from running together.
 fn stalls(host: &Host, plan: &Plan, then: &Prediction) -> Option<String> {
     if let Some(guest) = reach::squeezed(host, &plan.steps).filter(|_| !plan.undoes) {
-        return Some(format!("would leave {} fewer CPUs than vCPUs, which {}", guest.name, may_spin(guest)));
+        return Some(format!(
+            "would leave {} fewer CPUs than vCPUs, which {}",
+            guest.name,
+            may_spin(host, guest)
+        ));
     }
     let guest = stalled(host, &host.score, &then.score, STALLING)?;
-    Some(format!("would take CPU time from {}, whose vCPUs {}", guest.name, may_spin(guest)))
+    Some(format!("would take CPU time from {}, whose vCPUs {}", guest.name, may_spin(host, guest)))
 }
 
 /// A guest that may be spinning, and would lose this fraction of its work in `worse` against `better`. Each vCPU that runs less lowers the
@@ -203,11 +207,11 @@ pub(crate) fn stalled<'h>(host: &'h Host, better: &Score, worse: &Score, by: f64
 }
 
 /// Says why a guest's vCPUs have to run together, and what the admin can do if that is not known.
-pub(crate) fn may_spin(guest: &Guest) -> &'static str {
+pub(crate) fn may_spin(host: &Host, guest: &Guest) -> &'static str {
     match guest.coupling() {
         _ if guest.is_mpi() => "run a job's ranks",
         Coupling::Spinning(_) => "spin while they wait for each other",
-        _ if guest.spin.is_sampled => "may be spinning (if they do not, mark them as independent)",
+        _ if host.can_sample() => "may be spinning (if they do not, mark them as independent)",
         _ => "may be spinning (allow perf events to have that measured, or mark them as independent)",
     }
 }

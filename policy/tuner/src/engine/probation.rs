@@ -472,5 +472,5 @@ fn stalls(core: &Core, family: &Spec, decisions: &[&Decision]) -> Option<String>
     let back: Vec<Step> = decisions.iter().flat_map(|it| &it.changes).filter_map(undone).collect();
     let without = Baseline::of(host, core.families).predict(host, &back)?;
     let guest = stalled(host, &without.score, &host.score, STALLING_KEPT)?;
-    Some(format!("it takes CPU time from {}, whose vCPUs {}", guest.name, may_spin(guest)))
+    Some(format!("it takes CPU time from {}, whose vCPUs {}", guest.name, may_spin(host, guest)))
 }

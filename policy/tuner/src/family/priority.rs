@@ -2,7 +2,7 @@
 //!
 //! | recipe | change |
 //! |---|---|
-//! | `shares-by-weight` | every active guest's shares in proportion to its weight |
+//! | `shares-by-weight` | every active guest's shares in proportion to its weight, but a light guest keeps its standing |
 //! | `shares-x2`, `-x4`, `-x8` | guests that wait on I/O get so many times the shares of their weight, one step at a time |
 //! | `services-first` | services that use less than they are entitled to get 8 times the shares of their weight; the two above include this |
 //! | `nice-by-weight` | without cgroups: the lighter an active guest is than the heaviest one, the nicer it is made |
@@ -279,9 +279,7 @@ fn by_weight(host: &Host) -> Option<Plan> {
         let what = "the lighter a guest, the nicer its threads, in proportion to the weights";
         ("nice-by-weight", nice_steps(host, 1), what)
     } else {
-        let others = tunable(host).filter(|guest| !is_light_service(host, guest));
-        let steps = others.filter_map(|guest| step(guest, SHARES, shares(host, guest, 1)?)).collect();
-        ("shares-by-weight", steps, "CPU shares in proportion to the weights")
+        ("shares-by-weight", weight_steps(host), "CPU shares in proportion to the weights")
     };
     let factors: BTreeMap<GuestId, f64> =
         steps.iter().filter_map(|step| Some((step.guest, factor(step)?))).collect();
@@ -293,6 +291,20 @@ fn by_weight(host: &Host) -> Option<Plan> {
     };
     let beneficiary = above(least).or_else(|| above(1.0))?;
     Some(plan(recipe, beneficiary, steps, what.to_owned()))
+}
+
+/// The steps that set shares by weight. A light guest has less than it is entitled to, and lower shares would only make it wait longer. So
+/// it keeps at least its standing against the others. Services are raised apart from this.
+fn weight_steps(host: &Host) -> Vec<Step> {
+    let values = |guest: &Guest| Some((guest.knobs.number(SHARES)?, shares(host, guest, 1)?.number()?));
+    let others = tunable(host).filter(|guest| !is_light(host, guest)).filter_map(values);
+    let (before, after) = others.fold((0, 0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
+    let by_weight = |guest: &Guest| {
+        let (now, by_weight) = values(guest)?;
+        let standing = if is_light(host, guest) { now.max(now * after / i64::max(before, 1)) } else { 0 };
+        step(guest, SHARES, KnobValue::Number(by_weight.max(standing).min(range(host.cpu_groups)?.max)))
+    };
+    tunable(host).filter(|guest| !is_light_service(host, guest)).filter_map(by_weight).collect()
 }
 
 /// The factor by which a step changes the guest's weight in the scheduler.

@@ -103,7 +103,7 @@ pub(in crate::engine) fn harm(
     }
     let confidence = |chance: f64| 1.0 - chance / all.len().max(1) as f64;
     let mut doubt = None;
-    // What each payer has left of its allowance, by whether the measure is a job's, and whether it is a latency.
+    // What each payer has left of its allowance, by the kind of measure: a burner's surplus must not hide a writer's loss.
     let mut margins: BTreeMap<_, Vec<(f64, &Series<'_>, Evidence)>> = BTreeMap::new();
     for series in all.values() {
         let Some(e) = Evidence::of(&series.pairs, confidence(false_alarms)) else { continue };
@@ -125,7 +125,7 @@ pub(in crate::engine) fn harm(
             Side::Gains => unit.is_cpu() && series.guest.work.is_some_and(|(it, _)| it.unit.is_together()),
         };
         if is_at_risk {
-            margins.entry((is_together, unit.is_latency())).or_default().push((
+            margins.entry((is_together, unit.is_latency(), unit.is_io())).or_default().push((
                 e.gain + allowance,
                 series,
                 e,

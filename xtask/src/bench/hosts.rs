@@ -55,7 +55,7 @@ const WIDE_ROWS: [Wanted; 2] = [
 ];
 
 const SIXTY_ROWS: [Wanted; 3] = [
-    ("sixty.steady", "60 guests: gain over that of the best static setting", AtLeast(0.7), "ratio"),
+    ("sixty.steady", "60 guests: gain over that of the best static setting", AtLeast(0.85), "ratio"),
     ("sixty.phases", "60 guests: the same with phases", AtLeast(0.5), "ratio"),
     ("sixty.no-perf", "60 steady guests without perf events", Bound::Reported, "ratio"),
 ];

@@ -54,7 +54,7 @@ fn ranks(guest: &Guest) -> f64 {
     )
 }
 
-/// A quota that limits nothing. While it is held, the guest's shares follow the load and end with the daemon.
+/// A quota of one CPU for each vCPU, IOThread and queue, and one more. While it is held, the guest's shares follow the load and end with the daemon.
 pub(super) fn out_of_reach(guest: &Guest) -> KnobValue {
     let io_threads = guest
         .definition
@@ -208,7 +208,7 @@ impl<'h> Turns<'h> {
                     .chain(raise(guest, self.times(guest, &all))),
             );
         }
-        // A request then meets a gang's vCPU with the weights that it met it with before.
+        // The same factor keeps the ratio of their shares to those of the gang, unless the maximum of the cgroup cuts it off.
         let Some(times) = crowded.iter().map(|guest| self.times(guest, &all)).max() else { return steps };
         let near = reach::around(host, crowded.iter().map(|guest| guest.id).collect(), &[]);
         let light =

@@ -68,6 +68,22 @@ fn a_limit_does_not_follow_bursts_of_other_processes() {
 }
 
 #[test]
+fn a_burst_of_other_processes_does_not_end_a_trial() {
+    let (mut w, job, _) = beside(Load::Burner, 2, job());
+    let process = w.guest("process", Load::Idle, 2, 1024);
+    w.host.guests.get_mut(&process).unwrap().luck = 8.0;
+    w.sensing = |_, sample| sample.guests.retain(|_, guest| guest.name != "process");
+    for _ in 0..30 {
+        w.seconds(u32::from(!is_limited(&w, job)));
+    }
+    for (load, seconds) in [(Load::Burner, 3), (Load::Idle, 50)] {
+        w.host.set_load(process, load);
+        w.seconds(seconds);
+    }
+    assert_eq!(w.decisions().next().unwrap().verdict, Verdict::Kept, "{}", w.story());
+}
+
+#[test]
 fn the_reason_is_named() {
     let (mut w, job, _) = beside(Load::Burner, 2, job());
     w.config.mode = Mode::Advise;

@@ -2,7 +2,7 @@
 
 use super::hosts::{self, Shape};
 use super::world::host::{Constants, Load, Truth};
-use super::world::{PRIORITY, World};
+use super::world::{PRIORITY, Priorities, World};
 use trimtab_policy::identify::Bottleneck;
 use trimtab_policy::sample::GuestMeta;
 use trimtab_policy::units::GuestId;
@@ -100,4 +100,18 @@ fn a_count_of_requests_does_not_hide_the_gain_in_latency() {
     let (mut w, service, _) = beside(40.0, &[Load::Burner; 2]);
     hosts::guest(&mut w, service).program.reports = Some(|_, _| 40.0);
     assert!(harmless(&mut w, 300)[0].gain() > 0.3, "{}", w.story());
+}
+
+#[test]
+fn nice_values_help_a_service_only_until_it_computes() {
+    let mut w = Shape::flat(2).host(Constants::default(), 1);
+    w.host.domain = Priorities::Nice;
+    let service = hosts::start_service(&mut w, 40.0);
+    for _ in 0..3 {
+        hosts::start(&mut w, Load::Burner, 1);
+    }
+    assert!(harmless(&mut w, 300)[0].gain() > 0.2, "{}", w.story());
+    w.host.set_load(service, Load::Burner);
+    w.seconds(10);
+    assert!(w.at_originals(), "{}\n{}", w.differences(), w.story());
 }

@@ -145,6 +145,15 @@ fn a_light_writer_does_not_pay_for_the_weights_of_others() {
     }
 }
 
+/// On these hosts the best static settings gain 0.05, 0.40 and 0.07, and single steps less than half of that.
+#[test]
+fn writers_are_helped_where_single_steps_fail() {
+    for (seed, least) in [(4, 0.03), (16, 0.25), (20, 0.04)] {
+        let (gain, _) = tuned(seed, true, 3600);
+        assert!(gain > least, "host {seed}: {gain}");
+    }
+}
+
 #[test]
 #[ignore = "only a part of cargo xtask bench hosts"]
 fn many_unmarked_gains() {

@@ -118,3 +118,17 @@ fn a_weight_takes_effect_beside_batch_guests_and_stalls_no_job() {
         assert!(is_right, "{load:?}, perf {has_perf}: {done:?}\n{}", w.story());
     }
 }
+
+#[test]
+fn a_database_that_is_short_of_cpu_time_is_not_judged_by_its_bursts_of_writes() {
+    let mut w = wide(2, [Load::Burner; 2], Constants::default(), true);
+    hosts::start_with(&mut w, Load::Burner, 1, GuestMeta { weight: Some(2048), ..GuestMeta::default() });
+    w.sensing = |tick, sample| {
+        let disk = &mut sample.guests.values_mut().last().unwrap().blocks[0];
+        (disk.wr_reqs, disk.wr_bytes) = (Some(100 * tick), Some(400_000 * tick + tick / 11 * 17_000_000));
+        (disk.wr_time_ns, disk.rd_time_ns) = (Some(40_000_000 * tick), Some(0));
+    };
+    let done = hosts::during(&mut w, |w| w.seconds(300));
+    assert!(w.engine.host().guests.values().last().unwrap().finding.role.does_io());
+    assert!(done[2].gain() > 0.3, "{done:?}\n{}", w.story());
+}

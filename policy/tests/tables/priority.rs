@@ -13,7 +13,7 @@ fn plan(setting: Setting, recipe: &str) -> String {
 
 #[test]
 fn recipes_by_name() {
-    let table: [(Priorities, &str, &str); 10] = [
+    let table: [(Priorities, &str, &str); 13] = [
         (CgroupV1, "shares-by-weight", "w.shares=2048"),
         (CgroupV1, "shares-x2", "w.shares=4096"),
         (CgroupV1, "shares-x4", ""), // One step at a time.
@@ -22,6 +22,9 @@ fn recipes_by_name() {
         (CgroupV2, "shares-x2", "w.shares=400"),
         (Nice, "nice-by-weight", "a.nice=3 b.nice=3"), // 1.25 ^ 3 is about 2,
         (Nice, "nice-x2", "a.nice=6 b.nice=6"),        // and 1.25 ^ 6 about 4.
+        (CgroupV2, "io-first", "w.shares=1600"),
+        (CgroupV2, "io-first-by-weight", ""), // The others have the shares of their weights.
+        (Nice, "nice-io-first", "a.nice=9 b.nice=9"),
         (Nice, "shares-x2", ""),
         (Nothing, "shares-by-weight", ""),
     ];

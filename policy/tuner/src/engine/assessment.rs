@@ -19,6 +19,8 @@ use trimtab_base::units::{GuestId, MonoNs};
 const BUSY_SMOOTHING: f64 = 0.3;
 /// The time over which the usual capacity is averaged.
 const USUAL_MS: u64 = 30_000;
+/// Other processes have a burst while they leave the guests less than this part of the usual capacity.
+const BURST: f64 = 0.85;
 /// The ticks needed to assess a guest, since a single one may be an outlier.
 const POINTS_MIN: usize = 2;
 /// No further probe for spinning begins while this many vCPUs are probed, nor for vCPUs that wait less than this many CPUs.
@@ -144,6 +146,12 @@ impl Assessment {
     pub(super) fn capacity_since(&self, host: &Host, start: MonoNs) -> f64 {
         let values = self.capacity.iter().filter(|(at, ..)| *at > start).map(|(_, cpus, _)| *cpus);
         mean(values).unwrap_or(host.topology.cpus.len() as f64)
+    }
+
+    /// Whether other processes have taken much more CPU time in the last tick than they usually do.
+    pub(super) fn is_burst(&self, host: &Host) -> bool {
+        let last = self.capacity.back().map(|(_, cpus, transient)| cpus + transient);
+        last.zip(host.usual_capacity).is_some_and(|(last, usual)| last < BURST * usual)
     }
 
     /// The mean CPU time of transient guests since `start`.

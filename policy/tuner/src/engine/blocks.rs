@@ -23,6 +23,8 @@ const MIN_TICKS: u64 = 2;
 const SLOW_TIMES: u64 = 2;
 /// How much longer a block waits for statistics of I/O, which a busy libvirt gives only every few seconds.
 const STATISTICS_MAX_MS: u64 = 15_000;
+/// The most time that a block gives up because of bursts of other processes.
+const DISCARDED_MAX_MS: u64 = 8_000;
 /// A guest starves below this fraction of its floor, or of its earlier CPU time if that was less.
 const STARVING: f64 = 0.5;
 
@@ -140,6 +142,8 @@ pub(super) struct Blocks {
     /// Ticks that end after this belong to the block, which has measured this many ticks and milliseconds.
     from: MonoNs,
     measured: (u64, u64),
+    /// The time that it has measured in vain.
+    discarded_ms: u64,
     /// The pair's other block, if this is the second.
     first: Option<Block>,
     clock: Option<Clock>,
@@ -160,6 +164,7 @@ impl Blocks {
             turned: Some(MonoNs::default()),
             from: host.now,
             measured: (0, 0),
+            discarded_ms: 0,
             first: None,
             clock: None,
         }
@@ -197,7 +202,7 @@ impl Blocks {
 
     /// Begins the next block, and returns whether knobs have to be turned for it.
     pub(super) fn begin(&mut self, arm: Arm, now: MonoNs) -> bool {
-        (self.from, self.measured) = (now, (0, 0));
+        (self.from, self.measured, self.discarded_ms) = (now, (0, 0), 0);
         let turns = std::mem::replace(&mut self.arm, arm) != arm;
         if turns {
             (self.switched, self.turned) = (now, None);
@@ -226,10 +231,16 @@ impl Blocks {
         self.measured.1
     }
 
-    /// Counts a tick, unless the block is still settling.
-    pub(super) fn count(&mut self, host: &Host) {
-        if self.turned.is_some() && host.sampled_at > self.from() {
-            self.measured = (self.measured.0 + 1, self.measured.1 + host.tick_ms());
+    /// Counts a tick, unless the block is still settling. After a burst of other processes the block begins anew: the guests with the
+    /// lowest shares bear all of it, which would pass for the effect of the change.
+    pub(super) fn count(&mut self, host: &Host, assessment: &Assessment) {
+        if self.turned.is_none() || host.sampled_at <= self.from() {
+            return;
+        }
+        self.measured = (self.measured.0 + 1, self.measured.1 + host.tick_ms());
+        let discarded_ms = self.discarded_ms + self.measured.1;
+        if !self.is_by_clock() && discarded_ms <= DISCARDED_MAX_MS && assessment.is_burst(host) {
+            (self.from, self.measured, self.discarded_ms) = (host.now, (0, 0), discarded_ms);
         }
     }
 
@@ -305,7 +316,9 @@ impl Blocks {
     fn block(&self, host: &Host, assessment: &Assessment, from: MonoNs, since: MonoNs) -> Block {
         // Another host may have switched since the clock's block has ended.
         let until = self.clock.map_or(host.now, |clock| clock.end().min(host.now));
-        let capacity = assessment.capacity_since(host, from) / host.capacity().max(1e-9);
+        // Quotas follow the usual capacity, so a calm block entitles nobody to more.
+        let usual = host.usual_capacity.unwrap_or(f64::INFINITY);
+        let capacity = assessment.capacity_since(host, from).min(usual) / host.capacity().max(1e-9);
         let worked = |(&id, subject): (&GuestId, &Subject)| {
             let guest = host.guests.get(&id).filter(|guest| guest.unresponsive_since.is_none())?;
             let features = assessment.history.features(id, until, until.ms_since(from) + 1, from)?;

@@ -1,7 +1,7 @@
 //! Decides when a trial may start, and picks the proposal to try.
 //!
 //! A bottleneck must persist for the hold time. Decisions are separated by a cool-down and limited per minute. A failed
-//! recipe backs off, and the required gain grows while trials keep failing on this host. Proposals that would break a
+//! recipe backs off, and the required gain grows while its family's trials keep failing. Proposals that would break a
 //! floor have already been rejected by `propose`.
 
 use super::rejection::Rejection;
@@ -12,7 +12,7 @@ use crate::knowledge::Knowledge;
 use crate::objective::{Score, Term};
 use crate::propose::{Proposal, Proposals};
 use serde::{Deserialize, Serialize};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use trimtab_base::mode::Mode;
 use trimtab_base::units::MonoNs;
 
@@ -42,8 +42,8 @@ pub(super) struct Chooser {
     ready_at: MonoNs,
     /// When to search again after a search that found nothing to do.
     next_search_at: MonoNs,
-    /// The decaying count of knob writes in failed trials, and when it was last updated.
-    wasted: (f64, MonoNs),
+    /// For each family, the decaying count of knob writes in failed trials, and when it was last updated.
+    wasted_by: BTreeMap<String, (f64, MonoNs)>,
     trouble_since: Option<MonoNs>,
     below_since: Option<MonoNs>,
     /// Whether enough guests run far from their memory for a trial, and when to look again.
@@ -136,15 +136,20 @@ impl Chooser {
         self.decided.push_back(now);
     }
 
-    /// Starts the cool-down after a trial. Its `wasted` writes, for each guest that it was for, count twice with their reverts, and
-    /// at most so much that one failure does not bar all other recipes.
-    pub(super) fn closed(&mut self, now: MonoNs, wasted: f64, cool_down_ms: u64) {
+    /// Starts the cool-down after a trial.
+    pub(super) fn closed(&mut self, now: MonoNs, cool_down_ms: u64) {
         self.ready_at = self.ready_at.max(now.after_ms(cool_down_ms));
-        self.wasted = (self.wasted(now) + 2.0 * wasted.min(WRITES_PER_PRICE), now);
     }
 
-    fn wasted(&self, now: MonoNs) -> f64 {
-        let (wasted, then) = self.wasted;
+    /// Counts the `writes` of a failed trial, for each guest that it was for. They count twice with their reverts, and at most so much that
+    /// one failure does not bar the family's other recipes.
+    pub(super) fn waste(&mut self, family: &str, now: MonoNs, writes: f64) {
+        let wasted = self.wasted(family, now) + 2.0 * writes.min(WRITES_PER_PRICE);
+        self.wasted_by.insert(family.to_owned(), (wasted, now));
+    }
+
+    fn wasted(&self, family: &str, now: MonoNs) -> f64 {
+        let (wasted, then) = self.wasted_by.get(family).copied().unwrap_or_default();
         wasted * 0.5f64.powf(now.ms_since(then) as f64 / WASTE_HALF_LIFE_MS)
     }
 
@@ -196,9 +201,10 @@ impl Chooser {
         }
     }
 
-    /// What the proposal has to be worth. Large plans, and plans on a host where trials keep failing, must promise more.
+    /// What the proposal has to be worth. Large plans, and those of a family whose trials keep failing, must promise more.
     fn price(&self, p: &Proposal, host: &Host) -> f64 {
-        let writes = p.plan.steps.len() as f64 / p.gainers.0 as f64 + self.wasted(host.now);
+        let writes =
+            p.plan.steps.len() as f64 / p.gainers.0 as f64 + self.wasted(p.plan.family.as_str(), host.now);
         host.config.arbiter.min_gain_pct / 100.0 * (1.0 + writes / WRITES_PER_PRICE)
     }
 

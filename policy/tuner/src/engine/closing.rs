@@ -45,7 +45,7 @@ impl Trials {
         decision.closed = Some(now.1);
         let knowledge = &mut core.chooser.knowledge;
         let lesson = knowledge.learn(&decision.profile, &decision.recipe, true, trial.worth, now, config);
-        core.chooser.closed(now.0, 0.0, config.cool_down_ms);
+        core.chooser.closed(now.0, config.cool_down_ms);
         core.ledger.commit(&mut core.host, &decision.changes);
         core.log.effects.extend([Effect::Learn(lesson), Effect::Record(decision.clone())]);
         self.kept.insert(decision.id, decision.clone());
@@ -104,13 +104,15 @@ impl Trials {
                 let lesson = knowledge.learn(&decision.profile, &decision.recipe, false, worth, now, config);
                 core.log.effects.push(Effect::Learn(lesson));
             }
-            let writes =
-                decision.changes.len() as f64 / gainers(&core.host, core.families, &decision).len() as f64;
-            core.chooser.closed(
-                now.0,
-                if blame == Blame::Nothing { 0.0 } else { writes },
-                config.cool_down_ms,
-            );
+            if blame != Blame::Nothing {
+                let gainers = gainers(&core.host, core.families, &decision).len();
+                core.chooser.waste(
+                    decision.knob.as_str(),
+                    now.0,
+                    decision.changes.len() as f64 / gainers as f64,
+                );
+            }
+            core.chooser.closed(now.0, config.cool_down_ms);
             core.log.effects.push(Effect::Record(decision));
         }
     }

@@ -9,8 +9,9 @@ use crate::decision::{Effect, Verdict};
 use crate::family::Family;
 use crate::host::Guest;
 use crate::identify::Bottleneck;
-use crate::propose::{MIN_SPEEDUP, Proposal, Rejected, propose};
+use crate::propose::{MIN_SPEEDUP, Proposal, Rejected, may_spin, propose};
 use crate::reason::cause;
+use crate::spin::Coupling;
 use trimtab_base::mode::Mode;
 use trimtab_base::units::GuestId;
 
@@ -159,6 +160,9 @@ impl Engine {
             Bottleneck::Quota | Bottleneck::DiskLimit => "that limit is not Trimtab's to lift".to_owned(),
             Bottleneck::Network if !guest.is_held_back() => "that limit is not Trimtab's to lift".to_owned(),
             Bottleneck::PinnedIn => "it is its admin who has pinned it".to_owned(),
+            _ if guest.may_spin() && guest.coupling() == Coupling::Unknown && !host.can_sample() => {
+                format!("its vCPUs {}", may_spin(host, guest))
+            }
             _ if host.score.term(guest.id).is_some_and(|term| !term.is_below()) => {
                 "it gets the part that its weight stands for, and nothing that Trimtab can turn would help"
                     .to_owned()

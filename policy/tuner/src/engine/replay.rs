@@ -115,11 +115,7 @@ impl Replay {
         let mut new = Vec::new();
         for effect in std::mem::take(&mut engine.core.log.effects) {
             let Effect::Record(decision) = effect else { continue };
-            engine.core.chooser.closed(
-                now,
-                0.0,
-                2 * (trial.settle_ms + trial.after_ms) + arbiter.cool_down_ms,
-            );
+            engine.core.chooser.closed(now, 2 * (trial.settle_ms + trial.after_ms) + arbiter.cool_down_ms);
             let key = (decision.profile.clone(), decision.recipe.clone());
             if *self.reported.entry(key).or_insert(now) == now {
                 new.push(Decision { verdict: Verdict::Advised, ..decision });

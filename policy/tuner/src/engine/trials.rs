@@ -144,7 +144,7 @@ impl Trial {
         if let Some(end) = self.interruption(host, gap) {
             return Next::End(end);
         }
-        self.blocks.count(host);
+        self.blocks.count(host, assessment);
         if self.silent(host).next().is_some() || self.proved.is_some() {
             return Next::Nothing;
         }

@@ -338,6 +338,9 @@ impl Case<'_> {
                 "{named}, in {pairs}; what time together is worth to the application was not measured"
             );
         }
+        if own.low <= -1.0 && own.high > 0.0 {
+            return format!("{named}, in {pairs}; the work scatters too much to state a gain");
+        }
         if own.gain > GAIN_MAX {
             return format!(
                 "more than {} times the work for those it is for in {pairs}; {named}",

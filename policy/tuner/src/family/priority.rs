@@ -4,9 +4,12 @@
 //! |---|---|
 //! | `shares-by-weight` | every active guest's shares in proportion to its weight, but a light guest keeps its standing |
 //! | `shares-x2`, `-x4`, `-x8` | guests that wait on I/O get so many times the shares of their weight, one step at a time |
-//! | `services-first` | services that use less than they are entitled to get 8 times the shares of their weight; the two above include this |
+//! | `io-first` | those whose vCPUs sleep meanwhile get 8 times the shares of their weight at once |
+//! | `io-first-by-weight` | the same, and all others get shares by their weights |
+//! | `services-first` | services that use less than they are entitled to get 8 times the shares of their weight; all of the above include this |
 //! | `nice-by-weight` | without cgroups: the lighter an active guest is than the heaviest one, the nicer it is made |
 //! | `nice-x2`, `-x4`, `-x8` | the same, guests that wait on I/O counting as so many times their weight, one step at a time |
+//! | `nice-io-first` | whatever the weights, the others are made so nice that sleeping I/O guests and light services count 8 times |
 //! | `shares-default` | back to where they were before Trimtab |
 //!
 //! One nice level is a factor of 1.25 per thread, or per guest with autogroups. Nice values never go below the
@@ -38,8 +41,8 @@ pub const SHARES: Knob = Name::new("cpu.shares");
 /// Nice value of every thread of the guest, -20..=19; only where there are no control groups.
 pub const NICE: Knob = Name::new("cpu.nice");
 
-/// A service's shares as a multiple of its weight. They make it run sooner, not more.
-const SERVICE_TIMES: u32 = 8;
+/// The shares of a guest that mostly sleeps, as a multiple of its weight. They make it run sooner.
+const SLEEPER_TIMES: u32 = 8;
 /// Raised shares end when their guest uses this many times its entitlement.
 const OVERDRAWN: f64 = 1.05;
 
@@ -99,16 +102,19 @@ impl Tried for Priority {
             plans
                 .extend(BOOSTS.map(|times| boost(host, io, times)).into_iter().find(|p| favours_io(host, p)));
         }
-        let raise =
-            |guest| step(guest, SHARES, shares(host, guest, SERVICE_TIMES)?).filter(|it| it.to > it.from);
+        plans.extend(if uses_nice(host) {
+            nice_io_first(host).into_iter().collect()
+        } else {
+            io_first(host)
+        });
         // Those that wait longest come first, as far as a decision has room for them.
         let limit = host.max_changes();
         let mut services: Vec<&Guest> = tunable(host).filter(|guest| is_light_service(host, guest)).collect();
         services.sort_by(|a, b| b.loss().total_cmp(&a.loss()));
         let (services, raised): (Vec<&Guest>, Vec<Step>) =
-            services.into_iter().filter_map(|it| Some((it, raise(it)?))).take(limit).unzip();
+            services.into_iter().filter_map(|it| Some((it, raise(host, it)?))).take(limit).unzip();
         let what = format!(
-            "the services get CPU shares for {SERVICE_TIMES} times their weight ({})",
+            "the services get CPU shares for {SLEEPER_TIMES} times their weight ({})",
             names(services.iter().copied())
         );
         for plan in plans
@@ -129,20 +135,37 @@ impl Tried for Priority {
 }
 
 impl Fitted for Priority {
-    /// Takes a service's shares back as soon as it uses them to compute. A check would come too late for its neighbours.
+    /// Takes a sleeper's priority back as soon as it uses that to compute. A check would come too late for its neighbours.
     fn fit(&self, host: &Host) -> Vec<Step> {
+        let computes = |guest: &Guest| {
+            (guest.finding.role != GuestRole::Io || guest.finding.features.answers) && overdraws(host, guest)
+        };
+        let is_outranked = |guest: &Guest| {
+            guest.knobs.held(NICE).is_some() && active(host).any(|it| computes(it) && is_far_ahead(it, guest))
+        };
+        let is_nice_unfair = active(host).any(is_outranked);
         let is_raised = |guest: &&Guest| {
-            guest.knobs.held(SHARES).is_some_and(|held| {
-                (guest.finding.role != GuestRole::Io || guest.finding.features.answers)
-                    && overdraws(host, guest)
-                    && held.set > held.original
-                    && shares(host, guest, SERVICE_TIMES / 2).is_some_and(|half| held.set >= half)
-                    && Families::default().borrower(guest.knobs.all_held(), SHARES).is_none()
-            })
+            is_nice_unfair
+                || guest.knobs.held(SHARES).is_some_and(|held| {
+                    computes(guest)
+                        && held.set > held.original
+                        && shares(host, guest, SLEEPER_TIMES / 2).is_some_and(|half| held.set >= half)
+                        && Families::default().borrower(guest.knobs.all_held(), SHARES).is_none()
+                })
         };
         let raised = host.present().filter(is_raised).filter(|guest| host.may_tune(guest, SPEC.name));
         raised.flat_map(|guest| restore_steps(guest, self)).collect()
     }
+}
+
+/// Whether Trimtab's nice values favour one guest over the other far more than a higher weight would explain.
+fn is_far_ahead(one: &Guest, other: &Guest) -> bool {
+    let nicer_by = |guest: &Guest| {
+        let held = guest.knobs.held(NICE);
+        held.and_then(|held| Some(held.set.number()? - held.original.number()?)).unwrap_or(0) as f64
+    };
+    let by_weight = (f64::from(one.weight()) / f64::from(other.weight().max(1))).max(1.0);
+    NICE_STEP.powf(nicer_by(other) - nicer_by(one)) >= by_weight * f64::from(SLEEPER_TIMES / 2)
 }
 
 /// Whether the guest mostly sleeps, and would not use all that it is entitled to however high its shares were.
@@ -325,6 +348,48 @@ fn boost(host: &Host, io: &Guest, times: u32) -> Plan {
     plan(&format!("shares-x{times}"), io, steps, what)
 }
 
+/// Whether the guest sleeps while it waits for its own I/O.
+fn waits_for_io(guest: &Guest) -> bool {
+    guest.finding.role == GuestRole::Io && !guest.serves()
+}
+
+/// The step that gives a guest the shares of one that mostly sleeps, unless it has them.
+fn raise(host: &Host, guest: &Guest) -> Option<Step> {
+    step(guest, SHARES, shares(host, guest, SLEEPER_TIMES)?).filter(|it| it.to > it.from)
+}
+
+/// The largest boost at once, without and with the weights. Single steps may each be too small to measure, and weights alone can make a
+/// writer wait longer.
+fn io_first(host: &Host) -> Vec<Plan> {
+    let (raised, steps): (Vec<&Guest>, Vec<Step>) =
+        tunable(host).filter(|it| waits_for_io(it)).filter_map(|it| Some((it, raise(host, it)?))).unzip();
+    let Some(io) = neediest(raised.into_iter()) else { return Vec::new() };
+    let what = format!("the guests that wait on I/O get CPU shares for {SLEEPER_TIMES} times their weight");
+    let mut others = weight_steps(host);
+    others.retain(|step| !host.guests.get(&step.guest).is_some_and(waits_for_io));
+    let by_weight = (!others.is_empty()).then(|| {
+        let what = format!("{what}, the others in proportion to their weights");
+        plan("io-first-by-weight", io, [steps.clone(), others].concat(), what)
+    });
+    [plan("io-first", io, steps, what)].into_iter().chain(by_weight).collect()
+}
+
+/// Nice values count for each thread, so those by weight can starve a narrow guest. This plan keeps the others' ratios as they were.
+fn nice_io_first(host: &Host) -> Option<Plan> {
+    let sleeps = |guest: &Guest| waits_for_io(guest) || is_light_service(host, guest);
+    let steps = nice_steps_by(host, |guest| if sleeps(guest) { f64::from(SLEEPER_TIMES) } else { 1.0 });
+    let io = neediest(active(host).filter(|guest| waits_for_io(guest)));
+    let what = format!(
+        "the others so nice that guests that wait on I/O or for requests count {SLEEPER_TIMES} times"
+    );
+    Some(plan(
+        "nice-io-first",
+        io.or_else(|| neediest(active(host).filter(|guest| sleeps(guest))))?,
+        steps,
+        what,
+    ))
+}
+
 /// Whether every step shifts priority towards the I/O guests.
 fn favours_io(host: &Host, plan: &Plan) -> bool {
     let favours = |step: &Step| match step.knob {
@@ -334,12 +399,15 @@ fn favours_io(host: &Host, plan: &Plan) -> bool {
     !plan.steps.is_empty() && plan.steps.iter().all(favours)
 }
 
-/// Steps that set nice values in proportion to the weights, with those of I/O guests multiplied by `times`. The
-/// heaviest guest keeps its original value.
+/// Steps that set nice values in proportion to the weights, with those of I/O guests multiplied by `times`.
 fn nice_steps(host: &Host, times: u32) -> Vec<Step> {
-    let weighs = |guest: &Guest| {
+    nice_steps_by(host, |guest| {
         f64::from(guest.weight().max(1)) * if does_io(guest) { f64::from(times) } else { 1.0 }
-    };
+    })
+}
+
+/// Steps that set nice values by what each guest `weighs`. The heaviest keeps its original value.
+fn nice_steps_by(host: &Host, weighs: impl Fn(&Guest) -> f64 + Copy) -> Vec<Step> {
     let max = active(host).map(weighs).fold(1.0, f64::max);
     let nicer = |guest: &Guest| {
         let original = guest.knobs.original(NICE)?.number()?;

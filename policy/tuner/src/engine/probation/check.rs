@@ -138,7 +138,7 @@ impl Probations {
             // Findings stay as they were, so that nothing is proposed for what the change cures.
             mark_disturbed(&mut core.host, Some(&check.affects), now.after_ms(1));
         }
-        check.blocks.count(&core.host);
+        check.blocks.count(&core.host, &core.assessment);
         match check.blocks.advance(&core.host, &core.assessment) {
             Progress::Measuring => {}
             Progress::Halfway(arm) => self.switch_check(core, it, arm),

@@ -127,9 +127,7 @@ impl Measure {
                 let [was, is] = [was, is].map(|speed| 1e3 * service::wait_per_slice_s(speed));
                 format!("{name} waits {was:.2} -> {is:.2} ms a time slice")
             }
-            Unit::Unspun => {
-                format!("{name} runs without spinning {:.0} -> {:.0} % of the time", was * 100.0, is * 100.0)
-            }
+            Unit::Unspun => format!("{name} {:+.0} % without its spinning", (on / off - 1.0) * 100.0),
             Unit::Disk => format!("{name} {:.1} -> {:.1} MB/s", was / 1e6, is / 1e6),
             Unit::Network if was.max(is) < 1e5 => {
                 format!("{name} {:.1} -> {:.1} kB/s of network", was / 1e3, is / 1e3)

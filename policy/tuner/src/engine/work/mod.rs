@@ -26,6 +26,9 @@ use trimtab_base::units::GuestId;
 const WATCHED_VCPUS: u32 = 32;
 /// The same with perf events, which need no reads between ticks.
 const SAMPLED_VCPUS: u32 = 256;
+/// A disk with fewer requests in flight does not set the pace of a guest whose vCPU never sleeps. Its bytes then say little: those of
+/// PostgreSQL varied fiftyfold at a steady rate of transactions, as the guest read ahead and wrote back.
+const INCIDENTAL_IN_FLIGHT: f64 = 0.2;
 
 /// What a change is expected to mean to a guest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,7 +111,7 @@ pub(super) fn subjects(
         let term = host.score.term(guest.id)?;
         let is_watched = spinners.iter().any(|it| it.id == guest.id);
         let together = spins(guest).then(|| together(guest, is_watched, family.moves_threads));
-        let mut measures = measures(host, guest, together);
+        let mut measures = measures(host, guest, family, together);
         if let Some(work) = by_traffic(guest, family, side(guest)) {
             // Spinning ranks may well get further with less CPU time.
             measures.retain(|it| it.unit != work.unit && (it.unit.is_io() || side(guest) != Side::Gains));
@@ -196,7 +199,7 @@ fn by_traffic(guest: &Guest, family: &Spec, side: Side) -> Option<Measure> {
 }
 
 /// What the guest is there for comes first: its dominant I/O, else the time in which its vCPUs run `together`, else their work.
-fn measures(host: &Host, guest: &Guest, together: Option<Measure>) -> Vec<Measure> {
+fn measures(host: &Host, guest: &Guest, family: &Spec, together: Option<Measure>) -> Vec<Measure> {
     let (features, config) = (&guest.finding.features, &host.config.identify);
     let measure = |unit: Unit, rate: Option<f64>| {
         let speed = if unit.is_cpu() && features.spinning > 0.0 {
@@ -208,8 +211,12 @@ fn measures(host: &Host, guest: &Guest, together: Option<Measure>) -> Vec<Measur
     };
     let bytes = |bps: Option<f64>| bps.unwrap_or_default() / (config.io_min_kib_per_s * 1024.0);
     let disk = bytes(features.disk_bps).max(features.ops_per_s.unwrap_or_default() / config.io_min_ops_per_s);
+    let is_incidental =
+        features.busy_vcpus() > 0 && features.in_flight.is_some_and(|it| it < INCIDENTAL_IN_FLIGHT);
     let io = if bytes(features.net_bps) > disk {
         measure(Unit::Network, features.net_bps)
+    } else if is_incidental && family.resource == "cpu" {
+        None
     } else {
         measure(Unit::Disk, features.disk_bps).or_else(|| measure(Unit::Requests, features.ops_per_s))
     };

@@ -7,6 +7,14 @@ mount -t proc proc /proc
 mount -t sysfs sys /sys
 mount -t devtmpfs dev /dev
 while read -r module; do insmod "/$module.ko"; done < /modules
+# The second disk, where there is one, has the applications.
+if [ -e /dev/vdb ]; then
+  hostname guest
+  mkdir /image /dev/shm
+  mount -t ext4 -o ro /dev/vdb /image
+  for directory in dev proc sys; do mount -o bind "/$directory" "/image/$directory"; done
+  for directory in tmp dev/shm; do mount -t tmpfs tmp "/image/$directory"; done
+fi
 ip link set lo up
 ip link set eth0 up
 ip address add "192.168.122.${number:?}/24" dev eth0

@@ -3,7 +3,9 @@
 //! Live tests are in tests/live/ and begin with [`live!`]. If root or a package is missing, they print the reason and pass, unless
 //! `TRIMTAB_REQUIRE_LIVE=1`. Must not: touch the machine's own libvirt, bus or guests.
 
+pub mod apps;
 pub mod browser;
+pub mod demo;
 pub mod kvm;
 pub mod outcome;
 pub mod released;

@@ -74,15 +74,22 @@ pub(crate) fn need_root() -> Result<()> {
     Ok(())
 }
 
-/// Builds the programs for benchmarks, optimised, and returns the command that runs the scenario `name`.
-pub(crate) fn scenario(name: &str) -> Result<Command> {
+/// Builds the programs for benchmarks, optimised, and returns the command that runs the subcommand `name` of `program`.
+pub(crate) fn benchmark(program: &str, name: &str) -> Result<Command> {
     need_root()?;
-    println!("Building trimtabd, trimtabctl, trimtab-link, trimtab-vc and the scenarios");
-    let programs =
-        ["trimtabd", "trimtabctl", "trimtab-link", "trimtab-vc", "trimtab-vcd", "trimtab-scenario"];
+    println!("Building trimtabd, trimtabctl, trimtab-link, trimtab-vc and the benchmarks");
+    let programs = [
+        "trimtabd",
+        "trimtabctl",
+        "trimtab-link",
+        "trimtab-vc",
+        "trimtab-vcd",
+        "trimtab-scenario",
+        "trimtab-measure",
+    ];
     // The example measures what a tick costs. It is not a binary, so that `cargo install` leaves it out.
     cmd::shown_ok(workspace::build(&programs).args(["--release", "--example", "sample_cost"]))?;
-    let mut command = Command::new(workspace::target_dir().join("release/trimtab-scenario"));
+    let mut command = Command::new(workspace::target_dir().join("release").join(program));
     command.arg(name);
     Ok(command)
 }

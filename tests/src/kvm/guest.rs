@@ -20,21 +20,30 @@ pub(super) struct Guest {
     options: &'static str,
 }
 
+const WITH_APPS: &str =
+    "--vcpus 2 --memory 512 --disk /var/lib/libvirt/images/apps.ext4,format=raw,readonly=on";
+
 /// Runs the job, and is the second burner.
-pub(super) const JOB: Guest = Guest { name: "job", number: 10, options: "--vcpus 2" };
-pub(super) const BURNER: Guest = Guest { name: "burner", number: 11, options: "--vcpus 2" };
+pub(super) const JOB: Guest = Guest { name: "job", number: 10, options: WITH_APPS };
+pub(super) const BURNER: Guest = Guest { name: "burner", number: 11, options: WITH_APPS };
 /// Writes to its disk. It has what `trimtabctl advice` recommends for the families `memory` and `vcpus`.
 pub(super) const WRITER: Guest = Guest {
     name: "writer",
     number: 12,
-    options: "--vcpus 1,maxvcpus=2 --memballoon virtio,autodeflate=on,stats.period=2",
+    options: "--vcpus 1,maxvcpus=2 --memory 256 --memballoon virtio,autodeflate=on,stats.period=2",
 };
 pub(super) const ALL: [Guest; 3] = [JOB, BURNER, WRITER];
 
 /// Keeps a vCPU busy.
 pub(super) const BURN: &str = "while :; do :; done";
-/// Two ranks that spin at a barrier.
-pub(super) const RANKS: &str = "ranks 2";
+/// LAMMPS on two ranks. It keeps the number of its time steps in /tmp/steps.
+pub(super) const LAMMPS: &str = "rm -f /tmp/steps; \
+    HOME=/tmp PATH=/usr/bin:/bin /bin/chroot /image /bin/sh -c \
+    'mpirun --allow-run-as-root -n 2 lmp -in /apps/melt.lmp -log none -nocite' < /dev/null | \
+    while read n; do [ \"$n\" -gt 0 ] && echo $n 1<> /tmp/steps; done";
+/// xz on two threads.
+pub(super) const XZ: &str =
+    "s=/image/apps/sample; while cat $s $s $s $s; do :; done | chroot /image /bin/xz -1 -T2";
 /// Writes 64 KiB at a time, past the page cache.
 pub(super) const WRITE: &str =
     "while :; do dd if=/dev/zero of=/dev/vda bs=64k count=2048 oflag=direct conv=notrunc; done";
@@ -46,8 +55,8 @@ pub(super) const HALF: &str = "mkfifo /tmp/never; exec 3<> /tmp/never; \
 /// Something that a guest counts itself.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Counter {
-    /// Rounds of [`RANKS`].
-    Rounds,
+    /// Time steps of [`LAMMPS`].
+    Steps,
     /// Megabytes written to its disk.
     Written,
 }
@@ -58,7 +67,7 @@ impl Guest {
         let Self { name, number, options } = self;
         let boot = "kernel=/var/lib/libvirt/boot/vmlinuz,initrd=/var/lib/libvirt/boot/initrd";
         let script = format!(
-            "virt-install --quiet --name {name} --osinfo debian12 --memory 256 --disk size=0.25 --import \
+            "virt-install --quiet --name {name} --osinfo debian12 --disk size=0.25 --import \
              --noautoconsole --noreboot {options} --serial file,path=/var/log/libvirt/qemu/{name}.console \
              --boot '{boot},kernel_args={KERNEL_OPTIONS} number={number}'"
         );
@@ -87,9 +96,10 @@ impl Guest {
 
     /// Replaces what the guest works on.
     pub(super) fn work(self, machine: &Machine, loads: &[&str]) -> Result<()> {
-        let mut command =
-            ": >> /tmp/loads; while read group; do kill -9 -$group; done < /tmp/loads; : > /tmp/loads"
-                .to_owned();
+        // mpirun gives each rank a process group of its own.
+        let mut command = ": >> /tmp/loads; while read group; do kill -9 -$group; done < /tmp/loads; \
+             [ ! -s /tmp/loads ] || killall -q -9 lmp; : > /tmp/loads"
+            .to_owned();
         for load in loads {
             command +=
                 &format!("; setsid sh -c {} <&- > /dev/null 2>&1 & echo $! >> /tmp/loads", quoted(load));
@@ -105,7 +115,7 @@ impl Guest {
     /// The host's script that prints the guest's clock in seconds, and the counter.
     pub(super) fn counting(self, counter: Counter) -> String {
         let read = match counter {
-            Counter::Rounds => "read n < /tmp/ranks",
+            Counter::Steps => "read n < /tmp/steps",
             Counter::Written => "read _ _ _ _ _ _ n _ < /sys/block/vda/stat; n=$((n / 2 * 1024))e-6",
         };
         self.script(&format!("{read}; read t _ < /proc/uptime; echo $t $n"))

@@ -31,7 +31,7 @@ const STARVED: f64 = 0.3;
 pub enum Test {
     /// Idle and paused guests are not called busy
     Idle,
-    /// A marked job of two ranks beside a burner becomes faster
+    /// LAMMPS beside xz, neither of them marked, becomes faster
     Job,
     /// A disk writer beside burners becomes faster
     Writer,
@@ -39,6 +39,8 @@ pub enum Test {
     Polling,
     /// `status` is the same after a boot and after a restart of the daemon
     Status,
+    /// With perf events, LAMMPS is measured to spin and xz is not
+    Spinning,
     /// `top` shows the guests in a terminal
     Top,
     /// A guest lends memory and gets it back
@@ -58,7 +60,7 @@ impl Test {
     fn guests(self) -> &'static [Guest] {
         match self {
             Self::Idle | Self::Writer | Self::Polling | Self::Memory | Self::Vcpus => &guest::ALL,
-            Self::Job | Self::Status | Self::Top | Self::Purge => &[JOB, BURNER],
+            Self::Job | Self::Status | Self::Spinning | Self::Top | Self::Purge => &[JOB, BURNER],
             Self::Cluster | Self::Cards => &[],
         }
     }
@@ -70,6 +72,7 @@ impl Test {
             Self::Writer => tuning::writer(host),
             Self::Polling => watching::polling(host),
             Self::Status => watching::status(host),
+            Self::Spinning => tuning::spinning(host),
             Self::Top => watching::top(host),
             Self::Memory => families::memory(host),
             Self::Vcpus => families::vcpus(host),

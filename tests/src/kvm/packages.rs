@@ -1,6 +1,6 @@
 //! The packages on the booted host: installing them, virtual clusters, purging them, and what the host's journal says of them.
 
-use super::guest::{self, BURN, BURNER, JOB, RANKS};
+use super::guest::{self, BURN, BURNER, JOB};
 use super::host::Host;
 use anyhow::{Context, Result, ensure};
 use std::path::Path;
@@ -76,7 +76,7 @@ pub(super) fn purge(host: &Host) -> Result<()> {
     let knobs = || host.run(&format!("virsh schedinfo {}", JOB.name));
     let untouched = knobs()?;
     host.mark(JOB, "")?;
-    JOB.work(&host.machine, &[RANKS])?;
+    JOB.work(&host.machine, &[BURN, BURN])?;
     BURNER.work(&host.machine, &[BURN])?;
     host.run(&format!(
         "printf '[rule.less]\\nguests = \"{}\"\\ncpu_max = 0.5\\n' > /etc/trimtab/rules.d/less.toml; \

@@ -1,27 +1,22 @@
 //! What Trimtab gains for a guest on the booted host, by the guest's own counter.
 //!
-//! Every round measures the guest untouched, under the best known static setting, and under Trimtab, so that drift cancels out.
+//! Every round measures the guest untouched and under Trimtab, so that drift cancels out.
 
-use super::guest::{BURN, BURNER, Counter, Guest, JOB, RANKS, WRITE, WRITER};
+use super::guest::{BURN, BURNER, Counter, Guest, JOB, LAMMPS, WRITE, WRITER, XZ};
 use super::host::{Host, sleep_s};
 use super::recording::Recording;
 use anyhow::{Result, bail};
+use serde_json::Value;
 use trimtab_stats::row::Bound;
 use trimtab_stats::sample::{mean, paired_ratio};
 
-const ROUNDS: usize = 3;
+const ROUNDS: usize = 5;
 /// Length of one measurement.
 const WINDOW_S: u64 = 15;
 /// The pause before it, in which the daemon forgets the load of the commands before.
 const SETTLE_S: u64 = 10;
-/// Time for a trial, in which the tests ask nothing: a command takes a CPU for a second, and the trial would measure that.
-const TRIAL_S: u64 = 35;
-/// Longest wait for a kept decision. It allows for a failed trial and the back-off after it.
+/// The longest wait for an application or a verdict.
 const PATIENCE_S: u64 = 240;
-/// The share of the static setting's gain that is enough.
-const OF_STATIC: f64 = 0.8;
-/// A smaller ratio is noise.
-const LEAST: f64 = 1.1;
 
 /// A guest that is held back by others.
 struct Case {
@@ -30,21 +25,56 @@ struct Case {
     unit: &'static str,
     /// The gain that Trimtab must reach.
     least: f64,
-    /// The script that makes the static setting, and the one that undoes it.
-    by_virsh: [&'static str; 2],
+    /// The time for trials, in which the test asks nothing. A command takes one of the two CPUs for seconds.
+    trials_s: u64,
+    /// The bound on the part of its CPU time that the burner keeps.
+    burner: Bound,
 }
 
-/// A job of two ranks, marked as a gang, beside two busy vCPUs.
+fn start_applications(host: &Host) -> Result<()> {
+    for guest in [JOB, BURNER] {
+        host.mark(guest, "")?;
+    }
+    JOB.work(&host.machine, &[LAMMPS])?;
+    host.wait_for("LAMMPS reports a step", PATIENCE_S, || {
+        Ok((JOB.run(&host.machine, "echo /tmp/step?")? == "/tmp/steps").then_some(()))
+    })?;
+    BURNER.work(&host.machine, &[XZ])
+}
+
+/// LAMMPS beside xz, on a host that denies perf events, as Debian does by default.
 pub(super) fn job(host: &Host) -> Result<()> {
-    host.mark(JOB, "<job gang=\"yes\">ranks</job>")?;
-    host.mark(BURNER, "")?;
-    JOB.work(&host.machine, &[RANKS])?;
-    BURNER.work(&host.machine, &[BURN, BURN])?;
-    let by_virsh = [
-        "virsh schedinfo job --live cpu_shares=800 global_quota=95000",
-        "virsh schedinfo job --live cpu_shares=100 global_quota=-1",
-    ];
-    compare(host, &Case { guest: JOB, counter: Counter::Rounds, unit: "1/s", least: 1.3, by_virsh })
+    start_applications(host)?;
+    compare(
+        host,
+        &Case {
+            guest: JOB,
+            counter: Counter::Steps,
+            unit: "steps/s",
+            least: 1.25,
+            trials_s: 45,
+            burner: Bound::AtLeast(0.95),
+        },
+    )
+}
+
+/// Once perf events are allowed, the samples of KVM guests tell the two apart.
+pub(super) fn spinning(host: &Host) -> Result<()> {
+    let paranoia = |level: u8| {
+        host.run(&format!("sysctl kernel.perf_event_paranoid={level}; systemctl restart trimtabd"))
+    };
+    let is = |guest: Guest, verdict: &str| -> Result<bool> {
+        let shown: Value = host.ctl(&format!("guest {}", guest.name))?;
+        println!("  {}: {}", guest.name, shown["job_state"]);
+        Ok(shown["job_state"].as_str().is_some_and(|state| state.contains(verdict)))
+    };
+    start_applications(host)?;
+    sleep_s(SETTLE_S);
+    paranoia(2)?;
+    let told = host.wait_for("both are judged rightly", PATIENCE_S, || {
+        Ok((is(JOB, "measured to spin")? && is(BURNER, "measured not to wait")?).then_some(()))
+    });
+    paranoia(3).and(told)
 }
 
 /// A writer with twice the weight, as in the README, beside four busy vCPUs. At equal weights it has its fair share untouched.
@@ -56,57 +86,47 @@ pub(super) fn writer(host: &Host) -> Result<()> {
     JOB.work(&host.machine, &[BURN, BURN])?;
     BURNER.work(&host.machine, &[BURN, BURN])?;
     WRITER.work(&host.machine, &[WRITE])?;
-    let by_virsh =
-        ["virsh schedinfo writer --live cpu_shares=800", "virsh schedinfo writer --live cpu_shares=100"];
-    compare(host, &Case { guest: WRITER, counter: Counter::Written, unit: "MB/s", least: LEAST, by_virsh })
+    compare(
+        host,
+        &Case {
+            guest: WRITER,
+            counter: Counter::Written,
+            unit: "MB/s",
+            least: 1.1,
+            trials_s: 180,
+            burner: Bound::Reported,
+        },
+    )
 }
 
 fn compare(host: &Host, case: &Case) -> Result<()> {
     let name = case.guest.name;
     sleep_s(SETTLE_S);
     Recording::start(host, name, 25)?.finish()?;
-    let (mut untouched, mut by_virsh, mut tuned) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut untouched, mut tuned) = (Vec::new(), Vec::new());
+    let last = host.last_decision()?;
     for round in 1..=ROUNDS {
-        // As the manual says for benchmarks: the daemon does not take these changes for an admin's.
         host.run("trimtabctl pause --restore")?;
-        host.run(case.by_virsh[0])?;
-        by_virsh.push(measure(host, case)?);
-        host.run(case.by_virsh[1])?;
         untouched.push(measure(host, case)?);
-        let last = host.last_decision()?;
         host.run("trimtabctl resume; trimtabctl mode enforce")?;
-        sleep_s(TRIAL_S);
-        let kept = host.wait_for(&format!("a decision for {name} is kept"), PATIENCE_S, || {
-            Ok(host.decisions_after(last)?.into_iter().find(|it| it.guest == name && it.verdict == "kept"))
-        });
+        sleep_s(case.trials_s);
         // A round in which nothing is kept counts like any other: it is what the guest gets.
-        match kept {
-            Ok(kept) => println!("  {} is kept: {}", kept.knob, kept.outcome),
-            Err(why) => println!("  {why:#}"),
-        }
         tuned.push(measure(host, case)?);
-        let [a, b, c] = [&untouched, &by_virsh, &tuned].map(|arm| arm[round - 1].work);
-        println!("  round {round}: untouched {a:.1}, static {b:.1}, Trimtab {c:.1} {}", case.unit);
+        let [a, b] = [&untouched, &tuned].map(|arm| arm[round - 1].work);
+        println!("  round {round}: untouched {a:.1}, Trimtab {b:.1} {}", case.unit);
     }
-    let gain = |arm: &[Rates], of: fn(&Rates) -> f64| {
-        let pairs: Vec<(f64, f64)> = arm.iter().zip(&untouched).map(|(a, b)| (of(a), of(b))).collect();
+    for decision in host.decisions_after(last)? {
+        println!("  {} for {}: {}", decision.knob, decision.guest, decision.outcome);
+    }
+    let gain = |of: fn(&Rates) -> f64| {
+        let pairs: Vec<(f64, f64)> = tuned.iter().zip(&untouched).map(|(a, b)| (of(a), of(b))).collect();
         paired_ratio(&pairs).map(|ratio| ratio.value)
     };
     let before: Vec<f64> = untouched.iter().map(|rates| rates.work).collect();
-    // Where the emulator leaves less to gain, most of what the static setting gains will do.
-    let least = gain(&by_virsh, |it| it.work)
-        .map_or(case.least, |by_virsh| case.least.min(1.0 + OF_STATIC * (by_virsh - 1.0)));
-    let least = (100.0 * least.max(LEAST)).ceil() / 100.0;
     let figure = |what: &str, value, bound, unit| host.figure(&format!("{name}: {what}"), value, bound, unit);
     figure("its own counter, untouched", mean(&before), Bound::Reported, case.unit);
-    figure("a static setting against untouched", gain(&by_virsh, |it| it.work), Bound::Reported, "1");
-    figure("Trimtab against untouched", gain(&tuned, |it| it.work), Bound::AtLeast(least), "1");
-    figure(
-        "the burner's CPU time, Trimtab against untouched",
-        gain(&tuned, |it| it.burner),
-        Bound::Reported,
-        "1",
-    );
+    figure("Trimtab against untouched", gain(|it| it.work), Bound::AtLeast(case.least), "1");
+    figure("the burner's CPU time, Trimtab against untouched", gain(|it| it.burner), case.burner, "1");
     let services: Vec<f64> = tuned.iter().map(|rates| rates.services).collect();
     figure("the host's services under Trimtab", mean(&services), Bound::Reported, "CPUs");
     Ok(())

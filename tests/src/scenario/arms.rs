@@ -12,6 +12,14 @@ use std::time::{Duration, Instant};
 /// Time for throughput to stabilise after a change of loads or knobs.
 pub const SETTLE: Duration = Duration::from_secs(2);
 
+/// Switches to `observe`, and waits until the guests are as they were.
+pub fn observe(trimtab: &Trimtab) -> Result<()> {
+    trimtab.ctl(&["mode", "observe"])?;
+    trimtab.given_back()?;
+    std::thread::sleep(SETTLE);
+    Ok(())
+}
+
 /// Each guest's performance when it runs alone.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Solo {

@@ -1,19 +1,15 @@
-//! The `balance` demo and benchmark: four busy guests start on one of two single-CPU hosts, and Trimtab chooses one to move.
+//! Four busy guests start on one of two single-CPU hosts, and Trimtab chooses one to move.
 
-use super::bench::{Bound, Sheet, finish};
 use super::moves::{SHARED, moving};
 use super::progress::Progress;
-use super::{Result, ScenarioError, report, times};
+use super::{Result, ScenarioError, times};
 use crate::testbed::proc;
 use crate::trimtab::Move;
 use crate::{Guest, GuestSpec, Site};
 use serde::Serialize;
-use std::fmt::Write;
-use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use trimtab_policy::topology::CpuSet;
 use trimtab_stats::chart::{Axis, Chart, Line, Mark, Panel, Plot, Tone};
-use trimtab_stats::page::{Block, Page};
 
 /// Number of guests, each with one busy vCPU.
 const GUESTS: usize = 4;
@@ -23,29 +19,28 @@ const CONFIG: &str = "mode = \"enforce\"\nwindow_s = 60\n";
 const RHYTHM: Duration = Duration::from_secs(2);
 /// Seconds over which CPU time is averaged, before and after the move.
 const WINDOW: f64 = 30.0;
-/// Minimum factor by which the guests' total CPU time must grow.
-const MORE: f64 = 1.3;
 /// Timeout for the first move.
-const PATIENCE: Duration = Duration::from_secs(200);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(200);
 /// How long it takes after a move to measure its gain.
-const MEASURED: Duration = Duration::from_secs(WINDOW as u64 + 4);
+pub const MEASURED: Duration = Duration::from_secs(WINDOW as u64 + 4);
 
 /// The result of a run.
 #[derive(Debug, Serialize)]
-struct Balance {
-    /// The guests' total CPU use before the first move and after the last.
-    before: f64,
-    after: f64,
+pub struct Balance {
+    /// The guests' total CPU use before the first move.
+    pub before: f64,
+    /// The same after the last move.
+    pub after: f64,
     /// From the first load to the end of the last move, in seconds.
-    settled_s: f64,
+    pub settled_s: f64,
     /// Number of moves up to `settled_s`, and after it.
     moves: usize,
     later: usize,
 }
 
 /// The cluster, and the history of its guests' CPU time.
-struct Watched {
-    site: Site,
+pub(crate) struct Watched {
+    pub(crate) site: Site,
     guests: Vec<Guest>,
     begin: Instant,
     begun: f64,
@@ -56,7 +51,7 @@ struct Watched {
 }
 
 impl Watched {
-    fn start(progress: &Progress) -> Result<Self> {
+    pub(crate) fn start(progress: &Progress) -> Result<Self> {
         progress.step("starting two private libvirt hosts with a CPU each");
         let mut cpus = 0..;
         let hosts = Site::of(2).each(|host| host.cpus = cpus.next().map(|cpu| CpuSet::from_iter([cpu])));
@@ -103,7 +98,11 @@ impl Watched {
     }
 
     /// Samples until `quiet` after the first move. Returns `None` if no guest moves in time.
-    fn balance(&mut self, progress: &Progress, quiet: Duration) -> Result<Option<(Balance, Vec<Move>)>> {
+    pub(crate) fn balance(
+        &mut self,
+        progress: &Progress,
+        quiet: Duration,
+    ) -> Result<Option<(Balance, Vec<Move>)>> {
         progress.step("Trimtab watches for a minute, then moves");
         let (mut first, mut last) = (None, None);
         let mut moves;
@@ -136,7 +135,7 @@ impl Watched {
         Ok(Some((balance, moves)))
     }
 
-    fn chart(&self, moves: &[Move]) -> Chart {
+    pub(crate) fn chart(&self, moves: &[Move]) -> Chart {
         let line = |n: usize| Line {
             name: self.guests[n].name().to_owned(),
             points: self
@@ -165,48 +164,8 @@ impl Watched {
     }
 }
 
-/// Runs the demo, prints the result and writes the report. Returns whether there was a gain.
-pub fn run(json: Option<&Path>, report_file: &Path) -> Result<bool> {
-    let progress = Progress::new(Duration::from_secs(170));
-    let mut watched = Watched::start(&progress)?;
-    let came = watched.balance(&progress, MEASURED)?;
-    let Some((balance, moves)) = came else {
-        let plan = watched.site.daemons[0].ctl(&["plan"])?;
-        progress.say(&format!("\nNo gain: no guest has moved within {} s.\n{plan}", PATIENCE.as_secs()));
-        watched.site.down()?;
-        return Ok(false);
-    };
-    let Balance { before, after, settled_s, .. } = balance;
-    let mut text = format!(
-        "Four guests got {before:.2} CPUs together on one host, and {after:.2} on two: {:.1} times as much, after {settled_s:.0} s.",
-        after / before
-    );
-    for it in &moves {
-        let _ = write!(text, "\n{it}");
-    }
-    let gained = after >= MORE * before;
-    if !gained {
-        let plan = watched.site.daemons[0].ctl(&["plan"])?;
-        let _ = write!(text, "\nNo gain: that should be at least {MORE} times as much.\n{plan}");
-    }
-    let blocks = vec![Block::Text(text.clone()), Block::Chart(watched.chart(&moves))];
-    let page = Page { title: "A host that is short of CPU gives a guest to another one".to_owned(), blocks };
-    if let Some(file) = json {
-        let text =
-            serde_json::to_string_pretty(&balance).map_err(|e| ScenarioError::Failed(e.to_string()))?;
-        report::write(file, &(text + "\n"))?;
-    }
-    report::write(report_file, &page.html())?;
-    watched.site.down()?;
-    progress.say(&format!("\n{text}\n\nReport: {}", report_file.display()));
-    Ok(gained)
-}
-
-const GAIN: &str = "4 busy guests on one of 2 hosts with a CPU each: guests' CPU after / before";
-const SETTLED: &str = "the same: from the first load to the last move";
-
 /// Runs the scenario until `quiet` after the move.
-fn measure(progress: &Progress, quiet: Duration) -> Result<Balance> {
+pub fn measure(progress: &Progress, quiet: Duration) -> Result<Balance> {
     let mut watched = Watched::start(progress)?;
     let moved = watched.balance(progress, quiet)?;
     let (balance, moves) =
@@ -221,20 +180,4 @@ fn measure(progress: &Progress, quiet: Duration) -> Result<Balance> {
 /// Counts the moves that begin within `quiet` after the hosts are balanced.
 pub fn later_moves(quiet: Duration) -> Result<usize> {
     Ok(measure(&Progress::new(PATIENCE + quiet), quiet)?.later)
-}
-
-/// Runs the benchmark. Returns whether all bounds are met.
-pub fn bench(json: Option<&Path>) -> Result<bool> {
-    let progress = Progress::new(Duration::from_secs(170));
-    let mut sheet = Sheet::default().with(GAIN, Bound::AtLeast(1.8), "x").figure("balance.gain", GAIN).with(
-        SETTLED,
-        Bound::AtMost(180.0),
-        "s",
-    );
-    let balance = measure(&progress, MEASURED);
-    if let Ok(balance) = &balance {
-        sheet.fill(GAIN, Some(balance.after / balance.before));
-        sheet.fill(SETTLED, Some(balance.settled_s));
-    }
-    finish(&progress, &sheet, balance.err().as_ref(), json)
 }

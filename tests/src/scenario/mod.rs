@@ -1,24 +1,18 @@
-//! Demos and live benchmarks on real guests, measured from /proc.
+//! Hosts and guests at work, measured from /proc: what demos, benchmarks and live tests share.
 //!
 //! The main one is the noisy neighbour: on two CPUs, one guest writes (O_DIRECT, 64 KiB, sequential) while two others burn two vCPUs each.
 //! Its arms are: untouched, under Trimtab, the best static configuration (oracle), and each guest alone (solo).
 //!
 //! Must not: know how Trimtab decides. Scenarios start the daemon as an admin would, and query it through trimtabctl.
 
-pub mod apps;
 pub mod arms;
 pub mod balance;
-pub mod bench;
-pub mod budget;
-pub mod cluster;
 pub mod course;
-pub mod demo;
 pub mod disks;
 pub mod finish;
 pub mod hosts;
 pub mod job;
 pub mod machines;
-pub mod moved;
 pub mod moves;
 pub mod nbd;
 pub mod objective;
@@ -28,13 +22,12 @@ pub mod progress;
 pub mod report;
 pub mod rig;
 pub mod setting;
-pub mod shares;
-pub mod shown;
-pub mod timeline;
 pub mod times;
-pub mod turns;
 pub mod vcluster;
 pub mod writers;
+
+use crate::testbed::{Testbed, interrupt};
+use std::process::ExitCode;
 
 /// What can go wrong in a scenario.
 #[derive(thiserror::Error)]
@@ -80,4 +73,19 @@ pub fn exit_status(result: &Result<bool>) -> u8 {
         Ok(false) => 1,
         Err(_) => 2,
     }
+}
+
+/// Begins a program: checks that this machine can run test hosts, and has signals take them down.
+pub fn prepare() -> Result<()> {
+    Testbed::available().map_err(|missing| ScenarioError::Failed(missing.to_string()))?;
+    interrupt::take_down_on_signals().map_err(|error| ScenarioError::Failed(error.to_string()))
+}
+
+/// Ends a program: prints its error, if it has one, and returns its [`exit_status`].
+pub fn conclude(result: &Result<bool>) -> ExitCode {
+    interrupt::wait_if_interrupted();
+    if let Err(error) = result {
+        eprintln!("error: {error}");
+    }
+    ExitCode::from(exit_status(result))
 }

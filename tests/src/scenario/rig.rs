@@ -252,7 +252,7 @@ pub fn two_cpus() -> Result<Site> {
 }
 
 /// The first two CPUs that this process may use.
-pub(super) fn cpus() -> Result<[u32; CPUS]> {
+pub fn cpus() -> Result<[u32; CPUS]> {
     let allowed = allowed_cpus()?;
     let cpus: Vec<u32> = allowed.iter().take(CPUS).collect();
     cpus.try_into().map_err(|_| ScenarioError::Cpus { needed: CPUS, have: allowed.len() })

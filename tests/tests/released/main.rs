@@ -11,5 +11,6 @@ mod json;
 mod lists;
 mod metrics;
 mod options;
+mod rust_paths;
 mod stored;
 mod vcluster;

@@ -35,7 +35,7 @@ impl Options {
         consent: Consent,
     ) -> Result<(Vec<Value>, bool)> {
         setup::ensure(&[Purpose::Host], consent)?;
-        let mut program = demo::scenario("apps")?;
+        let mut program = demo::benchmark("trimtab-scenario", "apps")?;
         program.arg(format!("--pairs={pairs}")).args(mixes.map(|mixes| format!("--part={mixes}")));
         program.args(self.observe.map(|seconds| format!("--observe={seconds}")));
         program.args(self.enforce.map(|seconds| format!("--enforce={seconds}")));

@@ -1,5 +1,5 @@
 //! `cargo xtask bench cluster [--part NAME]`: many hosts in virtual time, planning cost, and three real hosts. The
-//! measurements come from trimtab-sim's `cluster` example and the scenario program.
+//! measurements come from trimtab-sim's `cluster` example and trimtab-measure.
 
 use crate::setup::{self, Consent, Purpose};
 use crate::{cmd, demo, workspace};
@@ -7,7 +7,7 @@ use anyhow::{Result, bail};
 use serde_json::Value;
 use std::process::Command;
 
-/// The parts with real hosts, each with the command of the scenario program.
+/// The parts with real hosts, each with the command of trimtab-measure.
 const LIVE: [(&str, &str); 6] = [
     ("live", "cluster"),
     ("moves", "moves"),
@@ -31,10 +31,10 @@ pub(super) fn run(part: Option<&str>, consent: Consent) -> Result<(Vec<Value>, b
     Ok((rows, all_met))
 }
 
-/// Runs a scenario command, or one part of it, on real hosts.
+/// Runs a command of trimtab-measure, or one part of it, on real hosts.
 pub(super) fn live(command: &str, part: Option<&str>, consent: Consent) -> Result<(Vec<Value>, bool)> {
     setup::ensure(&[Purpose::Host], consent)?;
-    let mut program = demo::scenario(command)?;
+    let mut program = demo::benchmark("trimtab-measure", command)?;
     program.args(part.iter().flat_map(|part| ["--part", part]));
     measured(program)
 }

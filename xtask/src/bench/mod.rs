@@ -256,7 +256,7 @@ pub(crate) fn run(args: &Args) -> Result<ExitCode> {
     Ok(if all_met { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// The scenario program prints its own table; its rows come back as a file, which it writes after each part.
+/// trimtab-measure prints its own table; its rows come back as a file, which it writes after each part.
 fn scenario(group: Group, parts: &[&str], consent: Consent) -> Result<(Vec<Value>, bool)> {
     setup::ensure(&[Purpose::Host], consent)?;
     let part = workspace::target_dir().join(format!("bench-{}.json", group.name()));
@@ -264,7 +264,8 @@ fn scenario(group: Group, parts: &[&str], consent: Consent) -> Result<(Vec<Value
     if part.exists() {
         fs::remove_file(&part).with_context(|| format!("cannot remove {}", part.display()))?;
     }
-    let status = cmd::shown(demo::scenario("bench")?.args(parts).arg("--json").arg(&part))?;
+    let status =
+        cmd::shown(demo::benchmark("trimtab-measure", "bench")?.args(parts).arg("--json").arg(&part))?;
     if matches!(status.code(), Some(0 | 1)) {
         return Ok((read(&part)?, status.success()));
     }

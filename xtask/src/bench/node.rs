@@ -7,7 +7,7 @@ use anyhow::{Result, bail};
 use serde_json::Value;
 use trimtab_stats::row::Bound::AtLeast;
 
-/// Parts of the scenario program.
+/// Parts of trimtab-measure.
 const LIVE: [&str; 14] = [
     "gang",
     "disk",

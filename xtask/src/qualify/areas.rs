@@ -66,7 +66,16 @@ impl Area {
     /// The paths on which its results do not depend, besides documents. Any other file, also a new one, is an input.
     pub(super) fn independent_of(self) -> &'static [&'static str] {
         match self {
-            Self::Simulator => &["cockpit", "daemon", "lab", "link", "mpi-bench", "tests/src", "tests/tests"],
+            Self::Simulator => &[
+                "cockpit",
+                "daemon",
+                "lab",
+                "link",
+                "mpi-bench",
+                "tests/measure",
+                "tests/src",
+                "tests/tests",
+            ],
             Self::Bench => {
                 &["client", "cockpit", "daemon", "lab", "link", "policy", "sim", "tests", "vcluster"]
             }

@@ -44,6 +44,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "trimtab-vc",
         ],
     ),
+    ("trimtab-measure", &["trimtab-tests", "trimtab-store", "trimtab-stats", "trimtab-vc"]),
     ("trimtab-sim", &["trimtab-policy", "trimtab-stats", "trimtab-vc"]),
     ("xtask", &["trimtab-stats"]),
 ];
@@ -115,6 +116,13 @@ fn crates_depend_only_on_what_they_may() {
     let all = dependencies(&metadata());
     assert!(all.iter().any(|(krate, dependency, _)| krate == "trimtabd" && dependency == "trimtab-policy"));
     tree::none(&violations(&all), "dependencies between crates (xtask/tests/rules/crates.rs)");
+}
+
+/// The first demo and `cargo xtask hosts` would have to compile it.
+#[test]
+fn the_test_hosts_are_built_without_trimtab_vc() {
+    let normal = ("trimtab-tests".to_owned(), "trimtab-vc".to_owned(), String::new());
+    assert!(!dependencies(&metadata()).contains(&normal), "trimtab-vc may only be a dev-dependency");
 }
 
 /// `test = false` saves building an empty test program, but would hide a test that is added later.

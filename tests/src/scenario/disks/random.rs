@@ -6,22 +6,17 @@
 use super::{Evacuation, Files, Hosts, LOCAL, NBD_SERVER, Scribe, Work};
 use crate::Error;
 use crate::scenario::Result;
-use crate::scenario::bench::{Bound, Sheet, finish};
-use crate::scenario::progress::Progress;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use std::fmt::Write;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 /// Pairs in one evacuation.
-const AT_ONCE: u64 = 4;
+pub const AT_ONCE: u64 = 4;
 /// `cluster.disks` of successive evacuations.
 const ALLOWED: [&str; 5] = ["copied", "assume-shared", "copied", "shared", "copied"];
-
-const MOVED: &str = "100 random pairs of hosts, where a safe move exists: moved";
 
 /// What the target has at the path of a local file of the guest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -312,18 +307,4 @@ pub fn play(numbers: Range<u64>) -> Result<Tally> {
     }
     hosts.site.down()?;
     Ok(tally)
-}
-
-/// Runs the `disks` part of the cluster benchmark. Returns whether its bound is met.
-pub fn bench(first_seed: u64, json: Option<&Path>) -> Result<bool> {
-    let progress = Progress::new(Duration::from_secs(480));
-    let mut sheet = Sheet::default().with(MOVED, Bound::AtLeast(90.0), "%").figure("move.safe-moved", MOVED);
-    let first = first_seed / AT_ONCE;
-    progress.step(format!("100 pairs, from number {}", first * AT_ONCE));
-    let tally = play(first..first + 100 / AT_ONCE);
-    if let Ok(tally) = &tally {
-        tally.lines.iter().for_each(|line| progress.say(&format!("  {line}")));
-        sheet.fill(MOVED, Some(100.0 * f64::from(tally.moved) / f64::from(tally.movable)));
-    }
-    finish(&progress, &sheet, tally.err().as_ref(), json)
 }

@@ -95,7 +95,7 @@ fn spec((name, address): &(&str, u32)) -> GuestSpec {
 }
 
 /// Writes the program `node` from the `cases` of a shell's `case`, and returns a `PATH` with it and Trimtab's programs.
-pub(super) fn path_with_node(site: &Site, cases: &str) -> Result<String> {
+pub(crate) fn path_with_node(site: &Site, cases: &str) -> Result<String> {
     let programs = site.work().join("bin");
     std::fs::create_dir_all(&programs).map_err(Error::io("make a directory"))?;
     let script = format!(
@@ -109,7 +109,7 @@ pub(super) fn path_with_node(site: &Site, cases: &str) -> Result<String> {
 }
 
 /// The shell command that runs something inside a host.
-pub(super) fn shell(host: &Host, what: &str) -> String {
+pub(crate) fn shell(host: &Host, what: &str) -> String {
     let enter = host.work().join("scripts/enter.sh");
     format!("exec sh {} {} {} {what}", enter.display(), host.dir().display(), host.init_pid())
 }

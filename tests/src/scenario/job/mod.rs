@@ -1,7 +1,5 @@
 //! A real MPI job on two hosts of one CPU, each node beside a burner: what the demo `job`, its benchmark and the live tests share.
 
-pub mod bench;
-pub mod demo;
 pub mod link;
 
 use super::course::Course;
@@ -155,7 +153,7 @@ impl Stage {
     }
 
     /// The longest of 40 pings to the sleeper, in ms.
-    fn worst_delay_ms(&self) -> Result<f64> {
+    pub fn worst_delay_ms(&self) -> Result<f64> {
         let said = self.site.host(0).exec(&["busybox", "ping", "-c", "40", "-i", "0.113", SLEEPER])?;
         Ok(round_trips_ms(&said).into_iter().reduce(f64::max).ok_or(Error::Answer(said))?)
     }

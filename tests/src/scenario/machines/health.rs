@@ -4,13 +4,10 @@ use super::stand_ins::Udisks;
 use super::{meminfo, put, runs, shows, start};
 use crate::browser::{self, Browser};
 use crate::scenario::Result;
-use crate::scenario::bench::{Bound, Sheet, finish};
-use crate::scenario::progress::Progress;
 use crate::testbed::crowd;
 use crate::testbed::proc::threads_cpu_s;
 use crate::trimtab::Start;
 use crate::{Host, Site};
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 const CONFIG: &str = "[health]\nmode = 'enforce'\nchecks_dir = '/run/ram/checks'\nchecks_every_s = 2";
@@ -140,25 +137,8 @@ fn names_the_part(site: &Site) -> Result<()> {
     Ok(())
 }
 
-/// Runs the scenario as a benchmark. Returns whether all bounds are met.
-pub fn bench(json: Option<&Path>) -> Result<bool> {
-    let rows = ["weak signs of every kind: cordoned for the last", "strong signs: 3 guests moved"];
-    let progress = Progress::new(Duration::from_secs(60));
-    let (mut sheet, seconds) = (Sheet::default(), play());
-    for (at, row) in rows.into_iter().enumerate() {
-        sheet = sheet.with(row, Bound::AtMost(30.0), "s");
-        sheet.fill(row, seconds.as_ref().ok().map(|seconds| seconds[at]));
-    }
-    let sheet = sheet.figure("health.emptied", rows[1]);
-    finish(&progress, &sheet, seconds.err().as_ref(), json)
-}
-
-/// Measures two idle hosts side by side, of which one watches its hardware. Returns whether the bound is met.
-pub fn cost(json: Option<&Path>) -> Result<bool> {
-    const ROW: &str = "24 DIMMs, 32 PCIe devices: CPU more than without health";
-    /// Includes one scan for new devices.
-    const WATCH: Duration = Duration::from_secs(300);
-    let progress = Progress::new(WATCH);
+/// Runs two idle hosts side by side. Returns the percentage of a core that the one which watches its hardware uses more.
+pub fn cost_percent(length: Duration) -> Result<Option<f64>> {
     let mut site = start(2)?;
     for (file, text, ..) in WEAK.iter().chain(&STRONG) {
         for n in 0..32 {
@@ -172,9 +152,8 @@ pub fn cost(json: Option<&Path>) -> Result<bool> {
     let cpu_s = |host: usize| threads_cpu_s(site.daemons[host].process().pid());
     let more_s = || Some(cpu_s(0)? - cpu_s(1)?);
     let before = more_s();
-    std::thread::sleep(WATCH);
-    let mut sheet = Sheet::default().with(ROW, Bound::AtMost(0.02), "% core");
-    sheet.fill(ROW, more_s().zip(before).map(|(now, before)| 100.0 * (now - before) / WATCH.as_secs_f64()));
+    std::thread::sleep(length);
+    let percent = more_s().zip(before).map(|(now, before)| 100.0 * (now - before) / length.as_secs_f64());
     site.down()?;
-    finish(&progress, &sheet, None, json)
+    Ok(percent)
 }

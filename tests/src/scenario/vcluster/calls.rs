@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
-use trimtab_vc::api;
 use zbus::Connection;
 
 const REQUEST: &str = r#"{"nodes": 2, "shape": {"vcpus": 1, "memory_mib": 128}, "image": "mpi"}"#;
@@ -12,7 +11,8 @@ const REQUEST: &str = r#"{"nodes": 2, "shape": {"vcpus": 1, "memory_mib": 128}, 
 const OPEN_CALLS: usize = 9;
 
 async fn call(bus: &Connection, number: usize, text: &str, cluster: &str) -> zbus::Result<()> {
-    let (name, path, vc) = (Some(api::NAME), api::PATH, Some("org.trimtab1.VCluster"));
+    let (name, path, vc) =
+        (Some("org.trimtab1.vcluster"), "/org/trimtab1/vcluster", Some("org.trimtab1.VCluster"));
     let (daemon, top) = (Some("org.trimtab1"), "/org/trimtab1");
     let standard = |name: &str| format!("org.freedesktop.DBus.{name}");
     let reply = match number % OPEN_CALLS {

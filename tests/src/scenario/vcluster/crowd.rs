@@ -1,8 +1,6 @@
 //! Starts 20 clusters of 10 stub nodes at once on two hosts, to find races in placement, naming and address allocation.
 
 use super::{Result, ScenarioError};
-use crate::scenario::bench::{Bound, Sheet};
-use crate::scenario::progress::Progress;
 use crate::testbed::wait_for;
 use crate::{Error, Nodes, Site};
 use serde::Deserialize;
@@ -11,22 +9,11 @@ use std::fs::File;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
-const PLANNING: &str = "200 nodes in 20 clusters at once: all have their place after";
 const CLUSTERS: usize = 20;
 const NODES: usize = 10;
 /// Enough capacity and addresses for 200 nodes.
 const CONFIG: &str =
     "addresses = '10.77.0.3/24'\ncount = 250\nvcpus_per_cpu = 250.0\n[quota]\nnodes = 200\nvcpus = 200";
-
-pub(super) fn rows(sheet: Sheet) -> Sheet {
-    sheet.with(PLANNING, Bound::AtMost(5.0), "s")
-}
-
-pub(super) fn measure(progress: &Progress, sheet: &mut Sheet) -> Result<()> {
-    progress.step("20 clusters of 10 nodes");
-    sheet.fill(PLANNING, Some(play()?));
-    Ok(())
-}
 
 /// An entry of `trimtab-vc --json ls`.
 #[derive(Debug, Deserialize)]

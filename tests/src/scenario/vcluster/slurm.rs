@@ -1,8 +1,6 @@
 //! A Slurm with only virtual nodes (`slurm-conf --alone`), and how soon its jobs start.
 
 use super::{Result, ScenarioError, stdout_of};
-use crate::scenario::bench::{Bound, Sheet};
-use crate::scenario::progress::Progress;
 use crate::site::containers::set_fault;
 use crate::testbed::{proc, wait_for};
 use crate::{Error, Host, Nodes, Process, Site};
@@ -13,10 +11,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-const SRUN: &str = "`srun -N2` on nodes that did not exist, containers in the place of guests: output there";
-const SBATCH: &str = "the same by `sbatch`, output in a shared directory";
-const KILLED: &str = "a job runs again after one of its nodes was killed";
-const FULL: &str = "a job runs again after a host had no room";
 /// Longer than a job should ever wait, also for emulated guests on a busy machine.
 pub const LIMIT: Duration = Duration::from_secs(300);
 /// A uid other than root's to submit jobs as.
@@ -24,25 +18,6 @@ const USER: u32 = 65534;
 
 /// The lines of vcluster.toml for a slurmctld that root runs on the first host.
 pub const CONFIG: &str = "shared = ['$WORK/shared']\n[slurm]\nslurmctld = '10.77.0.1:6817'\nmunge_key = '$WORK/key/munge.key'\nuser = 'root'";
-
-pub(super) fn rows(sheet: Sheet) -> Sheet {
-    sheet
-        .with(SRUN, Bound::AtMost(3.0), "s")
-        .with(SBATCH, Bound::Reported, "s")
-        .with(KILLED, Bound::AtMost(45.0), "s")
-        .with(FULL, Bound::AtMost(40.0), "s")
-}
-
-pub(super) fn measure(progress: &Progress, sheet: &mut Sheet) -> Result<()> {
-    progress.step("two hosts with Slurm, whose nodes are containers");
-    let slurm = Slurm::with_containers()?;
-    [SRUN, SBATCH].iter().zip(slurm.first_jobs()?).for_each(|(row, seconds)| sheet.fill(row, Some(seconds)));
-    progress.step("a node is killed");
-    sheet.fill(KILLED, Some(slurm.loses_a_node()?));
-    progress.step("a host has no room");
-    sheet.fill(FULL, Some(slurm.finds_no_room()?));
-    slurm.down()
-}
 
 /// A Slurm controller on the first host of a site.
 pub struct Slurm {

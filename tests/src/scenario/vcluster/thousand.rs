@@ -1,28 +1,14 @@
 //! One cluster of 1,000 stub nodes on 20 hosts. Orders and images take their real path, through trimtabd and trimtab-link.
 
 use super::{Result, ScenarioError};
-use crate::scenario::bench::{Bound, Sheet};
-use crate::scenario::progress::Progress;
 use crate::testbed::wait_for;
 use crate::{Nodes, Site};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-const UP: &str = "1,000 stub nodes on 20 hosts: all up after";
-const REFUSED: &str = "1,000 nodes that do not fit on 20 hosts: refused after";
 const HOSTS: usize = 20;
 const CONFIG: &str = "addresses = '10.77.1.1/16'\ncount = 1200\nvcpus_per_cpu = 250.0\n\
                       [quota]\nnodes = 1000\nvcpus = 1000\nmemory_gib = 1024000";
-
-pub(super) fn rows(sheet: Sheet) -> Sheet {
-    sheet.with(UP, Bound::Reported, "s").with(REFUSED, Bound::AtMost(1.0), "s")
-}
-
-pub(super) fn measure(progress: &Progress, sheet: &mut Sheet) -> Result<()> {
-    progress.step("1,000 nodes on 20 hosts");
-    [REFUSED, UP].iter().zip(play()?).for_each(|(row, seconds)| sheet.fill(row, Some(seconds)));
-    Ok(())
-}
 
 /// Returns the seconds until a cluster that does not fit was refused, and until one that fits was up.
 ///

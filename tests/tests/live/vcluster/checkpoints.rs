@@ -1,9 +1,10 @@
 //! Jobs that come back from checkpoints. Every test restores, since files that exist prove nothing.
 
+use super::losses::{self, Loss, Losses, MOMENTS};
+use super::{record, until};
 use rustix::process::Signal;
 use trimtab_tests::outcome::can_run_with;
-use trimtab_tests::scenario::vcluster::survive::losses::{self, Loss, Losses, MOMENTS};
-use trimtab_tests::scenario::vcluster::survive::{JOB, Job, SOON, record, told, until};
+use trimtab_tests::scenario::vcluster::survive::{JOB, Job, SOON, told};
 use trimtab_tests::testbed::{proc, wait_for};
 use trimtab_tests::{Daemon, Nodes, Site, live};
 use trimtab_vc::record::Stage;

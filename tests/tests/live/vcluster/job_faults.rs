@@ -2,13 +2,14 @@
 //!
 //! Killed services are restarted as systemd would, and a refused command is given again as its user would.
 
+use super::until;
 use rustix::process::Signal;
 use std::ops::Range;
 use std::process::Stdio;
 use std::thread::sleep;
 use std::time::Duration;
 use trimtab_tests::outcome::{can_migrate, can_run_with};
-use trimtab_tests::scenario::vcluster::survive::{self, JOB, Job, SOON, busier, evacuate, until};
+use trimtab_tests::scenario::vcluster::survive::{self, JOB, Job, SOON, busier, evacuate};
 use trimtab_tests::scenario::{Result, ScenarioError};
 use trimtab_tests::testbed::{proc, wait_for};
 use trimtab_tests::{Daemon, Error, Site, live};

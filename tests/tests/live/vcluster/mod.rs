@@ -5,6 +5,7 @@ mod faults;
 mod images;
 mod job_faults;
 mod jobs;
+mod losses;
 mod networks;
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -13,14 +14,26 @@ use std::os::unix::fs::chown;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 use trimtab_tests::outcome::{can_migrate, can_run, can_run_with};
+use trimtab_tests::scenario::Result;
 use trimtab_tests::scenario::progress::Progress;
-use trimtab_tests::scenario::vcluster::survive::{self, Job, record, run_urgent, told};
+use trimtab_tests::scenario::vcluster::survive::{self, Job, run_urgent, told};
 use trimtab_tests::scenario::vcluster::{crowd, thousand};
 use trimtab_tests::testbed::wait_for;
 use trimtab_tests::{Nodes, Site, live, promise_eq};
+use trimtab_vc::record::Record;
 
 /// The id of a user who may have clusters.
 const ALICE: u32 = 1234;
+
+/// The job's whole record.
+fn record(site: &Site) -> Result<Record> {
+    survive::record(site)
+}
+
+/// Waits until the job's whole record satisfies `fits`.
+fn until(site: &Site, what: &str, fits: impl Fn(&Record) -> bool) -> Result<Record> {
+    survive::until(site, what, fits)
+}
 
 #[test]
 fn live_a_job_survives_an_evacuation_parking_preemption_and_a_lost_terminal() {
@@ -65,7 +78,7 @@ fn live_a_job_survives_an_evacuation_parking_preemption_and_a_lost_terminal() {
 #[test]
 fn long_a_job_is_right_after_30_moves_and_after_30_times_parked() {
     if can_migrate() && can_run_with("mpicc.openmpi") {
-        survive::bench::play(&Progress::new(Duration::ZERO)).unwrap();
+        survive::rounds::play(&Progress::new(Duration::ZERO)).unwrap();
     }
 }
 

@@ -67,7 +67,6 @@ guest() {
   rm -rf "$work"
   mkdir -p "$work"/tree/{bin,dev,proc,sys,tmp,run} "$out"
   install "$source/tests/guest/kvm-init.sh" "$work/tree/init"
-  rustc --edition 2024 -C opt-level=3 -C strip=symbols -C target-feature=+crt-static -o "$work/tree/bin/ranks" "$source/tests/guest/ranks.rs"
   inside bash -euo pipefail <<'END'
     cd /tmp/guest
     apt-get install --simulate --no-install-recommends qemu-guest-agent | awk '$1 == "Inst" { print $2 }' |
@@ -83,6 +82,14 @@ guest() {
     cd tree && find . | bin/busybox cpio -o -H newc > /var/lib/libvirt/boot/initrd 2> /dev/null
 END
   rm -rf "$work"
+}
+
+# The guests' disk with LAMMPS and xz.
+applications() {
+  rm -rf "$dir/apps"
+  mkdir "$dir/apps"
+  bash "$source/tests/src/apps/image.sh" "$dir/apps" lammps openmpi-bin xz-utils > /dev/null
+  mv "$dir/apps/root.ext4" "$root/var/lib/libvirt/images/apps.ext4"
 }
 
 disk() {

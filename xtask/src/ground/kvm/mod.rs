@@ -9,11 +9,12 @@ use std::process::{Command, ExitCode};
 
 const SCRIPT: &str = include_str!("image.sh");
 /// The script's steps, in order.
-const STEPS: [&str; 6] = ["emulator", "base", "packages", "source_of_packages", "guest", "disk"];
+const STEPS: [&str; 7] =
+    ["emulator", "base", "packages", "source_of_packages", "guest", "applications", "disk"];
 /// The time limit of one step. The longest takes two minutes.
 const STEP_LIMIT: &str = "30m";
 /// What the script reads from the source tree.
-const INPUTS: [&str; 2] = ["tests/guest/kvm-init.sh", "tests/guest/ranks.rs"];
+const INPUTS: [&str; 2] = ["tests/guest/kvm-init.sh", "tests/src/apps/image.sh"];
 
 /// Runs the tests that `arguments` choose, on the packages in a directory or else on new ones.
 pub(super) fn run(packages: Option<&Path>, arguments: &[String]) -> Result<ExitCode> {

@@ -1,21 +1,21 @@
 //! An MPI job on two hosts whose nodes move, are parked and go on: what the demo, the benchmark and the live tests share.
 
-pub mod bench;
-pub mod demo;
-pub mod losses;
+pub mod rounds;
 
 use super::{Result, ScenarioError};
 use crate::site::Builder;
 use crate::testbed::{proc, run, wait_for};
 use crate::{Error, Nodes, Site};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use std::fmt::Debug;
 use std::io::{BufRead as _, BufReader};
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
-use trimtab_vc::order::now_s;
-use trimtab_vc::record::Record;
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 /// The name of the job's cluster.
 pub const JOB: &str = "job";
@@ -42,6 +42,22 @@ pub struct Job {
 
 /// The job's output so far, and when each line came.
 type Lines = Arc<Mutex<Vec<(Instant, String)>>>;
+
+/// The part of the job's record that says where it runs.
+#[derive(Debug, Deserialize)]
+struct Places {
+    coordinator: String,
+    nodes: Vec<Node>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Node {
+    host: String,
+}
+
+fn now_s() -> u64 {
+    UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
+}
 
 fn failed<T>(why: impl Into<String>) -> Result<T> {
     Err(ScenarioError::Failed(why.into()))
@@ -98,7 +114,7 @@ impl Job {
     }
 
     /// Attaches from a host, after the job's client has died with another.
-    fn attach_after_death(mut self, site: &Site, host: usize) -> Result<Self> {
+    pub fn attach_after_death(mut self, site: &Site, host: usize) -> Result<Self> {
         self.client.wait().map_err(Error::io("wait for trimtab-vc"))?;
         wait_for("its last lines", SOON, || self.reader.is_finished().then_some(()).ok_or_else(String::new))?;
         let shown = self.steps().len();
@@ -141,7 +157,7 @@ impl Job {
 
     /// Lets the job end, checks its result and that nothing is left, and returns the seconds that its longest step took.
     pub fn finish(mut self, site: &Site) -> Result<f64> {
-        let coordinator = record(site)?.coordinator;
+        let coordinator = record::<Places>(site)?.coordinator;
         let host = site.hosts().iter().position(|host| host.name() == coordinator).unwrap_or_default();
         // The job may end, and its cluster with it, before this command does.
         drop(site.vc(host, &["ssh", JOB, "--", "touch", "/tmp/stop"]));
@@ -161,7 +177,7 @@ impl Job {
     }
 
     /// Each step so far: when its line came, its number, and the node's clock.
-    fn steps(&self) -> Vec<(Instant, u64, u64)> {
+    pub(crate) fn steps(&self) -> Vec<(Instant, u64, u64)> {
         let parse = |(at, line): &(Instant, String)| {
             let (step, clock) = line.strip_prefix("step ")?.split_once(' ')?;
             Some((*at, step.parse().ok()?, clock.parse().ok()?))
@@ -180,18 +196,19 @@ pub fn told(site: &Site) -> String {
 }
 
 /// The job's record on its coordinator, or else on the first host that has one.
-pub fn record(site: &Site) -> Result<Record> {
-    let of = |host| serde_json::from_str::<Vec<Record>>(&site.vc(host, &["--json", "ls"]).ok()?).ok();
-    let own = |host| of(host)?.into_iter().find(|record| record.name == JOB).map(|record| (host, record));
+pub fn record<R: DeserializeOwned>(site: &Site) -> Result<R> {
+    let of = |host| serde_json::from_str::<Vec<Value>>(&site.vc(host, &["--json", "ls"]).ok()?).ok();
+    let own = |host| of(host)?.into_iter().find(|record| record["name"] == JOB).map(|record| (host, record));
     let all = (0..site.hosts().len()).filter_map(own);
     let found =
-        all.min_by_key(|(host, it)| it.coordinator != site.host(*host).name()).map(|(_, record)| record);
-    found.map_or_else(|| failed("the job has no cluster"), Ok)
+        all.min_by_key(|(host, it)| it["coordinator"] != site.host(*host).name()).map(|(_, record)| record);
+    let Some(found) = found else { return failed("the job has no cluster") };
+    serde_json::from_value(found).or_else(|error| failed(format!("the job's record: {error}")))
 }
 
 /// Waits until the job's record satisfies `fits`.
-pub fn until(site: &Site, what: &str, fits: impl Fn(&Record) -> bool) -> Result<Record> {
-    let look = || match record(site) {
+pub fn until<R: DeserializeOwned + Debug>(site: &Site, what: &str, fits: impl Fn(&R) -> bool) -> Result<R> {
+    let look = || match record::<R>(site) {
         Ok(record) if fits(&record) => Ok(record),
         other => Err(format!("{other:?}")),
     };
@@ -214,7 +231,7 @@ pub fn evacuate(site: &Site, host: usize) -> Result<usize> {
     let before = site.guests()[host];
     site.ctl(host, &["evacuate", "--wait"]).or_else(|why| failed(format!("{why}\n{}", site.logs())))?;
     let name = site.host(host).name();
-    until(site, "the end of the moves", |record| record.nodes.iter().all(|node| node.host != name))?;
+    until(site, "the end of the moves", |record: &Places| record.nodes.iter().all(|node| node.host != name))?;
     site.ctl(host, &["uncordon"])?;
     Ok(before)
 }

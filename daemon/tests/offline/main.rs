@@ -1,0 +1,4 @@
+//! The commands of trimtabctl that need no daemon.
+
+mod plan;
+mod recordings;

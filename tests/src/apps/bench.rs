@@ -1,0 +1,125 @@
+//! The benchmark `apps`: each mix in alternating phases of `observe` and `enforce`.
+
+use super::hold;
+use super::image::Image;
+use super::mix::Mix;
+use super::pairs::Pairs;
+use super::rows::{self, Estimate};
+use super::stage::Stage;
+use super::statics::{self, Static};
+use crate::scenario::arms::observe;
+use crate::scenario::progress::Progress;
+use crate::scenario::{Result, ScenarioError, report};
+use crate::testbed::image::target_dir;
+use crate::testbed::interrupt;
+use clap::{ValueEnum, value_parser};
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// What to measure.
+#[derive(Debug, clap::Args)]
+pub struct Options {
+    /// The mixes, separated by commas [default: all that are not kept aside]
+    #[arg(long, value_enum, value_name = "MIX", value_delimiter = ',')]
+    part: Vec<Mix>,
+    /// Pairs of phases, up to 100
+    #[arg(long, value_name = "N", default_value_t = 5, value_parser = value_parser!(u32).range(1..=100))]
+    pairs: u32,
+    /// Length of a phase under `observe` or a static setting, up to 3600
+    #[arg(long, value_name = "SECONDS", default_value_t = 40, value_parser = value_parser!(u32).range(1..=3600))]
+    observe: u32,
+    /// Length of a phase under `enforce`, up to 3600
+    #[arg(long, value_name = "SECONDS", default_value_t = 120, value_parser = value_parser!(u32).range(1..=3600))]
+    enforce: u32,
+    /// Measure the static settings in every mix, not only in those that are kept aside
+    #[arg(long)]
+    statics: bool,
+    /// Write the results to FILE as [{"id","name","value","bound","unit","pass","ci95"}]
+    #[arg(long, value_name = "FILE")]
+    json: Option<PathBuf>,
+    /// Leave each mix's logs in DIR/MIX [default: target/apps]
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
+    /// Take trimtabd and trimtabctl from DIR [default: beside this program]
+    #[arg(long, value_name = "DIR")]
+    programs: Option<PathBuf>,
+    /// Instead of the pairs, hold each mix under `observe` while this runs. It has `node hosta` for a shell on the host, and the logs in
+    /// $LOGS. `echo NAME > $PHASE` begins a phase
+    #[arg(last = true, value_name = "COMMAND", conflicts_with_all = ["json", "statics"])]
+    command: Vec<String>,
+}
+
+/// Measures the mixes, and rewrites the JSON file after each. Returns whether all bounds are met.
+pub fn run(options: &Options) -> Result<bool> {
+    let all = Mix::value_variants().iter().copied();
+    let mut mixes = options.part.clone();
+    if mixes.is_empty() {
+        mixes.extend(all.clone().filter(|mix| !mix.is_aside()));
+    }
+    let progress = Progress::new(mixes.iter().map(|mix| options.planned(*mix)).sum());
+    progress.step("making the applications' image, unless it is cached");
+    let image = Image::with(all.flat_map(Mix::members).map(|member| member.app))?;
+    let dir = options.dir.clone().unwrap_or_else(|| target_dir().join("apps"));
+    let (mut rows, mut has_succeeded) = (Vec::new(), true);
+    for mix in mixes {
+        let stage = Stage::start(mix, &image, options.programs.as_deref(), &dir.join(mix.name()), &progress);
+        if let [program, arguments @ ..] = options.command.as_slice() {
+            has_succeeded &= stage?.play(|stage| hold::run(stage, program, arguments))?;
+            continue;
+        }
+        let measured = stage.and_then(|stage| stage.play(|stage| options.measure(stage)));
+        let new = measured.unwrap_or_else(|why| {
+            interrupt::wait_if_interrupted();
+            progress.say(&format!("{} could not be measured: {why}", mix.name()));
+            rows::of_guests(mix, &Pairs::of(mix.members()))
+        });
+        new.iter().for_each(|row| progress.say(&row.to_string()));
+        rows.extend(new);
+        if let Some(file) = &options.json {
+            let text =
+                serde_json::to_string_pretty(&rows).map_err(|e| ScenarioError::Failed(e.to_string()))?;
+            report::write(file, &(text + "\n"))?;
+        }
+    }
+    Ok(has_succeeded && rows.iter().all(|it| it.row.passes()))
+}
+
+impl Options {
+    fn has_statics(&self, mix: Mix) -> bool {
+        self.statics || mix.is_aside()
+    }
+
+    fn planned(&self, mix: Mix) -> Duration {
+        let statics = if self.has_statics(mix) { 1 + Static::of(mix).len() as u32 } else { 0 };
+        Duration::from_secs((40 + self.pairs * (self.enforce + (1 + statics) * (self.observe + 4))).into())
+    }
+
+    fn measure(&self, stage: &mut Stage) -> Result<Vec<Estimate>> {
+        let mix = stage.mix;
+        let mut enforced = Pairs::of(mix.members());
+        for pair in 1..=self.pairs {
+            stage.progress.step(format!("{}: pair {pair} of {}", mix.name(), self.pairs));
+            if pair > 1 {
+                observe(&stage.trimtab)?;
+            }
+            let untouched = stage.measure(&format!("observe-{pair}"), self.observe)?;
+            stage.trimtab.ctl(&["mode", "enforce"])?;
+            enforced.phases.push([untouched, stage.measure(&format!("enforce-{pair}"), self.enforce)?]);
+        }
+        let mut rows = rows::of_guests(mix, &enforced);
+        if self.has_statics(mix) {
+            observe(&stage.trimtab)?;
+            let mut all = Static::of(mix).map(|setting| (setting, Pairs::of(mix.members())));
+            for round in 1..=self.pairs {
+                stage.progress.step(format!(
+                    "{}: static settings, round {round} of {}",
+                    mix.name(),
+                    self.pairs
+                ));
+                statics::round(stage, round, self.observe, &mut all)?;
+            }
+            rows.extend(rows::of_statics(mix, &enforced, &all));
+        }
+        Ok(rows)
+    }
+}

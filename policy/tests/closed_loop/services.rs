@@ -82,6 +82,9 @@ fn a_service_that_begins_to_compute_loses_its_shares_within_seconds() {
         w.seconds(8);
         let cpus = w.measure(service, 5).1;
         assert!(cpus < 0.7, "{first:?}: {cpus}\n{}", w.story());
+        let is_on_record =
+            w.decisions().any(|it| it.outcome.starts_with("reverted: a guest that it favours"));
+        assert_eq!(is_on_record, first == Load::Burner, "{}", w.story());
         w.assert_clean();
     }
 }

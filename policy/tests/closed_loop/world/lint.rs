@@ -175,8 +175,9 @@ impl Lint {
             let mut kept =
                 self.decisions.values().filter(|d| d.verdict.is_in_force()).flat_map(|d| &d.changes);
             let resumed = kept.any(|was| (was.guest, was.knob, &was.to) == (c.guest, c.knob, &c.to));
-            // Shares that a guest abuses go back at once.
-            let is_back = c.knob == SHARES && self.truth.get(&(c.guest, c.knob)) == Some(&c.to);
+            // A priority that a guest abuses goes back at once.
+            let is_back =
+                [SHARES, NICE].contains(&c.knob) && self.truth.get(&(c.guest, c.knob)) == Some(&c.to);
             let decided = planned || is_back || resumed || fitted || instead || self.ruled.contains(&c.knob);
             self.check(decided, || format!("nobody decided {c:?}"));
             self.check(mode == Mode::Enforce, || format!("turned in {mode:?}"));

@@ -2,8 +2,9 @@
 
 use super::Engine;
 use super::gains::Outcomes;
-use crate::decision::{Effect, Step};
-use crate::family::{Plan, Spec};
+use super::trials::Blame;
+use crate::decision::{BEFORE_THAT, Decision, Effect, Step};
+use crate::family::{Fitted, Plan, Spec};
 use crate::host::Guest;
 use trimtab_base::mode::Mode;
 
@@ -17,6 +18,7 @@ impl Engine {
             let mut steps = spec.fitted.map(|family| family.fit(&self.core.host)).unwrap_or_default();
             steps.retain(|step| !self.is_measured(spec, step) && self.is_free(step));
             steps.retain(|step| self.join_decision(spec, step));
+            self.revert_taken_back(spec, &mut steps);
             for step @ Step { guest, guest_name, knob, from, to } in &steps {
                 if is_large(step) {
                     let text =
@@ -25,6 +27,27 @@ impl Engine {
                 }
             }
             self.core.ledger.fit(&mut self.core.host, &steps);
+        }
+    }
+
+    /// Reverts the kept decisions of which these steps would leave nothing, so that the journal says what is in force. That replaces their steps.
+    fn revert_taken_back(&mut self, family: &Spec, steps: &mut Vec<Step>) {
+        let Some(why) = family.fitted.and_then(Fitted::why_taken_back).filter(|_| !steps.is_empty()) else {
+            return;
+        };
+        let is_among =
+            |step: &Step, all: &[Step]| all.iter().any(|it| (it.guest, it.knob) == (step.guest, step.knob));
+        let is_over = |decision: &Decision| {
+            let held = || decision.changes.iter().filter(|step| self.core.host.held(step).is_some());
+            decision.knob == family.name
+                && held().next().is_some()
+                && held().all(|step| is_among(step, steps))
+        };
+        let over: Vec<_> = self.trials.kept.extract_if(.., |_, it| is_over(it)).collect();
+        for (_, decision) in over.into_iter().rev() {
+            steps.retain(|step| !is_among(step, &decision.changes));
+            let outcome = format!("reverted: {why}{BEFORE_THAT}{}", decision.outcome);
+            self.trials.revert(&mut self.core, decision, &outcome, Blame::Nothing, None);
         }
     }
 

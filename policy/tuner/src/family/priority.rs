@@ -156,6 +156,10 @@ impl Fitted for Priority {
         let raised = host.present().filter(is_raised).filter(|guest| host.may_tune(guest, SPEC.name));
         raised.flat_map(|guest| restore_steps(guest, self)).collect()
     }
+
+    fn why_taken_back(&self) -> Option<&'static str> {
+        Some("a guest that it favours has begun to take more CPU time than it is entitled to")
+    }
 }
 
 /// Whether Trimtab's nice values favour one guest over the other far more than a higher weight would explain.

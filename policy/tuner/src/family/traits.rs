@@ -215,6 +215,11 @@ pub trait Fitted: Sync {
     /// The steps that adjust held knobs to the current load. Called every tick.
     fn fit(&self, host: &Host) -> Vec<Step>;
 
+    /// The reason for its steps, if they only ever put knobs back. A decision of which they leave nothing is then reverted.
+    fn why_taken_back(&self) -> Option<&'static str> {
+        None
+    }
+
     /// An extra step that cancels the effect of `reverted`, in case the guest cannot undo that step itself.
     fn revert_fallback(&self, _host: &Host, _reverted: &Step) -> Option<Step> {
         None

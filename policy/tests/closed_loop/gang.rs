@@ -84,6 +84,22 @@ fn a_burst_of_other_processes_does_not_end_a_trial() {
 }
 
 #[test]
+fn a_limit_does_not_follow_what_its_own_trial_has_cost() {
+    let (mut w, job, _) = beside(Load::Burner, 2, job());
+    let process = w.guest("process", Load::Idle, 1, 1024);
+    w.host.guests.get_mut(&process).unwrap().luck = 0.3;
+    w.sensing = |_, sample| sample.guests.retain(|_, guest| guest.name != "process");
+    let mut quotas = std::collections::BTreeSet::new();
+    for _ in 0..100 {
+        let load = if w.count(Verdict::Pending) > 0 { Load::Burner } else { Load::Idle };
+        w.host.set_load(process, load);
+        w.seconds(1);
+        quotas.extend(w.host.guests[&job].knobs[&QUOTA].number().filter(|quota| *quota != NO_LIMIT));
+    }
+    assert_eq!((w.count(Verdict::Kept), quotas.len()), (1, 1), "{quotas:?}\n{}", w.story());
+}
+
+#[test]
 fn the_reason_is_named() {
     let (mut w, job, _) = beside(Load::Burner, 2, job());
     w.config.mode = Mode::Advise;

@@ -297,7 +297,7 @@ pub struct Host {
     pub service_cpus: CpuSet,
     /// Live objective over the last window.
     pub score: Score,
-    /// [`Self::capacity`] over a longer time, in which bursts of other processes count little.
+    /// [`Self::capacity`] over a longer time, in which bursts of other processes count little, and Trimtab's own trials not at all.
     pub usual_capacity: Option<f64>,
     /// Key of the workload profile.
     pub profile: String,

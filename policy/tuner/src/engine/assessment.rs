@@ -19,7 +19,9 @@ use trimtab_base::units::{GuestId, MonoNs};
 const BUSY_SMOOTHING: f64 = 0.3;
 /// The time over which the usual capacity is averaged.
 const USUAL_MS: u64 = 30_000;
-/// Other processes have a burst while they leave the guests less than this part of the usual capacity.
+/// The most CPUs that the daemon and libvirt are taken to spend on a trial. On an emulated KVM host they took a third of one.
+const TRIAL_CPUS: f64 = 0.5;
+/// Other processes have a burst while they leave the guests less than this part of the recent capacity.
 const BURST: f64 = 0.85;
 /// The ticks needed to assess a guest, since a single one may be an outlier.
 const POINTS_MIN: usize = 2;
@@ -37,6 +39,8 @@ pub(super) struct Assessment {
     /// For each tick: its time, the CPUs available to regular guests (used or idle), and the CPUs used by transient
     /// guests.
     capacity: VecDeque<(MonoNs, f64, f64)>,
+    /// The capacity that each recent tick would have had without trials and checks.
+    usual: VecDeque<(MonoNs, f64)>,
     /// The power of CPUs and memory in each tick, where it is known.
     watts: VecDeque<(MonoNs, f64)>,
     /// When the workload profile last changed.
@@ -56,12 +60,20 @@ impl Assessment {
         self.history.forget(guest);
     }
 
-    /// Assesses all guests from a new sample. `host.guests` must already be in sync with it.
-    pub(super) fn update(&mut self, host: &mut Host, families: Families, sample: Sample) -> Rates {
+    /// Assesses all guests from a new sample. `host.guests` must already be in sync with it. `is_trying` says whether a trial or
+    /// check has run during the tick.
+    pub(super) fn update(
+        &mut self,
+        host: &mut Host,
+        families: Families,
+        sample: Sample,
+        is_trying: bool,
+    ) -> Rates {
         let rates = self.tracker.next(sample, host.config.identify.gap_max_ms);
         let Some(dt_s) = rates.dt_s else {
             self.history.clear();
             self.capacity.clear();
+            self.usual.clear();
             mark_disturbed(host, None, host.now);
             return rates;
         };
@@ -118,6 +130,7 @@ impl Assessment {
                 .entry(id)
                 .and_modify(|guest| (guest.original_weight, guest.limited) = (weight, limited));
         }
+        self.update_usual_capacity(host, is_trying);
         self.assess_host(host);
         begin_probes(host);
         rates
@@ -142,6 +155,30 @@ impl Assessment {
         }
     }
 
+    /// What a trial costs ends with it. A quota that followed this cost would be too low afterwards, and climb back in costly steps.
+    fn update_usual_capacity(&mut self, host: &mut Host, is_trying: bool) {
+        let all = host.topology.cpus.len();
+        if self.cpus.0 != all {
+            self.cpus = (all, host.now);
+        }
+        if let Some(&(at, cpus, _)) = self.capacity.back().filter(|(at, ..)| Some(*at) == self.last()) {
+            let before = host.usual_capacity.filter(|_| is_trying);
+            self.usual.push_back((at, before.map_or(cpus, |usual| usual.max(cpus).min(cpus + TRIAL_CPUS))));
+        }
+        let since = self.recent_since(host);
+        self.usual.retain(|(at, _)| *at > since);
+        host.usual_capacity = Some(mean(self.usual.iter().map(|(_, cpus)| *cpus)).unwrap_or(all as f64));
+    }
+
+    fn recent_since(&self, host: &Host) -> MonoNs {
+        host.now.before_ms(USUAL_MS).max(self.cpus.1)
+    }
+
+    /// The usual capacity, less what trials have cost.
+    pub(super) fn recent_capacity(&self, host: &Host) -> f64 {
+        self.capacity_since(host, self.recent_since(host))
+    }
+
     /// Mean capacity since `start`, the number of CPUs if unknown.
     pub(super) fn capacity_since(&self, host: &Host, start: MonoNs) -> f64 {
         let values = self.capacity.iter().filter(|(at, ..)| *at > start).map(|(_, cpus, _)| *cpus);
@@ -151,7 +188,7 @@ impl Assessment {
     /// Whether other processes have taken much more CPU time in the last tick than they usually do.
     pub(super) fn is_burst(&self, host: &Host) -> bool {
         let last = self.capacity.back().map(|(_, cpus, transient)| cpus + transient);
-        last.zip(host.usual_capacity).is_some_and(|(last, usual)| last < BURST * usual)
+        last.is_some_and(|last| last < BURST * self.recent_capacity(host))
     }
 
     /// The mean CPU time of transient guests since `start`.
@@ -226,10 +263,6 @@ impl Assessment {
             self.profile_since = host.now;
         }
         let capacity = self.capacity_since(host, host.now.before_ms(host.config.identify.window_ms));
-        if self.cpus.0 != host.topology.cpus.len() {
-            self.cpus = (host.topology.cpus.len(), host.now);
-        }
-        host.usual_capacity = Some(self.capacity_since(host, host.now.before_ms(USUAL_MS).max(self.cpus.1)));
         host.score =
             score(host.present().filter_map(Guest::term).collect(), capacity, host.config.arbiter.floor_pct);
     }

@@ -316,9 +316,9 @@ impl Blocks {
     fn block(&self, host: &Host, assessment: &Assessment, from: MonoNs, since: MonoNs) -> Block {
         // Another host may have switched since the clock's block has ended.
         let until = self.clock.map_or(host.now, |clock| clock.end().min(host.now));
-        // Quotas follow the usual capacity, so a calm block entitles nobody to more.
-        let usual = host.usual_capacity.unwrap_or(f64::INFINITY);
-        let capacity = assessment.capacity_since(host, from).min(usual) / host.capacity().max(1e-9);
+        // Quotas follow a mean of the capacity, so a calm block entitles nobody to more.
+        let recent = assessment.recent_capacity(host);
+        let capacity = assessment.capacity_since(host, from).min(recent) / host.capacity().max(1e-9);
         let worked = |(&id, subject): (&GuestId, &Subject)| {
             let guest = host.guests.get(&id).filter(|guest| guest.unresponsive_since.is_none())?;
             let features = assessment.history.features(id, until, until.ms_since(from) + 1, from)?;

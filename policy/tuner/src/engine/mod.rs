@@ -180,7 +180,8 @@ impl Engine {
         }
         self.follow(&sample);
         before_assessing(self);
-        let rates = self.core.assessment.update(&mut self.core.host, self.core.families, sample);
+        let is_trying = self.is_trying();
+        let rates = self.core.assessment.update(&mut self.core.host, self.core.families, sample, is_trying);
         self.apply_rules(&rates);
         self.update_habits(&rates);
         self.core.chooser.update(&self.core.host);
@@ -308,6 +309,13 @@ impl Engine {
         self.probations.start_blocks(&mut self.core);
         self.trials.finish_closing(&mut self.core);
         self.flush()
+    }
+
+    /// Whether a trial or check is running, or knobs are being turned.
+    fn is_trying(&self) -> bool {
+        self.taken().next().is_some()
+            || !self.trials.closing.is_empty()
+            || self.core.ledger.is_turning(&self.core.host)
     }
 
     /// The guests that an open trial or check affects, here or on another host of their job.

@@ -8,7 +8,6 @@
 
 use super::assessment::Assessment;
 use super::chooser::Chooser;
-use super::core::Core;
 use super::{Engine, Tick};
 use crate::config::PolicyConfig;
 use crate::decision::{Decision, Effect};
@@ -185,7 +184,7 @@ fn lessons(engine: &Engine) -> Entry {
 }
 
 fn control(engine: &Engine) -> Control {
-    let Engine { core: Core { host, ledger, .. }, trials, .. } = engine;
+    let host = &engine.core.host;
     let of = |guest: &Guest| GuestControl {
         knobs: guest.knobs.clone(),
         stable_since: guest.stable_since,
@@ -197,7 +196,7 @@ fn control(engine: &Engine) -> Control {
     };
     Control {
         now: host.now,
-        is_trying: engine.taken().next().is_some() || !trials.closing.is_empty() || ledger.is_turning(host),
+        is_trying: engine.is_trying(),
         service_cpus: host.service_cpus.clone(),
         guests: host.guests.values().map(|guest| (guest.id, of(guest))).collect(),
     }

@@ -77,7 +77,8 @@ impl Replay {
         let is_trying = control.is_trying;
         self.impose(control);
         let engine = &mut self.engine;
-        let rates = engine.core.assessment.update(&mut engine.core.host, engine.core.families, sample);
+        let rates =
+            engine.core.assessment.update(&mut engine.core.host, engine.core.families, sample, is_trying);
         if self.has_own_rules {
             engine.apply_rules(&rates);
         }

@@ -25,8 +25,6 @@ struct Case {
     unit: &'static str,
     /// The gain that Trimtab must reach.
     least: f64,
-    /// The time for trials, in which the test asks nothing. A command takes one of the two CPUs for seconds.
-    trials_s: u64,
     /// The bound on the part of its CPU time that the burner keeps.
     burner: Bound,
 }
@@ -52,7 +50,6 @@ pub(super) fn job(host: &Host) -> Result<()> {
             counter: Counter::Steps,
             unit: "steps/s",
             least: 1.25,
-            trials_s: 45,
             burner: Bound::AtLeast(0.95),
         },
     )
@@ -88,14 +85,7 @@ pub(super) fn writer(host: &Host) -> Result<()> {
     WRITER.work(&host.machine, &[WRITE])?;
     compare(
         host,
-        &Case {
-            guest: WRITER,
-            counter: Counter::Written,
-            unit: "MB/s",
-            least: 1.1,
-            trials_s: 180,
-            burner: Bound::Reported,
-        },
+        &Case { guest: WRITER, counter: Counter::Written, unit: "MB/s", least: 1.1, burner: Bound::Reported },
     )
 }
 
@@ -103,13 +93,16 @@ fn compare(host: &Host, case: &Case) -> Result<()> {
     let name = case.guest.name;
     sleep_s(SETTLE_S);
     Recording::start(host, name, 25)?.finish()?;
-    let (mut untouched, mut tuned) = (Vec::new(), Vec::new());
+    let (mut untouched, mut tuned, mut trials_s, mut in_trials) =
+        (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     let last = host.last_decision()?;
     for round in 1..=ROUNDS {
         host.run("trimtabctl pause --restore")?;
         untouched.push(measure(host, case)?);
         host.run("trimtabctl resume; trimtabctl mode enforce")?;
-        sleep_s(case.trials_s);
+        let (seconds, burner) = await_kept(host)?;
+        trials_s.push(seconds);
+        in_trials.push(burner / untouched[round - 1].burner);
         // A round in which nothing is kept counts like any other: it is what the guest gets.
         tuned.push(measure(host, case)?);
         let [a, b] = [&untouched, &tuned].map(|arm| arm[round - 1].work);
@@ -127,9 +120,32 @@ fn compare(host: &Host, case: &Case) -> Result<()> {
     figure("its own counter, untouched", mean(&before), Bound::Reported, case.unit);
     figure("Trimtab against untouched", gain(|it| it.work), Bound::AtLeast(case.least), "1");
     figure("the burner's CPU time, Trimtab against untouched", gain(|it| it.burner), case.burner, "1");
+    figure("time until a change is kept", mean(&trials_s), Bound::Reported, "s");
+    figure("the burner's CPU time until then, against untouched", mean(&in_trials), Bound::Reported, "1");
     let services: Vec<f64> = tuned.iter().map(|rates| rates.services).collect();
     figure("the host's services under Trimtab", mean(&services), Bound::Reported, "CPUs");
     Ok(())
+}
+
+/// Waits until a change is kept, or patience ends. Returns the seconds, and the CPUs that the burner got meanwhile. It listens instead of
+/// asking, because a command takes one of the two CPUs for seconds.
+fn await_kept(host: &Host) -> Result<(f64, f64)> {
+    let count = "read now _ < /proc/uptime; read _ burner < /sys/fs/cgroup/machine.slice/*burner.scope/cpu.stat; \
+                 echo $now ${burner}e-6";
+    let script = format!(
+        "{count}; exec 3< <(exec timeout {PATIENCE_S} dbus-monitor --system member=DecisionChanged); \
+         if grep -q '\"kept\"' <&3; then kill $!; fi; {count}"
+    );
+    let said = host.machine.run(2 * PATIENCE_S, &script)?;
+    let [seconds, burner] = growth(&said)?;
+    Ok((seconds, burner / seconds))
+}
+
+/// How much each counter has grown between two readings of all of them.
+fn growth<const N: usize>(said: &str) -> Result<[f64; N]> {
+    let numbers: Vec<f64> = said.split_whitespace().map_while(|word| word.parse().ok()).collect();
+    let ([from, to], []) = numbers.as_chunks::<N>() else { bail!("the counters are {said:?}") };
+    Ok(std::array::from_fn(|at| to[at] - from[at]))
 }
 
 /// One measurement.
@@ -150,8 +166,6 @@ fn measure(host: &Host, case: &Case) -> Result<Rates> {
          read now _ < /proc/uptime; echo $now ${{burner}}e-6 ${{services}}e-6; done",
         case.guest.counting(case.counter)
     ))?;
-    let numbers: Vec<f64> = said.split_whitespace().map_while(|word| word.parse().ok()).collect();
-    let ([from, to], []) = numbers.as_chunks::<5>() else { bail!("the counters are {said:?}") };
-    let [guest_s, work, host_s, burner, services] = std::array::from_fn(|at| to[at] - from[at]);
+    let [guest_s, work, host_s, burner, services] = growth(&said)?;
     Ok(Rates { work: work / guest_s, burner: burner / host_s, services: services / host_s })
 }

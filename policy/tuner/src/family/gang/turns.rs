@@ -23,9 +23,11 @@ const STALLED_RANKS: f64 = 1.0 / 32.0;
 /// neighbours up to a tenth. A guest that may gain nothing pays only half of that, and a single vCPU leaves none idle.
 const QUOTA_FRACTION: f64 = 0.95;
 const QUOTA_FRACTION_UNKNOWN: f64 = 0.98;
-/// The same for a job that hardly advances without turns: it has more than so many ranks, or is measured to lose nearly all while apart.
-const QUOTA_FRACTION_TIGHT: f64 = 0.9;
+/// The same for a job that gains much by turns: it has more than so many ranks, or is measured to lose so much while apart. It can afford
+/// a margin for its neighbours, which bear every burst of other processes.
+const QUOTA_FRACTION_GAINFUL: f64 = 0.9;
 const WIDE: f64 = 4.0;
+const GAINFUL_LOSS: f64 = 1.0 / 3.0;
 /// The part of its entitlement that each neighbour must be able to use, and the same for the seconds that it takes to sample a guest.
 const NEIGHBOURS_KEEP: f64 = 0.99;
 const NEIGHBOURS_KEEP_BRIEFLY: f64 = 0.93;
@@ -139,9 +141,10 @@ impl<'h> Turns<'h> {
     /// A gang's quota as a part of its entitlement; `None` if it would not gain with what is `affordable`.
     fn fraction(&self, guest: &Guest, affordable: f64) -> Option<f64> {
         let ranks = ranks(guest).min(self.cpus());
-        let most = match ranks {
-            ..=1.0 => 1.0,
-            _ if ranks > WIDE || guest.coupling().is_tight() => QUOTA_FRACTION_TIGHT,
+        let most = match guest.coupling() {
+            _ if ranks <= 1.0 => 1.0,
+            _ if ranks > WIDE => QUOTA_FRACTION_GAINFUL,
+            Coupling::Spinning(Some(loss)) if loss >= GAINFUL_LOSS => QUOTA_FRACTION_GAINFUL,
             _ => QUOTA_FRACTION,
         };
         let (fraction, part) = (most * affordable.min(1.0), self.fair.get(&guest.id)? / ranks);

@@ -3,6 +3,7 @@
 
 mod draw;
 mod figures;
+mod groups;
 mod judge;
 mod makeup;
 #[cfg(test)]
@@ -12,24 +13,41 @@ pub use draw::charts;
 pub use judge::links_are_clear;
 
 use crate::document::Document;
-use crate::verdict::{Finding, Verdict};
+use crate::verdict::{Finding, KERNEL, Verdict};
 use figures::KINDS;
 
 /// How much slower than the reference a node or link may be by default.
 pub const TOLERANCE: f64 = 0.08;
 
+/// The key in `meta` that says whether the nodes were tested in turns, as guests that share hosts are.
+pub(crate) const IN_TURNS: &str = "in_turns";
+
 /// Whether a run has what [`judge()`] compares with.
 #[must_use]
 pub fn is_reference(stored: &Document) -> bool {
     let mut nodes = stored.spreads.iter().flat_map(|spread| &spread.nodes);
-    stored.acceptance.is_some() && nodes.all(|node| node.slowest_rank_value.is_some())
+    stored.acceptance.as_ref().is_some_and(|verdict| verdict.nodes > 0)
+        && nodes.all(|node| node.slowest_rank_value.is_some())
 }
 
 /// Judges a run. `failures` are the messages of kernels that did not run or did not verify.
 #[must_use]
 pub fn judge(run: &Document, stored: Option<&Document>, tolerance: f64, failures: &[String]) -> Verdict {
-    let mut findings: Vec<Finding> =
-        failures.iter().map(|text| Finding::general("kernel", text.clone())).collect();
+    judge_with(
+        run,
+        stored,
+        tolerance,
+        failures.iter().map(|text| Finding::general(KERNEL, text.clone())).collect(),
+    )
+}
+
+/// As [`judge()`], with failures that may name their nodes.
+pub(crate) fn judge_with(
+    run: &Document,
+    stored: Option<&Document>,
+    tolerance: f64,
+    mut findings: Vec<Finding>,
+) -> Verdict {
     let nodes = makeup::nodes(run).len();
     let mut notes = Vec::new();
     if nodes < 2 && stored.is_none() {
@@ -39,10 +57,19 @@ pub fn judge(run: &Document, stored: Option<&Document>, tolerance: f64, failures
         notes.push("one link has no peers: --against compares it with a stored run".to_owned());
     }
     for kind in KINDS.iter().filter(|kind| nodes > 1 || !kind.is_link) {
-        let Some(figure) = kind.of(run) else {
+        let Some(mut figure) = kind.of(run) else {
             findings.push(Finding::general(kind.what, format!("{} was not measured", kind.what)));
             continue;
         };
+        findings.extend(judge::unmeasured(&figure, makeup::nodes(run).iter().map(makeup::name)));
+        let (apart, rest) = groups::split(&figure, tolerance);
+        if run.meta.get(IN_TURNS).is_some_and(|it| it == true) {
+            // The guests of each host are such a group.
+            notes.extend(apart.into_iter().map(|finding| finding.text));
+        } else {
+            findings.extend(apart);
+            figure = rest;
+        }
         let mut found = judge::against_peers(&figure, tolerance);
         match stored.map(|stored| kind.of(stored)) {
             Some(Some(before)) => found.extend(judge::against_stored(&figure, &before, tolerance)),
@@ -51,6 +78,8 @@ pub fn judge(run: &Document, stored: Option<&Document>, tolerance: f64, failures
         }
         findings.extend(found);
     }
+    notes.extend(groups::oversubscription(run));
+    findings.extend(stored.and_then(|stored| groups::lost_capacity(run, stored, tolerance)));
     let (faults, remarks) = makeup::differences(run, stored);
     findings.extend(faults);
     notes.extend(remarks);

@@ -6,12 +6,14 @@ mod command;
 mod ior;
 mod iozone;
 mod launch;
+mod launcher;
 mod links;
 mod mdtest;
 mod option_table;
 mod osu;
 mod pictures;
 mod report;
+mod roll_call;
 mod stream;
 mod suites;
 mod xhpl;
@@ -27,7 +29,7 @@ use command::{Cli, Command};
 /// Runs the program. See [`Exit`] for the exit codes.
 #[must_use]
 pub fn main(version: &'static str) -> ExitCode {
-    let is_root = launch::rank_from_environment() == 0;
+    let is_root = launcher::rank() == 0;
     let arguments = iozone::expand_args(links::expand_args(std::env::args_os()));
     let cli: Cli = match trimtab_cli::arguments::try_parse(version, arguments) {
         Ok(cli) => cli,

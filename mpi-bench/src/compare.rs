@@ -107,6 +107,8 @@ fn pair(run: &Run, base: &Run) -> Pair {
         [&mine, &theirs].map(|rows| rows.iter().cloned().collect::<BTreeMap<Key, &Row>>());
     let mut seen = BTreeSet::new();
     let keys = mine.iter().chain(&theirs).map(|(key, _)| key).filter(|key| seen.insert(*key));
+    // The best value so far is no sample, and has no interval to judge by.
+    let keys = keys.filter(|key| key.metric != "pair_best");
     let rows: Vec<Compared> =
         keys.map(|key| judge(key, of_run.get(key).copied(), of_base.get(key).copied(), same_ranks)).collect();
     let mut differences = differences::problems(&run.document);

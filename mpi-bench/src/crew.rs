@@ -1,6 +1,7 @@
 //! The threads of a rank, which work on parts of one task. Only the rank's own thread calls MPI.
 
-use std::fs::read_to_string;
+mod places;
+
 use std::sync::Mutex;
 use std::{hint, io, thread};
 
@@ -10,13 +11,14 @@ use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use crate::error::{Error, Result};
 use crate::result::Facts;
 use crate::spec::{Param, param};
+pub(crate) use places::Binding;
 
 /// The parameter of the kernels that have threads.
 pub(crate) const THREADS: Param = param("threads", "threads of each rank (default: OMP_NUM_THREADS, else 1)");
 /// The most threads of a rank.
 pub(crate) const MAX_THREADS: usize = 1024;
 
-/// The calling thread and its helpers. Each is bound to its own part of the CPUs that the launcher has given the rank.
+/// The calling thread and its helpers. Each is bound as [`Binding`] says.
 #[derive(Debug)]
 pub(crate) struct Crew {
     helpers: Option<ThreadPool>,
@@ -28,19 +30,16 @@ impl Crew {
     /// # Errors
     /// A thread cannot be started.
     pub(crate) fn new(threads: usize) -> Result<Self> {
-        if threads <= 1 {
-            return Ok(Self { helpers: None, before: None });
-        }
-        let stays_free = std::env::var("OMP_PROC_BIND").is_ok_and(|it| it.eq_ignore_ascii_case("false"));
-        let mut cpus = if stays_free { Vec::new() } else { allowed_cpus() };
-        cpus.sort_by_cached_key(|&cpu| (topology(cpu, "physical_package_id"), topology(cpu, "core_id")));
-        let helpers = ThreadPoolBuilder::new().num_threads(threads - 1).spawn_handler(start).build();
+        let build = || ThreadPoolBuilder::new().num_threads(threads - 1).spawn_handler(start).build();
+        let helpers = (threads > 1).then(build).transpose();
         let helpers = helpers
             .map_err(|error| Error::Environment(format!("cannot start {threads} threads: {error}")))?;
-        let before = sched_getaffinity(None).ok();
-        helpers.broadcast(|helper| bind(place(&cpus, helper.index() + 1, threads)));
-        bind(place(&cpus, 0, threads));
-        Ok(Self { helpers: Some(helpers), before })
+        let (binding, before) = (Binding::from_environment(), sched_getaffinity(None).ok());
+        if let Some(helpers) = &helpers {
+            helpers.broadcast(|helper| bind(&binding.of(helper.index() + 1, threads)));
+        }
+        bind(&binding.of(0, threads));
+        Ok(Self { helpers, before })
     }
 
     pub(crate) fn threads(&self) -> usize {
@@ -107,22 +106,8 @@ pub(crate) fn allowed_cpus() -> Vec<usize> {
     sched_getaffinity(None).map(listed).unwrap_or_default()
 }
 
-fn topology(cpu: usize, name: &str) -> Option<i64> {
-    read_to_string(format!("/sys/devices/system/cpu/cpu{cpu}/topology/{name}")).ok()?.trim().parse().ok()
-}
-
-/// One of `threads` equal parts of the CPUs, which are in the order of their cores; none if there are too few. Parts rather than single
-/// CPUs leave room for other ranks with the same CPUs.
-fn place(cpus: &[usize], thread: usize, threads: usize) -> &[usize] {
-    if cpus.len() < threads {
-        &[]
-    } else {
-        &cpus[thread * cpus.len() / threads..(thread + 1) * cpus.len() / threads]
-    }
-}
-
 /// Binds the calling thread, unless there are no CPUs. A refusal costs only speed.
-fn bind(cpus: &[usize]) {
+pub(crate) fn bind(cpus: &[usize]) {
     if !cpus.is_empty() {
         let mut set = CpuSet::new();
         cpus.iter().for_each(|&cpu| set.set(cpu));
@@ -147,15 +132,7 @@ pub(crate) fn from_environment() -> Result<Option<usize>, String> {
 mod tests {
     use std::sync::Barrier;
 
-    use super::{Crew, allowed_cpus, place};
-
-    #[test]
-    fn threads_get_equal_parts_of_the_cpus_or_stay_free() {
-        let cpus = [0, 4, 1, 5, 2, 6, 3, 7];
-        assert_eq!([0, 3].map(|thread| place(&cpus, thread, 4)), [[0, 4], [3, 7]]);
-        assert_eq!((0..3).flat_map(|thread| place(&cpus, thread, 3)).copied().collect::<Vec<_>>(), cpus);
-        assert!(place(&cpus, 0, 9).is_empty());
-    }
+    use super::{Crew, allowed_cpus};
 
     #[test]
     fn threads_work_at_once_on_cpus_of_their_own_and_the_binding_ends_with_them() {

@@ -148,7 +148,8 @@ pub trait Kernel: Sized + 'static {
     /// Damages the result so that [`Kernel::verify`] must fail. Called between run and verify by tests only.
     fn corrupt(&mut self, team: &Team);
 
-    /// Extra values for reports in the original's format, after a verified lap. Only rank 0's are used.
+    /// Extra values for reports in the original's format, after a verified lap. Only rank 0's are used. After a failed
+    /// lap only `faults` is kept: a list of findings that say where.
     fn facts(&self) -> Facts {
         Facts::new()
     }

@@ -36,6 +36,7 @@ pub fn of_run(document: &Document) -> Page {
         meta("label").filter(|label| !label.is_null()).or(meta("host")).map_or_else(String::new, plain);
     let failed = document.results.iter().filter(|row| !row.verified).count();
     let verified = match failed {
+        0 if document.results.is_empty() => "There are no figures.".to_owned(),
         0 => format!("All {} figures are verified.", document.results.len()),
         _ => format!("{failed} of {} figures did not verify and are withheld.", document.results.len()),
     };

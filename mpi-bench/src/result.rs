@@ -46,7 +46,7 @@ pub struct Outcome {
     pub variant: Variant,
     /// Its rows, in the kernel's order.
     pub rows: Vec<Row>,
-    /// The kernel's facts of the last lap; empty if it did not verify.
+    /// The kernel's facts of the last lap; if it did not verify, at most `faults`, which says where.
     pub facts: Facts,
     /// The verification's message.
     pub detail: String,

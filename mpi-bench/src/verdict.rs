@@ -1,8 +1,13 @@
 //! The result of `suite accept` as plain data, and its text.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+
+/// The `what` of a kernel that did not run or did not verify.
+pub(crate) const KERNEL: &str = "kernel";
+/// The fact in which a kernel that did not verify says where, as a list of [`Finding`].
+pub(crate) const FAULTS: &str = "faults";
 
 /// Pass or fail, and why.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -24,7 +29,7 @@ pub struct Verdict {
 /// One reason to fail.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Finding {
-    /// One node, the two of a link, or none if it concerns the whole run.
+    /// One node, the two of a link, or none if it concerns groups of nodes or the whole run.
     pub nodes: Vec<String>,
     /// The figure, such as `compute`, or the key in `meta.nodes`.
     pub what: String,
@@ -37,6 +42,29 @@ impl Finding {
     #[must_use]
     pub fn general(what: &str, text: String) -> Self {
         Self { nodes: Vec::new(), what: what.to_owned(), text }
+    }
+
+    /// A finding for each link with this `fault`, from its paths' hosts and details; but only one if several links all meet in one node.
+    pub(crate) fn of_paths(fault: &str, paths: impl Iterator<Item = ([String; 2], String)>) -> Vec<Self> {
+        let links: BTreeMap<BTreeSet<String>, String> =
+            paths.map(|(ends, detail)| (ends.into(), detail)).collect();
+        let finding = |nodes: Vec<String>, more: String| Self {
+            text: format!("{}: {fault}{more}", nodes.join(" - ")),
+            nodes,
+            what: KERNEL.to_owned(),
+        };
+        if let Some((ends, detail)) = links.first_key_value().filter(|_| links.len() > 1)
+            && let Some(node) = ends.iter().find(|node| links.keys().all(|ends| ends.contains(*node)))
+        {
+            return vec![finding(
+                vec![node.clone()],
+                format!(" on {} of its links; for example, {detail}", links.len()),
+            )];
+        }
+        links
+            .into_iter()
+            .map(|(ends, detail)| finding(ends.into_iter().collect(), format!(": {detail}")))
+            .collect()
     }
 }
 
@@ -53,9 +81,13 @@ impl Verdict {
             all.filter(|nodes| nodes.len() == len).collect::<BTreeSet<_>>().len()
         };
         let word = if self.passed { "PASS" } else { "FAIL" };
+        if *nodes == 0 {
+            return format!("{word}: nothing could be measured");
+        }
+        let others = if named(0) > 0 { ", and there are other faults" } else { "" };
         let percent = (1e3 * self.tolerance).round() / 10.0;
         format!(
-            "{word}: {} of {nodes} nodes and {} of {links} links stand out (tolerance {percent} %)",
+            "{word}: {} of {nodes} nodes and {} of {links} links stand out (tolerance {percent} %){others}",
             named(1),
             named(2)
         )

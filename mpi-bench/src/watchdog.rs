@@ -5,12 +5,15 @@
 //!
 //! After a grace period or a signal, the rank exits without MPI_Finalize and the launcher kills the others.
 
+mod stall;
+
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use crate::error::{Error, Exit, Result};
 use crate::{mpi_raw, say};
+pub(crate) use stall::Stall;
 
 /// The grace period after a timeout equals the timeout, clamped to these bounds.
 const MIN_GRACE: Duration = Duration::from_secs(10);
@@ -219,6 +222,11 @@ fn terminate(why: &str) -> ! {
         // Launchers kill the job when the first rank exits, so give rank 0 time to print.
         std::thread::sleep(Duration::from_millis(300));
     }
+    leave()
+}
+
+/// Exits at once with [`Exit::Environment`].
+pub(crate) fn leave() -> ! {
     // SAFETY: ends the process without destructors, which is the point: the main thread may be stuck inside MPI.
     unsafe { libc::_exit(Exit::Environment as i32) }
 }

@@ -13,21 +13,34 @@ use crate::result::{Facts, Row};
 pub(super) struct Kind {
     pub(super) what: &'static str,
     kernel: &'static str,
-    pub(super) metric: &'static str,
+    /// The first of these that a run has counts.
+    metrics: &'static [&'static str],
     pub(super) is_link: bool,
     /// Lower is better.
     pub(super) is_time: bool,
 }
 
+/// What a link can carry.
+pub(super) const BANDWIDTH: Kind = Kind { metrics: &["pair_best", "pair"], ..LOADED };
+/// What it carries beside the other pairs of its round.
+pub(super) const LOADED: Kind =
+    Kind { what: "link bandwidth", kernel: "net-matrix", metrics: &["pair"], is_link: true, is_time: false };
+
 pub(super) static KINDS: [Kind; 4] = [
-    Kind { what: "compute", kernel: "dgemm", metric: "gflops", is_link: false, is_time: false },
-    Kind { what: "memory bandwidth", kernel: "stream", metric: "triad", is_link: false, is_time: false },
-    Kind { what: "link bandwidth", kernel: "net-matrix", metric: "pair", is_link: true, is_time: false },
-    Kind { what: "link latency", kernel: "net-matrix", metric: "pair_latency", is_link: true, is_time: true },
+    Kind { what: "compute", kernel: "dgemm", metrics: &["gflops"], is_link: false, is_time: false },
+    Kind { what: "memory bandwidth", kernel: "stream", metrics: &["triad"], is_link: false, is_time: false },
+    BANDWIDTH,
+    Kind {
+        what: "link latency",
+        kernel: "net-matrix",
+        metrics: &["pair_latency"],
+        is_link: true,
+        is_time: true,
+    },
 ];
 
 /// The values of one [`Kind`] in one run.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Figure<'a> {
     pub(super) kind: &'static Kind,
     pub(super) unit: &'a str,
@@ -38,11 +51,15 @@ pub(super) struct Figure<'a> {
 }
 
 impl Kind {
+    pub(super) fn metric(&self, is_there: impl Fn(&str) -> bool) -> Option<&'static str> {
+        self.metrics.iter().copied().find(|metric| is_there(metric))
+    }
+
     /// `None` if the run has no verified value.
     pub(super) fn of<'a>(&'static self, run: &'a Document) -> Option<Figure<'a>> {
         let (unit, mut params, values): (_, _, BTreeMap<_, _>) = if self.is_link {
-            let rows =
-                || run.results.iter().filter(|row| row.name == self.kernel && row.metric == self.metric);
+            let metric = self.metric(|metric| run.results.iter().any(|row| row.metric == metric))?;
+            let rows = || run.results.iter().filter(|row| row.name == self.kernel && row.metric == metric);
             let first = rows().next()?;
             let mut links = BTreeMap::new();
             // With `between=ranks` two nodes have several pairs, of which the worst counts.
@@ -52,7 +69,8 @@ impl Kind {
             }
             (&first.unit, first.params.clone(), links)
         } else {
-            let spread = run.spreads.iter().find(|it| it.name == self.kernel && it.metric == self.metric)?;
+            let spread =
+                run.spreads.iter().find(|it| it.name == self.kernel && it.metric == self.metrics[0])?;
             let nodes = spread
                 .nodes
                 .iter()
@@ -91,12 +109,23 @@ impl<'a> Figure<'a> {
         self.kind.typical(self.by_node().into_values())
     }
 
+    /// What the typical node has on its best link, which stays within its rack.
+    pub(super) fn top(&self) -> f64 {
+        self.kind.typical(
+            self.all_by_node().into_values().filter_map(|all| all.into_iter().reduce(self.kind.better())),
+        )
+    }
+
     /// Each node's value, or the typical one of its links.
     pub(super) fn by_node(&self) -> BTreeMap<&'a str, f64> {
+        self.all_by_node().into_iter().map(|(node, all)| (node, self.kind.typical(all.into_iter()))).collect()
+    }
+
+    fn all_by_node(&self) -> BTreeMap<&'a str, Vec<f64>> {
         let mut nodes: BTreeMap<&str, Vec<f64>> = BTreeMap::new();
         for (ends, value) in &self.values {
             ends.iter().for_each(|end| nodes.entry(end).or_default().push(*value));
         }
-        nodes.into_iter().map(|(node, values)| (node, self.kind.typical(values.into_iter()))).collect()
+        nodes
     }
 }

@@ -14,7 +14,7 @@ const LATENCY_FACTOR: f64 = 2.0;
 /// A link that is bad in the best of so many laps is not just disturbed.
 const LINK_LAPS: usize = 15;
 
-fn is_bad(kind: &Kind, tolerance: f64, (value, reference): (f64, f64)) -> bool {
+pub(super) fn is_bad(kind: &Kind, tolerance: f64, (value, reference): (f64, f64)) -> bool {
     match kind.is_time {
         true => value > LATENCY_FACTOR * reference,
         false => value < (1.0 - tolerance) * reference,
@@ -25,12 +25,13 @@ fn is_bad(kind: &Kind, tolerance: f64, (value, reference): (f64, f64)) -> bool {
 #[must_use]
 pub fn links_are_clear(laps: &[Vec<Reading>], tolerance: f64) -> bool {
     let is_clear = |kind: &Kind| {
+        let metric = kind.metric(|metric| laps.iter().flatten().any(|reading| reading.metric == metric));
         let links = laps
             .first()
             .into_iter()
             .flatten()
             .enumerate()
-            .filter(|(_, reading)| reading.metric == kind.metric);
+            .filter(|(_, reading)| Some(reading.metric.as_str()) == metric);
         let best = |(at, _): (usize, _)| {
             laps.iter().filter_map(|lap| lap.get(at)).map(|it: &Reading| it.value).reduce(kind.better())
         };
@@ -40,6 +41,17 @@ pub fn links_are_clear(laps: &[Vec<Reading>], tolerance: f64) -> bool {
             .is_none_or(|reference| !values.iter().any(|value| is_bad(kind, tolerance, (*value, reference))))
     };
     laps.len() >= LINK_LAPS || KINDS.iter().filter(|kind| kind.is_link).all(is_clear)
+}
+
+/// The nodes that have no value.
+pub(super) fn unmeasured<'a>(figure: &Figure<'_>, nodes: impl Iterator<Item = &'a str>) -> Vec<Finding> {
+    let (measured, what) = (figure.by_node(), figure.kind.what);
+    let finding = |node: &str| Finding {
+        nodes: vec![node.to_owned()],
+        what: what.to_owned(),
+        text: format!("{node}: {what} was not measured"),
+    };
+    nodes.filter(|node| !measured.contains_key(node)).map(finding).collect()
 }
 
 pub(super) fn against_peers(figure: &Figure<'_>, tolerance: f64) -> Vec<Finding> {

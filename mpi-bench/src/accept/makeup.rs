@@ -20,7 +20,7 @@ pub(super) fn nodes(run: &Document) -> &[Value] {
     run.meta.get("nodes").and_then(Value::as_array).map_or(&[], Vec::as_slice)
 }
 
-fn name(node: &Value) -> &str {
+pub(super) fn name(node: &Value) -> &str {
     node["name"].as_str().unwrap_or_default()
 }
 

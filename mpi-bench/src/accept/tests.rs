@@ -155,3 +155,50 @@ fn a_link_that_stands_out_gets_more_laps_until_it_recovers_or_is_believed() {
     assert!(!is_clear(&vec![lap(70.0); 14]) && is_clear(&vec![lap(70.0); 15]));
     assert!(is_clear(&[lap(70.0), lap(33.0), lap(90.0)]));
 }
+
+/// Two racks of four nodes, with this rate between them.
+fn racks(across: f64) -> Document {
+    cluster(8, |_| 1.0, |a, b| if a / 4 == b / 4 { 1.0 } else { across })
+}
+
+/// `loaded`, whose links reach the rates of `alone` when they are tested again.
+fn retested(mut loaded: Document, alone: Document) -> Document {
+    let rates = alone.results.into_iter().filter(|row| row.metric == "pair");
+    loaded.results.extend(rates.map(|row| Row { metric: "pair_best".to_owned(), ..row }));
+    loaded
+}
+
+#[test]
+fn a_bad_uplink_names_the_groups_and_no_node_but_hides_no_bad_card() {
+    let text = judge(&racks(0.14), None, TOLERANCE, &[]).text(false);
+    assert!(text.starts_with("[n0 n1 n2 n3] - [n4 n5 n6 n7]: link bandwidth 0.14 "), "{text}");
+    for rack in [2, 4, 8] {
+        let link = |a, b| slow_if((a < rack) != (b < rack));
+        assert_eq!(named(&cluster(16, |_| 1.0, link), Some(&even(16))), [" link bandwidth"]);
+        let with_card = cluster(16, |_| 1.0, |a, b| link(a, b).min(slow_if(b == 15)));
+        assert_eq!(named(&with_card, None), [" link bandwidth", "n15 link bandwidth"]);
+    }
+    let mut guests = racks(0.14);
+    guests.meta.insert(super::IN_TURNS.to_owned(), true.into());
+    let verdict = judge(&guests, None, TOLERANCE, &[]);
+    assert!(verdict.passed && verdict.notes[0].starts_with("[n0 n1 n2 n3] - "), "{verdict:?}");
+}
+
+#[test]
+fn oversubscription_is_noted_and_fails_only_if_it_has_grown() {
+    let run = retested(racks(0.5), even(8));
+    let verdict = judge(&run, Some(&run), TOLERANCE, &[]);
+    let note = "between the groups [n0 n1 n2 n3] [n4 n5 n6 n7]: 16 links have about 50 %";
+    assert!(verdict.passed && verdict.notes[0].contains(note), "{verdict:?}");
+    assert_eq!(named(&run, Some(&retested(racks(0.7), even(8)))), [" link bandwidth"]);
+    assert!(named(&run, Some(&racks(0.5))).is_empty(), "a stored run without pair_best");
+    let bad_card = cluster(8, |_| 1.0, |_, b| slow_if(b == 7));
+    assert_eq!(named(&retested(racks(0.5), bad_card), None), ["n7 link bandwidth"]);
+}
+
+#[test]
+fn a_node_without_a_figure_fails() {
+    let mut run = even(3);
+    run.spreads[1].nodes.remove(1);
+    assert_eq!(named(&run, None), ["n1 memory bandwidth"]);
+}

@@ -29,7 +29,7 @@ pub(super) struct AcceptOptions {
     tolerance: Option<f64>,
     /// Suite accept: test one node and one link at a time, for guests that share hosts
     #[arg(long)]
-    in_turns: bool,
+    pub(super) in_turns: bool,
 }
 
 impl AcceptOptions {
@@ -57,7 +57,10 @@ impl AcceptOptions {
     /// Adds the suite's parameters where the user gave none. 31 rounds reach all links of up to 32 nodes.
     pub(super) fn complete(&self, params: &mut ParamMap) {
         let mode = if self.in_turns { "alone" } else { "together" };
-        for (name, value) in [("between", "nodes"), ("rounds", "31"), ("latency", "yes"), ("mode", mode)] {
+        let retest = self.tolerance().to_string();
+        for (name, value) in
+            [("between", "nodes"), ("rounds", "31"), ("latency", "yes"), ("mode", mode), ("retest", &retest)]
+        {
             if !params.contains_key(name) {
                 params.entry(format!("net-matrix.{name}")).or_insert_with(|| value.to_owned());
             }

@@ -7,41 +7,14 @@ use mpi::Threading;
 
 use super::accept::AcceptOptions;
 use super::args::RunOptions;
-use super::report::Report;
+use super::report::{self, Report};
 use super::suites::{Chosen, Screen, Selection};
+use super::{launcher, roll_call};
 use crate::driver::{self, Options, Star};
 use crate::error::{Error, Exit, Result};
 use crate::kernel::Variant;
 use crate::team::Team;
 use crate::{cpu, host, janitor, output, placement, print, say, setup, watchdog};
-
-/// This process's rank according to the launcher's environment, available before MPI starts; 0 without a launcher.
-pub(super) fn rank_from_environment() -> i32 {
-    let number = |name: &&str| std::env::var(name).ok()?.parse().ok();
-    // A Slurm task's children inherit its variables, but only the task itself is that rank.
-    let is_task = number(&"SLURM_TASK_PID") == i32::try_from(std::process::id()).ok();
-    let slurm = is_task.then_some("SLURM_PROCID");
-    ["OMPI_COMM_WORLD_RANK", "PMIX_RANK", "PMI_RANK"].iter().chain(&slurm).find_map(number).unwrap_or(0)
-}
-
-/// The number of processes that Hydra or Open MPI launched. Slurm's variable is ignored, because it is also set for a
-/// process that a job script starts directly.
-fn launched_processes() -> Option<i32> {
-    ["OMPI_COMM_WORLD_SIZE", "PMI_SIZE"].iter().find_map(|name| std::env::var(name).ok()?.parse().ok())
-}
-
-/// Fails if several processes were launched but each became an MPI singleton. They would disturb each other and write
-/// the same files.
-fn reject_singletons(ranks: i32) -> Result<()> {
-    match launched_processes() {
-        Some(started) if started > 1 && ranks == 1 => Err(Error::Environment(format!(
-            "the launcher started {started} processes, but each is alone to MPI: the launcher does not speak the protocol \
-             of the MPI library that this program was built with. Use that library's own launcher; for the MPICH of \
-             Ubuntu 24.04, which was built for PMIx, mpirun.openmpi"
-        ))),
-        _ => Ok(()),
-    }
-}
 
 /// Advice to print if the ranks cannot connect. Open MPI's `btl_tcp` tries every interface whose subnet also exists on
 /// the peer, and the libvirt and Docker bridges have the same address on all hosts.
@@ -64,7 +37,12 @@ pub(super) fn run(selection: &Selection, options: &RunOptions) -> Result<Exit> {
     if let Some(newest) = options.instructions {
         cpu::limit(newest);
     }
-    with_mpi(selection.timeout(options.timeout), |world| run_on(world, selection, options))
+    let try_paths = |world: &Team| {
+        if let Some(patience) = selection.patience(&options.param_map().unwrap_or_default()) {
+            roll_call::hold(world, patience, |dead| report::dead_paths(world, selection, options, dead));
+        }
+    };
+    start(selection.timeout(options.timeout), try_paths, |world| run_on(world, selection, options))
 }
 
 /// Starts the watchdog and MPI, then runs `body` on all ranks. Rank 0 prints its error before any rank exits, since
@@ -73,9 +51,18 @@ pub(super) fn run(selection: &Selection, options: &RunOptions) -> Result<Exit> {
 /// # Errors
 /// Start-up errors, which the caller prints.
 pub(super) fn with_mpi(timeout: Option<Duration>, body: impl FnOnce(&Team) -> Result<Exit>) -> Result<Exit> {
+    start(timeout, |_| (), body)
+}
+
+/// As [`with_mpi`]; `first` runs before any collective call.
+fn start(
+    timeout: Option<Duration>,
+    first: impl FnOnce(&Team),
+    body: impl FnOnce(&Team) -> Result<Exit>,
+) -> Result<Exit> {
     // Forks, so it has to precede any thread.
     let _janitor = janitor::start()?;
-    watchdog::start(rank_from_environment())?;
+    watchdog::start(launcher::rank())?;
     watchdog::phase("the start of MPI", timeout);
     // Same level as the originals' MPI_Init. Higher levels make Open MPI take locks, which cost a third of small-message
     // latency. Other threads call MPI only to abort the job after a panic.
@@ -83,11 +70,12 @@ pub(super) fn with_mpi(timeout: Option<Duration>, body: impl FnOnce(&Team) -> Re
         return Err(Error::Environment("MPI did not start".to_owned()));
     };
     let world = Team::new(mpi::topology::SimpleCommunicator::world());
-    reject_singletons(world.size())?;
+    launcher::reject_singletons(world.size())?;
     watchdog::set_rank(world.rank());
     if let Some(advice) = world.is_root().then(|| connection_advice(world.size())).flatten() {
         watchdog::first_contact(advice);
     }
+    first(&world);
     world.barrier();
     watchdog::phase("the preparation", timeout);
     let exit = match body(&world) {
@@ -127,11 +115,7 @@ pub(super) fn on_first_ranks(
 /// # Errors
 /// `body` fails, or a launcher started several processes.
 pub(super) fn without_mpi(body: impl FnOnce() -> Result<Exit>) -> Result<Exit> {
-    if let Some(started) = launched_processes().filter(|started| *started > 1) {
-        return Err(Error::Usage(format!(
-            "the launcher started {started} processes, each of which would do the same: start one"
-        )));
-    }
+    launcher::reject_copies()?;
     // Forks, so it has to precede any thread.
     let _janitor = janitor::start()?;
     watchdog::start(0)?;
@@ -149,11 +133,8 @@ pub(super) fn run_on(world: &Team, selection: &Selection, options: &RunOptions) 
     let auto_bytes = setup::auto_bytes(driver::free_bytes_per_rank(world)?);
     let hpcc = selection.hpcc_output().map(|output| (output, hpl));
     let mut report = Report::new(world, &items, options, auto_bytes, hpcc);
-    let json_to_stdout = options.json.as_deref().is_some_and(output::is_stdout);
     let screen = selection.screen();
-    // So that `--json - | jq` reads nothing but JSON.
-    let to_stderr = json_to_stdout || screen == Screen::Empty;
-    let show = |text: &str| if to_stderr { say::err(text) } else { say::out(text) };
+    let show = |text: &str| report::show(options, screen, text);
     let finished = driver::run(
         world,
         &items,
@@ -179,7 +160,7 @@ pub(super) fn run_on(world: &Team, selection: &Selection, options: &RunOptions) 
     watchdog::phase("the report", timeout);
     let mut rejected = false;
     if world.is_root() {
-        rejected = !report.conclude(&finished, accept.map(AcceptOptions::tolerance), stored.as_ref());
+        rejected = !report.conclude(&finished, accept, stored.as_ref());
         show(&report.closing(screen));
     }
     world.agree(report.finish(world, &finished))?;

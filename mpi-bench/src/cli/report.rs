@@ -6,8 +6,9 @@ use std::path::Path;
 
 use serde_json::json;
 
+use super::accept::AcceptOptions;
 use super::args::RunOptions;
-use super::suites::Screen;
+use super::suites::{Screen, Selection};
 use crate::document::Document;
 use crate::driver::{Finished, Item};
 use crate::error::{Exit, Result};
@@ -17,7 +18,8 @@ use crate::nodes::Nodes;
 use crate::result::Outcome;
 use crate::setup::Size;
 use crate::team::Team;
-use crate::{accept, charts, driver, host, output, page, print, summary};
+use crate::verdict::{FAULTS, Finding, KERNEL, Verdict};
+use crate::{accept, charts, driver, host, output, page, print, say, summary};
 
 /// Metadata key that is present until the run completes.
 const UNFINISHED: &str = "unfinished";
@@ -75,22 +77,22 @@ impl<'a> Report<'a> {
         }
     }
 
-    /// Adds the spreads and, given a tolerance, the verdict of suite accept. Returns false if that is "fail".
+    /// Adds the spreads and, given its options, the verdict of suite accept. Returns false if that is "fail".
     pub(super) fn conclude(
         &mut self,
         finished: &Finished,
-        tolerance: Option<f64>,
+        suite: Option<&AcceptOptions>,
         stored: Option<&Document>,
     ) -> bool {
         self.document.spreads.clone_from(&finished.spreads);
-        let Some(tolerance) = tolerance.filter(|_| finished.exit != Exit::Usage) else { return true };
+        let Some(suite) = suite.filter(|_| finished.exit != Exit::Usage) else { return true };
         let wrong = finished.outcomes.iter().filter(|outcome| !outcome.verified);
-        let mut failures: Vec<String> =
-            wrong.map(|it| format!("{} did not verify: {}", it.spec.name, it.detail)).collect();
+        let mut failures: Vec<Finding> = wrong.flat_map(faults).collect();
         if finished.exit == Exit::Environment {
-            failures.extend_from_slice(&finished.errors);
+            failures.extend(finished.errors.iter().map(|text| Finding::general(KERNEL, text.clone())));
         }
-        let verdict = accept::judge(&self.document, stored, tolerance, &failures);
+        self.document.meta.insert(accept::IN_TURNS.to_owned(), suite.in_turns.into());
+        let verdict = accept::judge_with(&self.document, stored, suite.tolerance(), failures);
         self.document.acceptance.insert(verdict).passed
     }
 
@@ -141,6 +143,38 @@ impl<'a> Report<'a> {
             summary::screen(rows),
             rows.len()
         )
+    }
+}
+
+/// Where a kernel did not verify, as far as that is known. Never empty.
+fn faults(outcome: &Outcome) -> Vec<Finding> {
+    let places: Option<Vec<Finding>> =
+        outcome.facts.get(FAULTS).and_then(|it| serde_json::from_value(it.clone()).ok());
+    let text = format!("{} did not verify: {}", outcome.spec.name, outcome.detail);
+    places.filter(|places| !places.is_empty()).unwrap_or_else(|| vec![Finding::general(KERNEL, text)])
+}
+
+/// Prints results, but so that `--json - | jq` reads nothing but JSON.
+pub(super) fn show(options: &RunOptions, screen: Screen, text: &str) {
+    match options.json.as_deref().is_some_and(output::is_stdout) || screen == Screen::Empty {
+        true => say::err(text),
+        false => say::out(text),
+    }
+}
+
+/// Reports a run that could not begin. Suite accept writes its files, so that no earlier PASS stays in them. Not collective.
+pub(super) fn dead_paths(world: &Team, selection: &Selection, options: &RunOptions, findings: Vec<Finding>) {
+    let Some(tolerance) = selection.accept.as_ref().map(AcceptOptions::tolerance) else {
+        return findings.iter().for_each(|finding| say::warn(&finding.text));
+    };
+    let mut meta = host::meta();
+    meta.extend([(UNFINISHED.to_owned(), json!(true)), ("world_size".to_owned(), json!(world.size()))]);
+    let verdict = Verdict { passed: false, tolerance, nodes: 0, links: 0, findings, notes: Vec::new() };
+    show(options, selection.screen(), &verdict.text(selection.screen() == Screen::Figures));
+    let document = Document { meta, results: Vec::new(), spreads: Vec::new(), acceptance: Some(verdict) };
+    let json = options.json.as_deref().map_or(Ok(()), |path| document.write(path));
+    if let Err(error) = json.and(options.pictures.write(Vec::new, || page::of_run(&document))) {
+        say::warn(&error);
     }
 }
 

@@ -4,12 +4,13 @@ use std::num::NonZero;
 
 use clap::Args;
 
+use super::launcher;
 use crate::error::{Exit, Result};
 use crate::host::memory;
 use crate::kernels::hpcc::stream_program::{self, Settings};
 use crate::{crew, say};
 
-/// OMP_NUM_THREADS sets the number of threads; the default is one per available CPU.
+/// OMP_NUM_THREADS sets the number of threads; the default is one per available CPU. OMP_PLACES and OMP_PROC_BIND bind them.
 #[derive(Debug, Clone, Args)]
 pub(super) struct StreamArgs {
     /// STREAM_ARRAY_SIZE=ELEMENTS (default 10000000) or NTIMES=N (default 10), as when compiling the original
@@ -41,8 +42,12 @@ fn threads() -> usize {
 /// Runs the subcommand.
 ///
 /// # Errors
-/// Not enough memory, or the threads cannot be started.
+/// Not enough memory, the threads cannot be started, or a launcher started several processes on a node.
 pub(super) fn run(args: &StreamArgs) -> Result<Exit> {
+    if !launcher::is_alone_on_node() {
+        launcher::reject_copies()?;
+    }
+    crew::Binding::from_environment().warnings.iter().for_each(|why| say::warn(why));
     let mut settings = Settings { elements: 10_000_000, times: 10, threads: threads() };
     for define in &args.defines {
         match *define {

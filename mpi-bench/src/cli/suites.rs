@@ -11,8 +11,9 @@ use crate::entry::Entry;
 use crate::error::{Error, Result};
 use crate::kernel::Family;
 use crate::kernels::hpcc::input::{self, HpccInput, HplInput, HplTest};
+use crate::kernels::micro::{PATIENCE, PATIENCE_S};
 use crate::registry;
-use crate::setup::{ParamMap, Size};
+use crate::setup::{ParamMap, Size, param_text};
 use crate::team::Team;
 
 /// HPCC's default input file.
@@ -149,6 +150,14 @@ impl Selection {
         let has_hpl = self.entries.iter().any(|entry| entry.spec.name == "hpl");
         let may_take_hours = has_hpl && self.default_size != Size::Quick;
         given.map_or((!may_take_hours).then_some(DEFAULT_TIMEOUT), |given| given.0)
+    }
+
+    /// How long a path may be silent, if this run is a test of the paths. The kernel refuses an invalid value later.
+    pub(super) fn patience(&self, params: &ParamMap) -> Option<Duration> {
+        let matrix = self.entries.iter().find(|entry| entry.spec.name == "net-matrix")?;
+        let given = param_text(params, matrix.spec, PATIENCE.name).and_then(|text| text.parse().ok());
+        let seconds = given.unwrap_or(PATIENCE_S).get();
+        (!self.is_suite || self.accept.is_some()).then(|| Duration::from_secs(seconds.into()))
     }
 
     /// Where suite hpcc appends its report.

@@ -1,6 +1,8 @@
 //! Runs one kernel in one variant: setup, warm-up, timed laps and verification. The ranks agree on the outcome after
 //! each phase, so a failure on one stops all.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::tally::Tally;
@@ -12,6 +14,7 @@ use crate::nodes::Nodes;
 use crate::result::Outcome;
 use crate::spread::Spread;
 use crate::team::Team;
+use crate::verdict::{FAULTS, Finding, KERNEL};
 use crate::watchdog;
 
 /// One kernel in one variant.
@@ -68,13 +71,13 @@ impl Run<'_> {
         }
         let mut laps: Vec<Vec<Reading>> = Vec::new();
         let mut checks: Vec<Check> = Vec::new();
-        let mut tally = Tally::default();
+        let (mut tally, mut faults) = (Tally::default(), BTreeMap::new());
         loop {
             self.phase("a lap");
             let readings = self.timed(&mut active, laps.len())?;
             self.phase("a verification");
             let check = self.verify(&mut active)?;
-            let (lap, check) = self.collect(readings, check, &mut tally);
+            let (lap, check) = self.collect(readings, check, &mut tally, &mut faults);
             laps.push(lap);
             checks.push(check);
             if self.enough(&laps, &checks, &tally) {
@@ -82,7 +85,10 @@ impl Run<'_> {
             }
         }
         self.phase("a report");
-        let (params, facts) = self.describe(active.as_ref());
+        let (params, mut facts) = self.describe(active.as_ref());
+        if !faults.is_empty() {
+            facts.insert(FAULTS.to_owned(), serde_json::json!(faults.values().collect::<Vec<_>>()));
+        }
         let mut outcome = rows::outcome(self.item.entry.spec, self.variant, &params, facts, &laps, &checks);
         if outcome.verified && self.world.is_root() {
             outcome.rendered = (self.item.entry.render)(&outcome.rows);
@@ -151,12 +157,16 @@ impl Run<'_> {
     }
 
     /// Combines the readings and checks of all ranks. Only rank 0 gets them, but all know whether the check passed.
+    /// `faults` gets the first wrong result of each node.
     fn collect(
         &self,
         readings: Vec<Reading>,
         check: Option<Check>,
         tally: &mut Tally,
+        faults: &mut BTreeMap<String, Finding>,
     ) -> (Vec<Reading>, Check) {
+        // A report that cannot be read is left out, and must not take a failure with it.
+        let has_failed = check.as_ref().is_some_and(|check| !check.passed);
         let mine = check.map(|check| RankLap { rank: self.world.index(), readings, check });
         let mut ranks: Vec<RankLap> = self.world.gather_on_root(&mine).into_iter().flatten().collect();
         for RankLap { rank, readings, check } in &mut ranks {
@@ -164,13 +174,19 @@ impl Run<'_> {
                 tally.add(*rank, readings);
             }
             if self.variant != Variant::Mpi && !check.passed {
-                check.detail = format!("rank {rank} on {}: {}", self.nodes.name_of(*rank), check.detail);
+                let node = self.nodes.name_of(*rank);
+                check.detail = format!("rank {rank} on {node}: {}", check.detail);
+                faults.entry(node.to_owned()).or_insert_with(|| Finding {
+                    nodes: vec![node.to_owned()],
+                    what: KERNEL.to_owned(),
+                    text: format!("{} did not verify: {}", self.item.entry.spec.name, check.detail),
+                });
             }
         }
         let (readings, checks): (Vec<_>, Vec<_>) =
             ranks.into_iter().map(|rank| (rank.readings, rank.check)).unzip();
         let mut check = rows::join_checks(&checks);
-        check.passed = self.world.any(check.passed);
+        check.passed = !self.world.any(has_failed || (self.world.is_root() && !check.passed));
         (rows::join_ranks(self.item.entry.spec, readings), check)
     }
 

@@ -6,6 +6,7 @@ use trimtab_stats::sample;
 use crate::kernel::{Check, Facts, Join, Reading, Spec, Variant};
 use crate::linalg::max_or_nan;
 use crate::result::{Outcome, Row};
+use crate::verdict::FAULTS;
 
 /// Combines the ranks' readings of one lap according to each metric's rule, ignoring ranks without readings.
 pub(super) fn join_ranks(spec: &Spec, ranks: Vec<Vec<Reading>>) -> Vec<Reading> {
@@ -82,7 +83,7 @@ pub(super) fn outcome(
         spec,
         variant,
         rows: first.iter().enumerate().map(row).collect(),
-        facts: if check.passed { facts } else { Facts::new() },
+        facts: facts.into_iter().filter(|(key, _)| check.passed || key == FAULTS).collect(),
         detail: check.detail,
         verified: check.passed,
         rendered: None,

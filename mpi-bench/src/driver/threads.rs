@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::Item;
-use crate::crew::{self, MAX_THREADS, THREADS};
+use crate::crew::{self, Binding, MAX_THREADS, THREADS};
 use crate::setup::param_text;
 use crate::team::Team;
 
@@ -29,6 +29,9 @@ pub(super) fn assign(world: &Team, items: &[Item]) -> (Vec<Item>, Vec<String>) {
             .push(format!("threads are asked for, but these kernels have only one in each rank: {names}"));
     }
     let most = with.iter().map(|item| given(item).unwrap_or(asked)).max().unwrap_or(1);
+    if !with.is_empty() {
+        warnings.extend(binding_warnings(world, most.clamp(1, MAX_THREADS as u64) as usize));
+    }
     if most > 1 {
         let cpus = world.min_u64(cpus_of_rank(world));
         if with.iter().any(|item| given(item).is_some_and(|threads| threads > cpus)) {
@@ -45,6 +48,21 @@ pub(super) fn assign(world: &Team, items: &[Item]) -> (Vec<Item>, Vec<String>) {
         }
     }
     (items, warnings)
+}
+
+/// The warnings about OMP_PLACES and OMP_PROC_BIND of the lowest rank that has any. Collective.
+fn binding_warnings(world: &Team, threads: usize) -> Vec<String> {
+    let mut binding = Binding::from_environment();
+    if world.any(binding.is_asked()) {
+        let first = binding.of(0, threads);
+        let sharing = world.node().gather(&first).iter().filter(|theirs| **theirs == first).count();
+        if (1..sharing).contains(&first.len()) {
+            binding.warnings.push(format!(
+                "warning: OMP_PLACES or OMP_PROC_BIND binds {sharing} ranks to the same CPUs; have the launcher bind the ranks"
+            ));
+        }
+    }
+    world.first(Some(&binding.warnings).filter(|all| !all.is_empty())).unwrap_or_default()
 }
 
 /// The CPUs of this rank, divided by the ranks of its node that may use any of them; at least 1. Collective.

@@ -135,7 +135,7 @@ pub(crate) fn signal_one_rank(signal: &str, launcher: u32) {
 }
 
 /// Whether namespaces can be made. If not, reports that test `name` is skipped.
-fn is_root(name: &str) -> bool {
+pub(crate) fn is_root(name: &str) -> bool {
     // SAFETY: takes nothing, returns a number.
     let is_root = unsafe { libc::geteuid() } == 0;
     if !is_root {

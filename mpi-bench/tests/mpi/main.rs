@@ -4,6 +4,7 @@ mod accept;
 mod compare;
 mod corruption;
 mod driver;
+mod fabric;
 mod field;
 mod field_io;
 mod growth;

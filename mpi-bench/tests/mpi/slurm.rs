@@ -1,9 +1,11 @@
-//! Runs the job scripts in docs/ against fake Slurm commands that log their arguments.
+//! Runs the job scripts in docs/ against fake Slurm commands that log their arguments, and the program with the variables of `srun`.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Command, Output};
+
+use crate::launch::{PROGRAM, text};
 
 /// Calls of `tool` are a line each in the file of that name in `dir`.
 fn script(dir: &Path, name: &str, args: &[&str], size: Option<&str>) -> Output {
@@ -55,4 +57,29 @@ fn a_comparison_of_hpcc_insists_on_one_size() {
     assert!(script(dir.path(), "slurm-compare.sh", &three, None).status.success());
     let jobs = fs::read_to_string(dir.path().join("sbatch")).expect("called");
     assert_eq!(jobs.lines().count(), 3 * 4, "three runs and their comparison, each time: {jobs}");
+}
+
+#[test]
+fn a_step_that_fell_apart_is_an_error_in_every_command() {
+    let dir = tempfile::tempdir().expect("tempdir");
+    let (step, dgemm, stream) =
+        ("SLURM_STEP_NUM_TASKS=3", "run dgemm --size=64k", "stream -DSTREAM_ARRAY_SIZE=9");
+    for (variables, args, code) in [
+        (&[step][..], "suite accept --size=64k", 3),
+        (&[step], dgemm, 3),
+        (&[step], "xhpl", 3),
+        (&[step], "ior", 3),
+        (&[step], "mdtest -n 1", 3),
+        (&[step], "iozone -s 64k", 2),
+        (&[step], stream, 2),
+        (&[step, "SLURM_STEP_NUM_NODES=3"], stream, 0),
+        (&[step, "SLURM_PTY_PORT=1"], dgemm, 0),
+        (&["SLURM_NTASKS=3"], dgemm, 0),
+    ] {
+        let mut command = Command::new("env");
+        command.args(variables).arg(PROGRAM).args(args.split(' ')).current_dir(dir.path());
+        let output = command.output().expect("starts");
+        let seen = (output.status.code(), text(&output).contains("started 3 processes"));
+        assert_eq!(seen, (Some(code), code != 0), "{variables:?} {args}: {}", text(&output));
+    }
 }

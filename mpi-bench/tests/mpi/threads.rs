@@ -1,5 +1,8 @@
 //! Threads in a rank: who gets how many, what is said about it, and that the results still verify.
 
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
 use serde_json::Value;
 
 use crate::launch::{PROGRAM, is_feasible, is_mpich, launcher, only_with_open_mpi, run_json, text};
@@ -50,5 +53,25 @@ fn results_verify_with_threads_on_any_grid() {
             let is_right = |row: &Value| row["verified"] == true && row["params"]["threads"] == threads;
             assert!(document["results"].as_array().expect("results").iter().all(is_right), "{document}");
         }
+    }
+}
+
+#[test]
+fn threads_are_bound_to_the_places_that_are_asked_for() {
+    for args in ["stream -DNTIMES=200", "run stream --size=64m --repeat=50"] {
+        let mut command = Command::new("taskset");
+        command.args(["-c", "0,1", PROGRAM]).args(args.split(' ')).stdout(Stdio::null());
+        command.envs([("OMP_NUM_THREADS", "2"), ("OMP_PLACES", "{1},{0}"), ("OMP_PROC_BIND", "primary")]);
+        let mut child = command.spawn().expect("starts");
+        let mut bound = 0;
+        while bound < 2 && child.try_wait().expect("a child").is_none() {
+            std::thread::sleep(Duration::from_millis(10));
+            let tasks = std::fs::read_dir(format!("/proc/{}/task", child.id())).expect("tasks").flatten();
+            let states = tasks.filter_map(|task| std::fs::read_to_string(task.path().join("status")).ok());
+            bound = states.filter(|status| status.contains("Cpus_allowed_list:\t1\n")).count();
+        }
+        child.kill().expect("killed");
+        child.wait().expect("ended");
+        assert_eq!(bound, 2, "{args}");
     }
 }

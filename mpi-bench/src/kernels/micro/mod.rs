@@ -8,6 +8,8 @@ mod net_matrix;
 mod per_rank;
 mod quantum;
 
+pub(crate) use net_matrix::{PATIENCE, PATIENCE_S};
+
 use crate::entry::{Entry, entry};
 
 /// The kernels of this family, in the order of `list`.

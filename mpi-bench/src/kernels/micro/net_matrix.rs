@@ -1,38 +1,44 @@
 //! Network matrix: throughput between ranks, each pair alone or all pairs of a round at the same time, as a heat map
 //! (within a guest, between guests of a host, between hosts, several guests at once). `plan` chooses the pairs.
 
+mod end;
 mod plan;
+mod wire;
 
 use std::collections::BTreeMap;
+use std::num::NonZero;
 
 use trimtab_stats::chart::Chart;
-use trimtab_stats::sample;
 
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::heat_map;
-use crate::kernel::{Check, Facts, Family, Kernel, Lap, Metric, Reading, Spec, Variant, facts, param};
-use crate::mpi_raw::sendrecv;
+use crate::kernel::{Check, Facts, Family, Kernel, Lap, Metric, Param, Reading, Spec, Variant, facts, param};
 use crate::nodes::Nodes;
 use crate::result::Row;
 use crate::setup::{Setup, Size};
 use crate::team::Team;
+use crate::verdict::{FAULTS, Finding};
+use end::{End, Link};
 use plan::{Between, Schedule};
+use wire::Wire;
 
 const BYTES: u64 = 1 << 20;
 const REPETITIONS: usize = 50;
 const REPETITIONS_QUICK: usize = 10;
 /// With more ranks taking part, one pair at a time would take minutes.
 const MOST_ALONE: usize = 32;
-/// Exchanges of which the median is a pair's latency.
-const PINGS: usize = 101;
-const TAG: i32 = 31;
+/// The parameter that says when a path hangs.
+pub(crate) const PATIENCE: Param =
+    param("patience", "seconds without a message after which a path counts as dead (default 20)");
+/// Its default.
+pub(crate) const PATIENCE_S: NonZero<u32> = NonZero::new(20).expect("not 0");
+/// A pair's numbers in a lap: its two ends, rate, latency and best rate.
+const NUMBERS: usize = 5;
 
 /// The network matrix kernel.
 pub(super) struct NetMatrix {
-    /// The ranks that take part; `None` on the others.
-    ends: Option<Team>,
-    /// On rank 0, each end's rank and host.
-    places: Vec<(usize, String)>,
+    /// `None` on the ranks that do not take part.
+    end: Option<End>,
     schedule: Schedule,
     /// The number of ranks that take part, unless every pair of all ranks is measured.
     sampled: Option<usize>,
@@ -41,87 +47,52 @@ pub(super) struct NetMatrix {
     /// All pairs of a round at once.
     together: bool,
     latency: bool,
-    out: Vec<u8>,
-    into: Vec<u8>,
-    /// The fill byte of the last message received.
-    expected: u8,
-    wrong: u64,
-}
-
-/// The fill byte of messages from rank `from` to rank `to`.
-fn pattern(from: usize, to: usize) -> u8 {
-    (from.wrapping_mul(31).wrapping_add(to).wrapping_mul(7).wrapping_add(1) & 0xff) as u8
+    /// The share by which a pair must be slow to be tested again.
+    retest: Option<f64>,
+    /// On rank 0, the pairs whose figures did not reach it, and where messages were damaged.
+    lost: usize,
+    faults: Vec<Finding>,
 }
 
 impl NetMatrix {
-    fn wrong_now(&self) -> u64 {
-        self.into.iter().filter(|&&b| b != self.expected).count() as u64
-    }
-
-    /// Exchanges messages with `other` and returns bytes per second in each direction.
-    fn exchange(&mut self, team: &Team, other: usize) -> f64 {
-        let (comm, peer) = (team.comm(), other as i32);
-        self.out.fill(pattern(team.index(), other));
-        self.into.fill(0);
-        sendrecv(comm, (&self.out, peer), (&mut self.into, peer), TAG);
-        let begin = mpi::time();
-        for _ in 0..self.repetitions {
-            sendrecv(comm, (&self.out, peer), (&mut self.into, peer), TAG);
-        }
-        let took = mpi::time() - begin;
-        self.expected = pattern(other, team.index());
-        self.wrong += self.wrong_now();
-        self.bytes as f64 * self.repetitions as f64 / took
-    }
-
-    /// The median seconds of an exchange of 8 bytes with `other`.
-    fn ping(&mut self, team: &Team, other: usize) -> f64 {
-        let (peer, mut seconds) = (other as i32, [0.0; PINGS]);
-        for (number, seconds) in (1u64..).zip(&mut seconds) {
-            let (mut answer, begin) = ([0], mpi::time());
-            // Two at a time: the ranks take turns in being ahead, so single ones are alternately short and long.
-            for _ in 0..2 {
-                sendrecv(team.comm(), (&[number], peer), (&mut answer, peer), TAG);
-            }
-            *seconds = (mpi::time() - begin) / 2.0;
-            self.wrong += u64::from(answer != [number]);
-        }
-        sample::median(&seconds).unwrap_or(f64::NAN)
-    }
-
-    /// The rate and, if wanted, the latency to `other`.
-    fn pair(&mut self, team: &Team, other: usize) -> [f64; 2] {
-        let mine = [self.exchange(team, other), if self.latency { self.ping(team, other) } else { f64::NAN }];
-        let (mut theirs, peer) = ([0.0; 2], other as i32);
-        sendrecv(team.comm(), (&mine, peer), (&mut theirs, peer), TAG);
-        // Both ranks timed the exchange; the slower one saw all of it.
-        [mine[0].min(theirs[0]), mine[1].max(theirs[1])]
-    }
-
-    /// Runs all rounds. On the first end, returns the two ends, the rate and the latency of every pair, in ascending order.
-    fn measure(&mut self, ends: &Team) -> Result<Lap> {
-        let (me, mut mine) = (ends.index(), Vec::new());
+    /// Runs all rounds. On the first end, returns the [`NUMBERS`] of every pair, in ascending order.
+    fn measure(&mut self) -> Result<Lap> {
+        let Some(end) = &mut self.end else { return Ok(Lap(Vec::new())) };
         let turns = if self.together { 1 } else { self.schedule.turns() };
-        for round in 0..self.schedule.rounds {
-            ends.agree(Ok(()))?;
-            let meeting = self.schedule.meeting(round, me);
-            for turn in 0..turns {
-                if let Some(meeting) = meeting.filter(|meeting| self.together || meeting.turn == turn) {
-                    mine.push((me, meeting.partner, self.pair(ends, meeting.partner).map(f64::to_bits)));
-                }
-                if !self.together {
-                    // Waiting ranks sleep, since they may share a host with the pair.
-                    ends.idle_barrier();
-                }
-            }
+        end.measure_rates(turns)?;
+        if let Some(tolerance) = self.retest {
+            end.retest(tolerance)?;
         }
-        mine.retain(|(me, partner, _)| me < partner);
+        if self.latency {
+            end.measure_latencies(turns)?;
+        }
+        let me = end.team.index();
+        let pair = |(round, link): (usize, &Link)| {
+            let partner = self.schedule.meeting(round, me)?.partner;
+            (me < partner).then_some((me, partner, [link.rate, link.latency_s, link.best].map(f64::to_bits)))
+        };
+        let mut mine: Vec<_> = end.links.iter().enumerate().filter_map(pair).collect();
         mine.sort_unstable();
-        let pairs = ends.gather_on_root(&mine).into_iter().flatten();
-        let numbers =
-            |(a, b, bits): (usize, usize, [u64; 2])| [[a as f64, b as f64], bits.map(f64::from_bits)];
-        Ok(Lap(pairs.flat_map(numbers).flatten().collect()))
+        let pairs = end.team.gather_on_root(&mine).concat();
+        if end.team.is_root() {
+            self.lost = pairs.len().abs_diff(self.schedule.rounds * (end.team.len() / 2));
+        }
+        let numbers = |(a, b, bits): (usize, usize, [u64; 3])| {
+            [a as f64, b as f64].into_iter().chain(bits.map(f64::from_bits))
+        };
+        Ok(Lap(pairs.into_iter().flat_map(numbers).collect()))
     }
+}
+
+/// The hosts of each path on which this end has received damaged messages, and how many.
+fn damaged_paths(end: &End) -> Vec<([String; 2], String)> {
+    let counts = end.wire.received.iter().filter(|(_, count)| count.damaged > 0);
+    let paths = counts.map(|(other, wire::Count { all, damaged })| {
+        let [(from, on_from), (to, on_to)] = [*other, end.team.index()].map(|at| end.places[at].clone());
+        let detail = format!("{damaged} of {all} from rank {from} on {on_from} to rank {to} on {on_to}");
+        ([on_from, on_to], detail)
+    });
+    paths.collect()
 }
 
 fn between(setup: &Setup<'_>) -> Result<Between> {
@@ -156,6 +127,7 @@ impl Kernel for NetMatrix {
             Metric::rate("slowest_pair", "GB/s"),
             Metric::rate("pair", "GB/s"),
             Metric::cost("pair_latency", "us"),
+            Metric::rate("pair_best", "GB/s"),
         ],
         params: &[
             param("bytes", "message length (default 1MiB)"),
@@ -170,6 +142,11 @@ impl Kernel for NetMatrix {
             ),
             param("rounds", "partners of each rank, or all (default 7)"),
             param("latency", "yes: also time exchanges of 8 bytes (default no)"),
+            param(
+                "retest",
+                "in mode together: test pairs that are slow by this share (0.08) again with less load, for pair_best",
+            ),
+            PATIENCE,
         ],
     };
 
@@ -189,6 +166,11 @@ impl Kernel for NetMatrix {
             Some("together") => Some(true),
             Some(other) => return Err(setup.invalid("mode", other, "must be alone or together")),
         };
+        let retest = setup.get::<f64>("retest")?;
+        if let Some(share) = retest.filter(|share| !(0.0..=1.0).contains(share)) {
+            return Err(setup.invalid("retest", share, "must be 0 to 1"));
+        }
+        let patience_s = setup.get(PATIENCE.name)?.unwrap_or(PATIENCE_S).get().into();
         setup.require_memory("bytes", bytes, 2 * bytes as u64)?;
         let (between, rounds) = (between(setup)?, rounds(setup)?);
         let (team, nodes) = (setup.team, Nodes::of(setup.team));
@@ -198,22 +180,30 @@ impl Kernel for NetMatrix {
             return Err(setup.unsupported("are all on one node, so there is no link between nodes"));
         }
         let ends = Some(team.split(i32::from(!is_end))).filter(|_| is_end);
-        let ranks = ends.as_ref().map(|ends| ends.gather_on_root(&team.index())).unwrap_or_default();
         let schedule = Schedule::new(count, rounds);
         let is_whole = count == team.len() && schedule.rounds == Schedule::new(count, usize::MAX).rounds;
+        let end = ends.map(|ends| -> Result<End> {
+            let ranks = ends.gather_on_root(&team.index());
+            let places: Vec<_> =
+                ranks.into_iter().map(|rank| (rank, nodes.name_of(rank).to_owned())).collect();
+            let places = ends.first(ends.is_root().then_some(&places)).filter(|all| all.len() == count);
+            let garbled = || Error::Environment("net-matrix: the list of hosts arrived damaged".to_owned());
+            let places = places.ok_or_else(garbled)?;
+            let wire = Wire::new(bytes, repetitions, setup.free_bytes_per_rank, patience_s)?;
+            Ok(End { team: ends, places, schedule, wire, links: vec![Link::default(); schedule.rounds] })
+        });
+        let together = together.unwrap_or(count > MOST_ALONE);
         Ok(Self {
-            ends,
-            places: ranks.into_iter().map(|rank| (rank, nodes.name_of(rank).to_owned())).collect(),
+            end: end.transpose()?,
             schedule,
             sampled: (!is_whole).then_some(count),
             bytes,
             repetitions,
-            together: together.unwrap_or(count > MOST_ALONE),
+            together,
             latency: setup.flag("latency", false)?,
-            out: vec![0; bytes],
-            into: vec![0; bytes],
-            expected: 0,
-            wrong: 0,
+            retest: retest.filter(|_| together),
+            lost: 0,
+            faults: Vec::new(),
         })
     }
 
@@ -231,36 +221,51 @@ impl Kernel for NetMatrix {
     }
 
     fn run(&mut self, team: &Team) -> Result<Lap> {
-        self.wrong = 0;
-        let ends = self.ends.take();
-        let lap = ends.as_ref().map_or(Ok(Lap(Vec::new())), |ends| self.measure(ends));
-        self.ends = ends;
+        let lap = self.measure();
         team.idle_barrier();
         team.agree(lap)
     }
 
     fn verify(&mut self, team: &Team) -> Result<Check> {
-        Ok(Check::exact("received bytes", team.sum_u64(self.wrong + self.wrong_now())))
+        let mine = self.end.as_ref().map(damaged_paths).unwrap_or_default();
+        let mut check =
+            Check::exact("paths, by every received byte", team.sum_u64((mine.len() + self.lost) as u64));
+        if !check.passed {
+            self.faults =
+                Finding::of_paths("damaged messages", team.gather_on_root(&mine).into_iter().flatten());
+            check.detail.extend(self.faults.iter().take(8).map(|fault| format!("; {}", fault.text)));
+        }
+        Ok(check)
+    }
+
+    fn facts(&self) -> Facts {
+        [(FAULTS.to_owned(), serde_json::json!(self.faults))].into()
     }
 
     fn report(&self, lap: &Lap) -> Vec<Reading> {
+        let Some(End { places, .. }) = &self.end else { return Vec::new() };
         let reading = |pair: &[f64], metric: &str, value: f64| {
-            let [(from, from_host), (to, to_host)] = [pair[0], pair[1]].map(|end| &self.places[end as usize]);
+            let [(from, from_host), (to, to_host)] = [pair[0], pair[1]].map(|end| &places[end as usize]);
             let reading = Reading::new(metric, value).with("from", *from).with("to", *to);
             reading.with("from_host", from_host.as_str()).with("to_host", to_host.as_str())
         };
         let mut pairs: Vec<Reading> =
-            lap.0.chunks(4).map(|pair| reading(pair, "pair", 1e-9 * pair[2])).collect();
+            lap.0.chunks(NUMBERS).map(|pair| reading(pair, "pair", 1e-9 * pair[2])).collect();
         let slowest = pairs.iter().map(|p| p.value).fold(f64::INFINITY, f64::min);
         pairs.insert(0, Reading::new("slowest_pair", slowest));
         if self.latency {
-            pairs.extend(lap.0.chunks(4).map(|pair| reading(pair, "pair_latency", 1e6 * pair[3])));
+            pairs.extend(lap.0.chunks(NUMBERS).map(|pair| reading(pair, "pair_latency", 1e6 * pair[3])));
+        }
+        if self.retest.is_some() {
+            pairs.extend(lap.0.chunks(NUMBERS).map(|pair| reading(pair, "pair_best", 1e-9 * pair[4])));
         }
         pairs
     }
 
     fn corrupt(&mut self, _team: &Team) {
-        self.into[0] ^= 1;
+        if let Some(end) = &mut self.end {
+            end.wire.corrupt();
+        }
     }
 
     fn charts(rows: &[Row]) -> Vec<Chart> {

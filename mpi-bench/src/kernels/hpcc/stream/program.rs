@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use super::loops::PLAIN;
 use super::{BYTES, TOLERANCE, error, expected, operation};
+use crate::crew::{Binding, bind};
 use crate::error::{Error, Result};
 use crate::linalg::max_or_nan;
 use crate::memory::{Array, Pages};
@@ -104,8 +105,15 @@ fn measure(settings: &Settings) -> Result<Measured> {
     let barrier = Barrier::new(settings.elements.div_ceil(share));
     let parts = a.chunks_mut(share).zip(b.chunks_mut(share)).zip(c.chunks_mut(share));
     let clock = Instant::now();
-    let job = |((a, b), c)| || part([a, b, c], settings.times, &barrier, clock);
-    let threads: Vec<(Vec<Round>, [f64; 3])> = run_parallel(parts.map(job))?;
+    let (binding, barrier) = (Binding::from_environment(), &barrier);
+    let job = |(thread, ((a, b), c))| {
+        let cpus = if binding.is_asked() { binding.of(thread, settings.threads) } else { Vec::new() };
+        move || {
+            bind(&cpus);
+            part([a, b, c], settings.times, barrier, clock)
+        }
+    };
+    let threads: Vec<(Vec<Round>, [f64; 3])> = run_parallel(parts.enumerate().map(job))?;
     let relative = (0..3).map(|at| {
         let sum: f64 = threads.iter().map(|(_, errors)| errors[at]).sum();
         sum / settings.elements as f64 / expected(settings.times, SCALAR)[at]

@@ -155,6 +155,14 @@ impl CheckpointDir {
         Stamp::of(files, memory).is_some_and(|now| files.load(&memory.with_extension("stamp")) == Some(now))
     }
 
+    /// Whether memory that was complete is known to have been touched. If its stamp cannot be read, only a restore can tell.
+    pub(crate) fn is_damaged(files: &(dyn Files + 'static), memory: &Path) -> bool {
+        let stamp = files.try_load::<Stamp>(&memory.with_extension("stamp"));
+        stamp
+            .inspect_err(|why| tracing::error!("{why}"))
+            .is_ok_and(|it| it.is_none() || it != Stamp::of(files, memory))
+    }
+
     /// Removes all checkpoints but these.
     pub(crate) fn sweep(&self, files: &(dyn Files + 'static), keep: &[u32]) {
         for path in files.list(&self.0) {

@@ -35,6 +35,8 @@ pub enum Error {
     ConfigFile(String),
     #[error("{key}: {reason}")]
     ConfigKey { key: &'static str, reason: String },
+    #[error("{} cannot be read; the admin has to repair or remove it, and restart trimtab-vcd", .0.display())]
+    Unreadable(PathBuf),
 
     #[error("{0}")]
     BadRequest(&'static str),

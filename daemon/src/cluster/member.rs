@@ -144,6 +144,23 @@ fn derive_identity(member: &mut Member, other: &str, name: &str, addresses: &[Ip
     );
 }
 
+/// Reads a JSON file that the daemon can do without. One that cannot be read is reported, and renamed to FILE.unreadable-N so that the
+/// next write does not destroy it.
+pub(crate) fn read_or_set_aside<T: serde::de::DeserializeOwned>(file: &Path) -> Option<T> {
+    let error = match fs::read(file).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => error,
+        read => return read.ok(),
+    };
+    let mut names = (1..u32::MAX).map(|number| file.with_added_extension(format!("unreadable-{number}")));
+    let aside = names.find(|name| !name.exists())?;
+    let fate = match fs::rename(file, &aside) {
+        Ok(()) => format!("it is kept as {}", aside.display()),
+        Err(error) => format!("nor can it be renamed: {error}"),
+    };
+    tracing::error!("{} cannot be read, so what it records is unknown: {error}; {fate}", file.display());
+    None
+}
+
 /// Replaces a file atomically, with mode 0600.
 pub(crate) fn replace(file: &Path, text: &str) -> Result<(), String> {
     let new = PathBuf::from(format!("{}.new", file.display()));

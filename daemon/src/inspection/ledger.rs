@@ -2,9 +2,8 @@
 //!
 //! It is the only proof that a file was made for a move. Without it no file is deleted.
 
-use crate::cluster::member::replace;
+use crate::cluster::member::{read_or_set_aside, replace};
 use serde::{Deserialize, Serialize};
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use trimtab_policy::cluster::peer::HostId;
 use trimtab_policy::cluster::promise::MoveId;
@@ -74,13 +73,10 @@ pub(super) struct Prepared {
 }
 
 impl Ledger {
-    /// Reads the file. One that is damaged counts as empty.
+    /// Reads the file. One that is damaged is set aside, and the files that it lists are never deleted.
     pub(super) fn read(dir: &Path) -> Self {
         let file = dir.join(FILE);
-        let found = std::fs::read(&file).and_then(|bytes| Ok(serde_json::from_slice::<Self>(&bytes)?));
-        if let Some(error) = found.as_ref().err().filter(|error| error.kind() != ErrorKind::NotFound) {
-            tracing::warn!("{} is ignored: {error}", file.display());
-        }
+        let found = read_or_set_aside::<Self>(&file);
         Self { file, ..found.unwrap_or_default() }
     }
 

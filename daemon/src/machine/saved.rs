@@ -2,15 +2,14 @@
 
 pub use trimtab_policy::cluster::machine::Saved;
 
-use crate::cluster::member::{real_hostname, replace};
-use std::io::ErrorKind;
+use crate::cluster::member::{read_or_set_aside, real_hostname, replace};
 use std::path::Path;
 
 const FILE: &str = "machine.json";
 
 /// The file of [`Saved`].
 pub trait SavedFile {
-    /// Reads the file. One that is damaged, or was cloned from a host with another name, counts as empty.
+    /// Reads the file. One that is damaged is set aside. One that was cloned from a host with another name counts as empty.
     fn read(dir: &Path, name: &str) -> Self;
 }
 
@@ -19,11 +18,10 @@ impl SavedFile for Saved {
         let file = dir.join(FILE);
         // The daemon may start before DHCP has named the host.
         let is_own = |other: &str| real_hostname(other).zip(real_hostname(name)).is_none_or(|(a, b)| a == b);
-        match std::fs::read(&file).and_then(|bytes| Ok(serde_json::from_slice::<Self>(&bytes)?)) {
-            Ok(saved) if is_own(&saved.name) => return saved,
-            Ok(saved) => tracing::warn!("{} is ignored: it describes {}", file.display(), saved.name),
-            Err(error) if error.kind() == ErrorKind::NotFound => {}
-            Err(error) => tracing::warn!("{} is ignored: {error}", file.display()),
+        match read_or_set_aside::<Self>(&file) {
+            Some(saved) if is_own(&saved.name) => return saved,
+            Some(saved) => tracing::warn!("{} is ignored: it describes {}", file.display(), saved.name),
+            None => {}
         }
         Self::default()
     }
@@ -38,6 +36,17 @@ pub(super) async fn write(saved: &Saved, dir: &Path) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn no_damaged_file_is_overwritten() {
+        let dir = tempfile::tempdir().unwrap();
+        for text in ["{", "["] {
+            std::fs::write(dir.path().join(FILE), text).unwrap();
+            write(&Saved::read(dir.path(), "a"), dir.path()).await.unwrap();
+        }
+        let kept = |number| std::fs::read_to_string(dir.path().join(format!("{FILE}.unreadable-{number}")));
+        assert_eq!([1, 2].map(|number| kept(number).unwrap()), ["{", "["]);
+    }
 
     #[tokio::test]
     async fn only_another_real_name_makes_the_file_a_clone() {

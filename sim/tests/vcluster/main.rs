@@ -17,6 +17,7 @@ mod site;
 mod state;
 mod story;
 mod trimtabd;
+mod unreadable;
 mod users;
 mod world;
 

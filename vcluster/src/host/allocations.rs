@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
+use std::path::PathBuf;
 
 /// Console lines are truncated to this length in status reports.
 const MAX_LINE_BYTES: usize = 120;
@@ -26,6 +27,8 @@ pub(super) struct Allocations {
     /// The lease of allocations without running nodes, which must outlast a reboot of their coordinator.
     long_lease_s: u64,
     all: BTreeMap<String, Entry>,
+    /// The clusters whose allocations are in files that could not be read, each with such a file.
+    pub(super) unreadable: Vec<(String, PathBuf)>,
 }
 
 /// One allocation, as it is saved. Its lists are in the order of [`Allocation::nodes`].
@@ -205,7 +208,7 @@ impl Allocations {
     /// An empty host with these addresses and this total of vCPUs and memory.
     pub(super) fn new(range: Range, limit: Shape, long_lease_s: u64) -> Self {
         let limit = Capacity { vcpus: limit.vcpus, memory_mib: limit.memory_mib, addresses: range.count };
-        Self { range, limit, long_lease_s, all: BTreeMap::new() }
+        Self { range, limit, long_lease_s, all: BTreeMap::new(), unreadable: Vec::new() }
     }
 
     /// Assigns addresses to an allocation, or returns those it already has. The flag is true if the allocation is new.

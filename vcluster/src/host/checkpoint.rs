@@ -81,7 +81,7 @@ impl Host {
     pub(super) fn discard(self: &Arc<Self>, cluster: &str, epoch: Epoch) -> Answer {
         let known = locked(&self.allocations).epoch(cluster);
         match known {
-            None => return Answer::Ended,
+            None => return self.unknown(cluster),
             Some((Some(own), false)) if own >= epoch => return Answer::Done,
             Some(_) => self.begin_discarding(cluster, Some(epoch)),
         }

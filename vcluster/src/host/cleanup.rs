@@ -15,6 +15,11 @@ impl Host {
         let cache_bytes = self.config.cache_gib << 30;
         loop {
             self.delete_unused_keys();
+            if let Err(why) = self.check_readable() {
+                tracing::error!("{why}");
+                tokio::time::sleep(INTERVAL).await;
+                continue;
+            }
             self.remove_orphaned_guests().await;
             self.take_back_cards().await;
             self.remove_orphaned_dirs(&self.machine.dirs.run);

@@ -194,12 +194,11 @@ impl Host {
         let (files, _turn) = (&*self.machine.files, self.taking_back.lock().await);
         for file in files.find(&self.machine.dirs.state, LOAN) {
             let function = file.file_stem().unwrap_or_default().to_string_lossy().into_owned();
-            let (before, now) = (files.load::<String>(&file).unwrap_or_default(), || {
-                driver(files, Path::new(SYSFS), &function)
-            });
-            if self.is_assigned(&function) {
+            if self.is_assigned(&function) || self.check_readable().is_err() {
                 continue;
             }
+            let before = files.load::<String>(&file).unwrap_or_default();
+            let now = || driver(files, Path::new(SYSFS), &function);
             // Any other driver is the host's, and may be using it by now.
             if now() != before && is_detached(&now()) {
                 if let Err(why) = self.libvirt.reattach(&function).await {
@@ -208,7 +207,9 @@ impl Host {
                 }
                 tracing::warn!(function, "had been left detached, and is reset and returned");
             }
-            files.delete(&file);
+            if files.load_or_set_aside::<String>(&file).is_ok() {
+                files.delete(&file);
+            }
         }
     }
 }

@@ -193,9 +193,10 @@ impl Host {
 
     fn status(&self, cluster: &str) -> Answer {
         let status = locked(&self.allocations).status(self.now_ms(), cluster);
-        status.map_or(Answer::Ended, |status| {
-            Answer::Status(Status { host: self.state(), sign: *locked(&self.sign), ..status })
-        })
+        status.map_or_else(
+            || self.unknown(cluster),
+            |status| Answer::Status(Status { host: self.state(), sign: *locked(&self.sign), ..status }),
+        )
     }
 
     /// A copy of an allocation that is not being torn down.
@@ -226,6 +227,7 @@ impl Host {
         let mut names = allocation.nodes.iter().chain([&allocation.cluster]);
         names.try_for_each(|name| image::name(name).map(drop))?;
         self.check_not_stopping()?;
+        self.check_readable()?;
         allocation.check_clock(self.machine.system.unix_s())?;
         if allocation.shared && self.config.shared.is_empty() {
             return Err(Error::key("shared", "not set in this host's vcluster.toml"));
@@ -277,6 +279,9 @@ impl Host {
     }
 
     fn end(self: &Arc<Self>, cluster: &str) -> Answer {
+        if let Err(why) = self.set_aside(cluster) {
+            return Answer::Refused(why.to_string());
+        }
         let uuids = locked(&self.allocations).begin_teardown(cluster);
         if let Some(uuids) = uuids {
             self.machine.spawn(self.clone().tear_down(cluster.to_owned(), uuids));

@@ -106,6 +106,9 @@ impl Polling {
     ) -> Result<Reports> {
         let (mut statuses, mut own_fault) = (BTreeMap::new(), None);
         for (Placement { host, .. }, answer) in places.iter().zip(answers) {
+            // A host that cannot tell may still have the nodes.
+            let answer = answer
+                .and_then(|it| if matches!(it, Answer::Refused(_)) { Err(it.into_error()) } else { Ok(it) });
             // Hosts without nodes, or with parked ones, may be rebooting.
             let may_be_silent = !cluster.is_on(host) || cluster.record().parked.is_some();
             if answer.is_ok() || may_be_silent || matches!(answer, Err(Error::NoRelay(_))) {

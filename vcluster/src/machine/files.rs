@@ -82,9 +82,42 @@ impl dyn Files {
         self.write(path, &json, Write::Durable).context(path.display())
     }
 
-    /// Reads a JSON file; `None` if it is missing or unreadable.
+    /// Reads a JSON file; `None` only if there is none.
+    pub(crate) fn try_load<T: DeserializeOwned>(&self, path: &Path) -> Result<Option<T>> {
+        match self.read(path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
+            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+                Ok(None)
+            }
+            read => read.map(Some).context(format_args!("{} cannot be read", path.display())),
+        }
+    }
+
+    /// [`Self::try_load`], for a caller that deletes and overwrites nothing when it gets `None`. A failure is logged.
     pub(crate) fn load<T: DeserializeOwned>(&self, path: &Path) -> Option<T> {
-        serde_json::from_slice(&self.read(path).ok()?).ok()
+        self.try_load(path).inspect_err(|why| tracing::error!("{why}")).ok()?
+    }
+
+    /// [`Self::try_load`], for a file that the service can do without. One that cannot be read is set aside.
+    ///
+    /// # Errors
+    /// It is still in its place.
+    pub(crate) fn load_or_set_aside<T: DeserializeOwned>(&self, path: &Path) -> Result<Option<T>> {
+        self.try_load(path).or_else(|why| {
+            tracing::error!("{why}");
+            self.set_aside(path, path).map(|()| None)
+        })
+    }
+
+    /// Renames a file, if it exists, to the first free STEM.unreadable-N.
+    pub(crate) fn set_aside(&self, path: &Path, stem: &Path) -> Result<()> {
+        let mut names = (1..u32::MAX).map(|number| stem.with_added_extension(format!("unreadable-{number}")));
+        let to = names.find(|name| !self.exists(name)).unwrap_or_default();
+        match self.rename(path, &to) {
+            Ok(()) => tracing::error!("{} is kept as {}", path.display(), to.display()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => return Err(error).context(path.display()),
+        }
+        Ok(())
     }
 
     /// Removes a file that need not exist.

@@ -63,9 +63,14 @@ impl Machine {
     /// The machine that this process runs on. Users' programs are on `bus`.
     ///
     /// # Errors
-    /// The runtime directory cannot be created.
+    /// The runtime directory cannot be created, or a directory cannot be listed, whose clusters would all seem to have ended.
     pub fn local(name: String, dirs: Dirs, store: Store, bus: Connection) -> Result<Self> {
         let (files, images) = (files::Disk::open(&dirs.run)?, images::Cache::new(store));
+        for dir in [&dirs.run, &dirs.state] {
+            if dir.try_exists().context(dir.display())? {
+                std::fs::read_dir(dir).context(dir.display())?;
+            }
+        }
         Ok(Self::new(name, dirs, Box::new(files), Box::new(images), Box::new(system::Linux { bus })))
     }
 

@@ -71,7 +71,7 @@ impl Service {
         let host = Arc::new(Host::new(config.clone(), hardware, machine.clone(), peers.clone(), libvirt)?);
         host.adopt();
         machine.spawn(host.clone().maintain());
-        let (hosts, saved) = (Hosts { own: host, peers: peers.clone() }, Saved(machine.clone()));
+        let (hosts, saved) = (Hosts { own: host, peers: peers.clone() }, Saved::new(machine.clone()));
         let (clusters, claims, joining) = Default::default();
         let own = Arc::new(Coordinator {
             config,
@@ -112,7 +112,7 @@ impl Service {
             Application { request: &request, owner, image: &tag, host: own.name(), nonce: system.random()? };
         let admit = || own.clusters.read(|others| application.admit(&own.config, others, own.now()));
         // A request that is refused here costs neither orders nor a key.
-        admit()?;
+        own.saved.check_readable(&admit()?.name)?;
         let _claim = own
             .claim(owner, if request.slurm { Usage::default() } else { Usage::of(&request, false) })
             .await?;
@@ -142,9 +142,9 @@ impl Service {
     /// A cluster that was started from this host or is coordinated by it.
     ///
     /// # Errors
-    /// There is none of that name.
+    /// There is none of that name, or its file cannot be read.
     pub fn cluster(&self, name: &str) -> Result<Handle> {
-        self.own.clusters.get(name)
+        self.own.clusters.get(name).or_else(|why| self.own.saved.check_readable(name).and(Err(why)))
     }
 
     /// The records of those that exist.

@@ -98,7 +98,7 @@ impl<'a> Store<'a> {
         let (record, term) = (self.handle.record(), self.term());
         let find = move |dir: &CheckpointDir, Machine { files, .. }: &Machine| {
             let is_whole = |id| {
-                record.nodes.iter().all(|it| CheckpointDir::is_whole(&**files, &dir.memory(id, &it.name)))
+                record.nodes.iter().all(|it| !CheckpointDir::is_damaged(&**files, &dir.memory(id, &it.name)))
             };
             let ids = || record.checkpoints.whole.iter().map(|it| it.id);
             let suspects: Vec<u32> = ids().filter(|id| !is_whole(*id)).collect();

@@ -51,6 +51,19 @@ pub trait VCluster {
     /// Notes how many lines of a job's standard output and standard error have been shown.
     fn shown(&self, name: &str, out: u64, err: u64) -> Result<(), Error>;
 
+    /// Declares that the nodes will signal a job's ranks so long before the time limit.
+    fn alarm(&self, name: &str, grace_s: u64) -> Result<(), Error>;
+
+    /// Declares that a job's files are being fetched.
+    fn fetching(&self, name: &str) -> Result<(), Error>;
+
+    /// Begins ending a job's nodes, and keeps its checkpoints.
+    fn keep(&self, name: &str) -> Result<(), Error>;
+
+    /// Begins restoring a job that is kept. With a `lifetime_s` of 0 it lives as long as the caller's connection.
+    #[zbus(name = "Continue", allow_interactive_auth)]
+    fn continue_job(&self, name: &str, lifetime_s: u64) -> Result<(), Error>;
+
     /// Makes the caller the one whose presence keeps a cluster's job alive.
     fn attach(&self, name: &str) -> Result<(), Error>;
 

@@ -3,6 +3,10 @@
 //! The `tar` crate only parses. Its own `unpack` checks a path and then uses it, and makes links that lead anywhere. Here each directory
 //! is opened from its parent without following links, so it does not matter what the place holds already or who else writes to it.
 
+mod bookmark;
+
+pub use bookmark::Bookmark;
+
 use rustix::fs::{self as at, AtFlags, CWD, FileType, Mode, OFlags};
 use rustix::io::Errno;
 use std::cell::Cell;
@@ -45,9 +49,25 @@ impl Place {
     ///
     /// # Errors
     /// The first entry that cannot be written; all others are in place. Or the archive is damaged, and what came before that is.
-    pub fn unpack(&self, archive: impl Read, mut report: impl FnMut(Unpacked)) -> io::Result<()> {
+    pub fn unpack(&self, archive: impl Read, report: impl FnMut(Unpacked)) -> io::Result<()> {
+        self.resume(archive, None, report)
+    }
+
+    /// [`Self::unpack`] for what follows [`Bookmark::offset`] in an archive. The bookmark records how far that gets.
+    ///
+    /// # Errors
+    /// As [`Self::unpack`].
+    pub fn resume(
+        &self,
+        mut archive: impl Read,
+        mut bookmark: Option<Bookmark>,
+        mut report: impl FnMut(Unpacked),
+    ) -> io::Result<()> {
+        if let Some(bookmark) = &mut bookmark {
+            bookmark.complete(self, &mut archive)?;
+        }
         let mut first = None;
-        let read = self.add_all(archive, |path, added| match added {
+        let read = self.add_all(archive, bookmark, |path, added| match added {
             Ok(left_out) => report(Unpacked { path, left_out }),
             Err(error) => {
                 _ = first.get_or_insert_with(|| io::Error::new(error.kind(), format!("{path:?}: {error}")));
@@ -59,6 +79,7 @@ impl Place {
     fn add_all(
         &self,
         archive: impl Read,
+        mut bookmark: Option<Bookmark>,
         mut report: impl FnMut(PathBuf, io::Result<Option<&'static str>>),
     ) -> io::Result<()> {
         let allowed = Cell::new(MAX_HEADER_BYTES);
@@ -68,7 +89,9 @@ impl Place {
             let mut entry = entry?;
             allowed.set(entry.size().saturating_add(MAX_HEADER_BYTES));
             let path = entry.path()?.into_owned();
-            let added = self.add(&path, &mut entry);
+            let added = self.add(&path, &mut entry, bookmark.as_mut());
+            // The next attempt must come to this entry again.
+            bookmark.take_if(|_| added.is_err());
             report(path, added);
             // Reading a sparse file would make up its holes, which can be of any size.
             if !entry.header().entry_type().is_gnu_sparse() {
@@ -90,7 +113,12 @@ impl Place {
     }
 
     /// Makes one entry, or says why not.
-    fn add(&self, path: &Path, entry: &mut Entry<'_, impl Read>) -> io::Result<Option<&'static str>> {
+    fn add(
+        &self,
+        path: &Path,
+        entry: &mut Entry<'_, impl Read>,
+        bookmark: Option<&mut Bookmark>,
+    ) -> io::Result<Option<&'static str>> {
         const OUTSIDE: &str = "leads out of the job's directory";
         let Some(all) = names(path) else { return Ok(Some(OUTSIDE)) };
         let Some((name, parents)) = all.split_last() else { return Ok(None) };
@@ -100,9 +128,13 @@ impl Place {
             EntryType::Directory => drop(make_dir(&self.make_dirs(parents)?, name, mode | Mode::RWXU)?),
             EntryType::Regular => {
                 let dir = self.make_dirs(parents)?;
+                if let Some(bookmark) = bookmark {
+                    return bookmark.add(self, path, entry).map(|()| None);
+                }
+                let (size, modified_s) = (entry.size(), entry.header().mtime().ok());
                 replace(&dir, name, |new| {
                     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-                    write(at::openat(&dir, new, flags, mode)?.into(), entry)
+                    write(at::openat(&dir, new, flags, mode)?.into(), entry, size, modified_s)
                 })?;
             }
             EntryType::Symlink if stays_inside(&target, parents.len()) => {
@@ -180,14 +212,17 @@ fn make_dir(dir: &OwnedFd, name: &OsStr, mode: Mode) -> io::Result<OwnedFd> {
 /// Has `make` create something under a new name, and renames that.
 fn replace(dir: &OwnedFd, name: &OsStr, make: impl FnOnce(&str) -> io::Result<()>) -> io::Result<()> {
     let new = format!(".part{:016x}", RandomState::new().hash_one(name));
-    let rename = || match at::renameat(dir, &new, dir, name) {
-        Err(Errno::ISDIR) => set_aside(dir, name).and_then(|()| at::renameat(dir, &new, dir, name)),
-        renamed => renamed,
-    };
-    let done = make(&new).and_then(|()| Ok(rename()?));
+    let done = make(&new).and_then(|()| Ok(rename(dir, &new, name)?));
     // It is still there after a failure, and if both names are links to one file.
     let _ = at::unlinkat(dir, &new, AtFlags::empty());
     done
+}
+
+fn rename(dir: &OwnedFd, new: &str, name: &OsStr) -> Result<(), Errno> {
+    match at::renameat(dir, new, dir, name) {
+        Err(Errno::ISDIR) => set_aside(dir, name).and_then(|()| at::renameat(dir, new, dir, name)),
+        renamed => renamed,
+    }
 }
 
 /// Renames a directory of an earlier run to the first free NAME.~N~, as `cp --backup=numbered` does.
@@ -197,11 +232,11 @@ fn set_aside(dir: &OwnedFd, name: &OsStr) -> Result<(), Errno> {
     at::renameat(dir, name, dir, free.next().ok_or(Errno::EXIST)?)
 }
 
-fn write(mut file: File, entry: &mut Entry<'_, impl Read>) -> io::Result<()> {
-    if io::copy(entry, &mut file)? < entry.size() {
+fn write(mut file: File, from: impl Read, size: u64, modified_s: Option<u64>) -> io::Result<()> {
+    if io::copy(&mut from.take(size), &mut file)? < size {
         return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "it was cut short"));
     }
-    let modified = entry.header().mtime().ok().and_then(|s| UNIX_EPOCH.checked_add(Duration::from_secs(s)));
+    let modified = modified_s.and_then(|s| UNIX_EPOCH.checked_add(Duration::from_secs(s)));
     modified.map_or(Ok(()), |time| file.set_modified(time))?;
     // NFS tells of a full disk or quota only when a file is closed, which dropping it would not report.
     Ok(nix::unistd::close(file)?)

@@ -112,6 +112,14 @@ pub enum Call {
     Restart,
     /// So many lines of its job's standard output and standard error have been shown.
     Shown([u64; 2]),
+    /// Its nodes will signal the job's ranks so many seconds before the time limit.
+    Alarm(u64),
+    /// Its job has ended, and the files are being fetched.
+    Fetching,
+    /// Its job has been cut short: end the nodes, but keep the checkpoints.
+    Keep,
+    /// Restore a job that is kept, for at most so many seconds; with `true`, only while its user's program runs.
+    Continue(u64, bool),
 }
 
 /// A piece of a cluster's state.

@@ -125,7 +125,7 @@ pub enum Stage {
     Checkpointing,
     /// Nodes are being ended, and restored from a checkpoint.
     Restarting,
-    /// Being torn down.
+    /// Being torn down, after its job's files have been fetched. `Parked` follows if [`Checkpoints::is_kept`].
     Ending,
     /// Teardown is complete.
     Gone,
@@ -226,6 +226,12 @@ pub struct Checkpoints {
     pub last_restart: Option<Restart>,
     /// The lines of its job's standard output and standard error that are known to have been shown.
     pub shown: [u64; 2],
+    /// Its job stays at its last checkpoint until it is continued. That is settled in the stage `Ending`, and done in `Parked`.
+    #[serde(rename = "kept", skip_serializing_if = "is_default")]
+    pub is_kept: bool,
+    /// Its nodes still go by the time limit that the job had before it was continued.
+    #[serde(skip_serializing_if = "is_default")]
+    pub needs_alarm: bool,
 }
 
 /// The status of a cluster.
@@ -313,6 +319,11 @@ impl Record {
             restart.chain(&mut self.why).for_each(|why| "only its owner is told why".clone_into(why));
         }
         self
+    }
+
+    /// Whether its job has no nodes, and waits at a checkpoint to be continued.
+    pub fn is_kept(&self) -> bool {
+        self.stage == Stage::Parked && self.checkpoints.is_kept
     }
 
     /// See [`Request::tie`].

@@ -14,12 +14,12 @@ use trimtab_vc::record::{Checkpoints, Request, Stage};
 const SEEDS: u64 = 2;
 /// A run with random faults covers minutes, so it gets fewer seeds than the others.
 const FAULT_SEEDS: u64 = 20;
-const MINUTE: Duration = Duration::from_secs(60);
+pub(crate) const MINUTE: Duration = Duration::from_secs(60);
 
 /// What takes nodes, or seems to. `None` is the death of one.
-const LOSSES: &[Option<Fault>] =
+pub(crate) const LOSSES: &[Option<Fault>] =
     &[None, Some(Fault::Reboot), Some(Fault::Reboot), Some(Fault::LongPartition), Some(Fault::Kill)];
-const TROUBLES: &[Option<Fault>] = &[
+pub(crate) const TROUBLES: &[Option<Fault>] = &[
     None,
     Some(Fault::Libvirt),
     Some(Fault::FullDisk),
@@ -29,12 +29,12 @@ const TROUBLES: &[Option<Fault>] = &[
     Some(Fault::LostReplies),
 ];
 
-fn checkpoints(site: &Site) -> Checkpoints {
+pub(crate) fn checkpoints(site: &Site) -> Checkpoints {
     site.record("a").map(|it| it.checkpoints.clone()).unwrap_or_default()
 }
 
 /// Waits until the job runs, and has a checkpoint that it has not now.
-async fn advances(site: &mut Site, wish: Option<Call>) {
+pub(crate) async fn advances(site: &mut Site, wish: Option<Call>) {
     let before = checkpoints(site).whole.pop();
     let is_new =
         |it: Checkpoints| !it.is_wanted && it.whole.last().is_some_and(|it| Some(it) != before.as_ref());
@@ -51,7 +51,7 @@ async fn protected(seed: u64, every_s: u64) -> Site {
     site
 }
 
-fn kill_node(state: &mut State) {
+pub(crate) fn kill_node(state: &mut State) {
     let nodes: Vec<_> = state.domains().map(|(host, it)| (host, it.node.uuid.clone())).collect();
     if let Some((host, uuid)) = nodes.choose(&mut state.random) {
         qemu::end(state, *host, uuid).expect("it exists");
@@ -59,17 +59,17 @@ fn kill_node(state: &mut State) {
 }
 
 /// Waits for the end of the restart after the one of this number.
-async fn is_back(site: &mut Site, restarts: u32, limit: Duration) -> bool {
+pub(crate) async fn is_back(site: &mut Site, restarts: u32, limit: Duration) -> bool {
     site.run_until(limit, &|site| site.runs("a") && checkpoints(site).restarts > restarts).await
 }
 
-fn heal(site: &mut Site) {
+pub(crate) fn heal(site: &mut Site) {
     fault::cure(&mut site.world.lock());
     (0..HOSTS.len()).for_each(|host| site.launch(host));
 }
 
 /// Lets one of the faults strike one host at a random step of whatever goes on, and returns when it has.
-async fn strike(site: &mut Site, faults: &[Option<Fault>]) -> Duration {
+pub(crate) async fn strike(site: &mut Site, faults: &[Option<Fault>]) -> Duration {
     let time = {
         let state = &mut *site.world.lock();
         let (fault, host) =

@@ -68,6 +68,9 @@ pub(crate) fn after_change(state: &mut State, records: &[Record]) {
     let (now_s, mut owners) = (state.now_s(), BTreeMap::new());
     for (at, record) in records.iter().enumerate() {
         let Record { name, coordinator, stage, why, .. } = record;
+        if *stage == Stage::Ending && record.checkpoints.is_kept {
+            continue;
+        }
         if *stage >= Stage::Ending {
             assert!(state.fate(name).may_end, "{now_s:.3} s: {name} ends without a reason to: {why:?}");
             state.fate(name).is_ending = true;
@@ -76,7 +79,7 @@ pub(crate) fn after_change(state: &mut State, records: &[Record]) {
         if let Some(other) = records[..at].iter().find(|it| it.name == *name && it.stage < Stage::Ending) {
             // One that has been replaced gives no orders, but may not know why yet.
             let is_replaced = state.fates[name].is_protected
-                && other.checkpoints.restarts + record.checkpoints.restarts > 0;
+                && [other, record].iter().any(|it| it.checkpoints.restarts > 0 || it.is_kept());
             assert!(
                 is_replaced,
                 "{now_s:.3} s: {name} has two coordinators, {coordinator} and {}",

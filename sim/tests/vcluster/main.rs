@@ -8,6 +8,7 @@
 //! All that happens follows from the seed. Must not: decide anything that trimtab-vcd decides.
 
 mod checkpoints;
+mod endings;
 mod fault;
 mod invariants;
 mod libvirt;

@@ -7,7 +7,7 @@ use super::intent::Protection;
 use super::parking::{is_reached, problem};
 use super::polling::Reports;
 use super::time::Now;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::order::{Epoch, Goal};
 use crate::record::{Checkpoint, NodeState, Record, Stage};
 use std::collections::BTreeSet;
@@ -15,6 +15,12 @@ use std::time::Duration;
 
 /// The longest pause before a checkpoint that has failed is tried again.
 const RETRY_S: u64 = 300;
+/// No checkpoint is taken for so long after the last sign of a fetch.
+const FETCH_QUIET: Duration = Duration::from_secs(60);
+/// The time that a continued job needs to be told its new limit, before the old one strikes. At most a quarter of its lifetime.
+const ALARM_MARGIN_S: u64 = 60;
+/// How much longer than its nodes' clocks a cluster's lifetime is taken to stand still for a checkpoint.
+const DRIFT_S: u64 = 2;
 
 /// When the next checkpoint of a cluster is due.
 #[derive(Default)]
@@ -45,11 +51,33 @@ impl Schedule {
                 is_due |= status.sign.is_some_and(|since| self.signs.insert((host.clone(), since)));
             }
         }
-        if is_due {
+        if is_due && check_useful(cluster, now).is_ok() {
             self.due = pause_s.map(after);
             cluster.want_checkpoint();
         }
     }
+}
+
+/// Checks that a checkpoint would neither hold up a fetch, nor replace a good one with one from which the job cannot be continued.
+pub(crate) fn check_useful(cluster: &Cluster, now: Now) -> Result<()> {
+    let (record, intent) = (cluster.record(), &cluster.intent);
+    let margin_s = match &intent.protection {
+        Some(it) if !record.checkpoints.whole.is_empty() => {
+            it.drift_s + ALARM_MARGIN_S.min(cluster.request.lifetime_s.unwrap_or(u64::MAX) / 4)
+        }
+        _ => 0,
+    };
+    let alarm = record.until.zip(intent.alarm_s).map(|(until, alarm_s)| until.saturating_sub(alarm_s));
+    let why = if cluster.has_fetched_within(FETCH_QUIET, now) {
+        "its job has ended, and the files are being fetched"
+    } else if record.checkpoints.needs_alarm {
+        "its nodes have yet to be told the new time limit; attach to its job"
+    } else if alarm.is_some_and(|alarm| now.unix_s + margin_s >= alarm) {
+        "its job is too close to the time limit"
+    } else {
+        return Ok(());
+    };
+    Err(Error::BadRequest(why))
 }
 
 /// Whether a checkpoint is wanted and nothing is in its way.
@@ -88,7 +116,7 @@ pub(crate) fn drop_damaged(cluster: &mut Cluster, damaged: &[u32]) {
 /// Stops the nodes for the checkpoint `id`, if it is still due. Returns whether it has begun.
 pub(crate) fn begin(cluster: &mut Cluster, id: u32, now: Now) -> bool {
     let left_s = cluster.record().until.map(|until| until.saturating_sub(now.unix_s));
-    let is_due = is_due(cluster);
+    let is_due = is_due(cluster) && check_useful(cluster, now).is_ok();
     let Some(protection) = cluster.intent.protection.as_mut().filter(|_| is_due) else { return false };
     protection.checkpoint = Some(Checkpoint { id, at: now.unix_s, left_s });
     cluster.intent.goal = Goal::Paused;
@@ -134,6 +162,7 @@ pub(super) fn go_on(cluster: &mut Cluster, now: Now) {
     let more_s = wanted.zip(until).map_or(0, |(wanted, until)| wanted.saturating_sub(until));
     let more_s = more_s.min(protection.spare_s);
     protection.spare_s -= more_s;
+    protection.drift_s += more_s.min(DRIFT_S);
     cluster.update(|record| (record.stage, record.until) = (Stage::Ready, until.map(|it| it + more_s)));
 }
 

@@ -59,6 +59,12 @@ pub(crate) struct Cluster {
     pub(super) hold: Option<Duration>,
     #[serde(skip)]
     pub(super) tenure: Tenure,
+    /// The uptime at which its job's files were last being fetched.
+    #[serde(skip)]
+    pub(super) fetched: Option<Duration>,
+    /// Its job has been cut short, and the nodes are no longer needed.
+    #[serde(skip)]
+    pub(super) is_released: bool,
 }
 
 /// The nodes that are or were on one host, in the order of [`crate::order::Allocation::nodes`].
@@ -105,6 +111,8 @@ impl Cluster {
             seen: None,
             hold: None,
             tenure: Tenure::default(),
+            fetched: None,
+            is_released: false,
         }
     }
 
@@ -220,7 +228,7 @@ impl Cluster {
         self.record.coordinator == host
     }
 
-    /// Carries out what a user or another coordinator asks.
+    /// Carries out what a user or another coordinator asks. `ending` continues a job that is kept.
     ///
     /// # Errors
     /// The cluster is not of that kind, or not in that stage. Nothing has changed then.
@@ -240,6 +248,18 @@ impl Cluster {
                 self.intent.protection.iter_mut().for_each(|it| it.has_lost_client = false);
             }
             Call::End(why) => self.stop = Some(why.into()),
+            Call::Fetching => {
+                self.fetched = Some(now.uptime);
+                return Ok(Applied::Noted);
+            }
+            Call::Alarm(alarm_s) => self.note_alarm(alarm_s),
+            Call::Keep => self.is_released = !self.record.is_kept(),
+            Call::Continue(..) => {
+                return Err(Error::BadRequest("the cluster has no job that waits at a checkpoint"));
+            }
+            Call::Park | Call::Unpark | Call::Checkpoint | Call::Restart if self.record.is_kept() => {
+                return Err(Error::BadRequest("its job waits at a checkpoint; see trimtab-vc continue"));
+            }
             Call::Park | Call::Unpark | Call::Preempt(..) | Call::Checkpoint | Call::Restart
                 if !self.is_up() =>
             {
@@ -283,6 +303,16 @@ impl Cluster {
         Ok(Applied::Changed)
     }
 
+    fn note_alarm(&mut self, alarm_s: u64) {
+        self.intent.alarm_s = Some(alarm_s);
+        self.intent.protection.iter_mut().for_each(|it| it.drift_s = 0);
+        self.update(|record| record.checkpoints.needs_alarm = false);
+    }
+
+    pub(super) fn has_fetched_within(&self, time: Duration, now: Now) -> bool {
+        self.fetched.is_some_and(|at| now.since(at) < time)
+    }
+
     /// Asks for a cluster that runs to be parked, because its coordinator's host shuts down.
     pub(crate) fn park_for_shutdown(&mut self, host: &str) {
         if self.runs() {
@@ -321,8 +351,11 @@ impl Cluster {
         })
     }
 
-    /// Why it has to end by the wall clock, if it does.
+    /// Why it has to end by the wall clock or by its nodes' clocks, if it does.
     pub(crate) fn expiry(&self, now: Now) -> Option<Cause> {
+        if self.is_released {
+            return Some(Cause::TimeUp);
+        }
         let cause = if self.record.parked.is_some() { Cause::ParkedTooLong } else { Cause::TimeUp };
         // The time of a checkpoint or a restart is added when that is over.
         let protection =
@@ -354,19 +387,28 @@ impl Cluster {
     /// Whether the next start of the service or a deputy adopts it, so that it need not end with this one.
     pub(crate) fn outlives_service(&self, is_restarting: bool) -> bool {
         let is_saved = self.record.parked.is_some() || !self.record.checkpoints.whole.is_empty();
-        is_saved || is_restarting && self.runs()
+        is_saved || is_restarting && (self.runs() || self.awaits_fetch())
     }
 
     /// Begins the teardown. Returns how long the record is to be kept after it.
     pub(crate) fn begin_ending(&mut self, cause: &Cause) -> Duration {
-        self.update(|record| (record.stage, record.why) = (Stage::Ending, Some(cause.to_string())));
+        self.update(|record| {
+            (record.stage, record.why) = (Stage::Ending, Some(cause.to_string()));
+            record.checkpoints.is_kept = false;
+        });
         let is_unwatched = *cause != Cause::User && (self.intent.has_job || self.intent.park.is_some());
         if is_unwatched { UNWATCHED_RETENTION } else { RECORD_RETENTION }
     }
 
-    /// Whether its nodes run, and hold the files of a job: `run --out` names no directory.
-    pub(crate) fn has_results(&self) -> bool {
-        self.intent.has_job && self.request.dir.is_none() && self.record.parked.is_none()
+    /// Why it ends, in the stage `Ending`.
+    pub(crate) fn cause(&self) -> Option<Cause> {
+        self.is(Stage::Ending).then(|| self.record.why.clone().unwrap_or_default().into())
+    }
+
+    /// Whether it is ending, and its nodes hold the files of a job: `run --out` names no directory.
+    pub(crate) fn awaits_fetch(&self) -> bool {
+        let has_results = self.intent.has_job && self.request.dir.is_none() && self.record.parked.is_none();
+        has_results && self.is(Stage::Ending) && !self.is_released && self.stop.is_none()
     }
 
     /// Whether a host would keep saved memory or addresses for days, unless it hears of the end.

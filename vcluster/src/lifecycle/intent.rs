@@ -22,6 +22,9 @@ pub(crate) struct Intent {
     pub lenders: BTreeSet<String>,
     /// Whether `trimtab-vc run` has started a job on it.
     pub has_job: bool,
+    /// How long before its time limit the job's ranks may get their signal; `None` if its user's program has not said.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub alarm_s: Option<u64>,
     /// How often it has been handed to another coordinator.
     pub handovers: u32,
     /// The last handover has not been confirmed.
@@ -60,6 +63,12 @@ pub(crate) struct Protection {
     pub fruitless: u32,
     /// How much time lost to checkpoints and restarts may still be added to its lifetime.
     pub spare_s: u64,
+    /// The ids of the checkpoints from before its job was continued.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub outdated: Vec<u32>,
+    /// How much earlier than planned the ranks may get their signal by now.
+    #[serde(skip_serializing_if = "crate::is_default")]
+    pub drift_s: u64,
 }
 
 impl Protection {

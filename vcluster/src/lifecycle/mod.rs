@@ -6,6 +6,7 @@
 //!                              └──(a loss, if it has a checkpoint)─> restarting ─> ready ...
 //!
 //! any stage ─(failure, `down`, client exit, end of lifetime)─> ending ─> gone
+//!                                                               └─(a job that is kept)─> parked ─> restarting ...
 //! ```
 //!
 //! No lock, clock or I/O: time and the hosts' answers are arguments. `service` sends the orders and writes the files.
@@ -14,6 +15,7 @@
 pub(crate) mod admission;
 pub(crate) mod checkpoint;
 pub(crate) mod cluster;
+pub(crate) mod ending;
 pub(crate) mod handover;
 pub(crate) mod intent;
 pub(crate) mod moves;

@@ -34,7 +34,7 @@ impl Quota {
     ///
     /// # Errors
     /// That is longer than allowed.
-    pub(super) fn lifetime_s(&self, wanted_s: Option<u64>) -> Result<u64> {
+    pub(crate) fn lifetime_s(&self, wanted_s: Option<u64>) -> Result<u64> {
         let limit_s = u64::from(self.days.get()) * 86_400;
         Some(wanted_s.unwrap_or(limit_s)).filter(|it| *it <= limit_s).ok_or(Error::TooLong(self.days.get()))
     }
@@ -52,7 +52,11 @@ impl Cluster {
         }
         let (record, is_parked) = (self.record(), parks || self.intent.park.is_some());
         let has_checkpoints = checkpoints || self.outlives_coordinator() || record.checkpoints.is_wanted;
-        Usage::with(&self.request, is_parked || record.parked.is_some(), has_checkpoints)
+        Usage::with(
+            &self.request,
+            (is_parked || record.parked.is_some()) && !record.is_kept(),
+            has_checkpoints,
+        )
     }
 
     /// What it would take more after this call.

@@ -53,7 +53,7 @@ pub(crate) fn on_request(cluster: &mut Cluster, verified: Result<()>, now: Now) 
     cluster.update(|record| record.checkpoints.failure = Some(failure));
 }
 
-fn begin(cluster: &mut Cluster, why: String, is_for_loss: bool, now: Now) {
+pub(super) fn begin(cluster: &mut Cluster, why: String, is_for_loss: bool, now: Now) {
     let is_new = !cluster.is(Stage::Restarting);
     cluster.intent.protection.iter_mut().for_each(|it| it.is_for_loss = is_for_loss);
     next_epoch(cluster);
@@ -72,7 +72,7 @@ fn begin(cluster: &mut Cluster, why: String, is_for_loss: bool, now: Now) {
 }
 
 /// Has all hosts discard the nodes that they have.
-fn next_epoch(cluster: &mut Cluster) {
+pub(super) fn next_epoch(cluster: &mut Cluster) {
     let target = cluster.intent.moving.take().map(|it| it.to);
     let has_none = |place: &Placement| !cluster.is_on(&place.host) && target.as_ref() != Some(&place.host);
     let hosts: Vec<(String, bool)> =
@@ -297,7 +297,9 @@ impl Restarting {
 fn finish(cluster: &mut Cluster, id: u32, now: Now) {
     cluster.intent.protection.iter_mut().for_each(|it| it.fruitless += u32::from(it.is_for_loss));
     checkpoint::go_on(cluster, now);
+    let is_outdated = cluster.intent.protection.as_ref().is_some_and(|it| it.outdated.contains(&id));
     cluster.update(|record| {
+        record.checkpoints.needs_alarm = is_outdated;
         let whole = &mut record.checkpoints.whole;
         whole.truncate(whole.iter().position(|it| it.id == id).map_or(whole.len(), |at| at + 1));
         record.failure = None;

@@ -6,8 +6,9 @@
 
 use super::cluster::Cluster;
 use super::handover::point_to;
-use super::restart;
+use super::intent::Cause;
 use super::time::{Now, Timer};
+use super::{ending, restart};
 use crate::error::{Error, Result};
 use crate::order::Epoch;
 use crate::record::Stage;
@@ -197,11 +198,16 @@ impl Watch {
             point_to(mirror, &stored.record().coordinator);
         }
         // A parked cluster has lost nothing, and waits for its coordinator.
-        let is_parked = !was_own && [&stored, &*mirror].iter().any(|it| it.record().parked.is_some());
+        let is_parked = |it: &Cluster| it.record().parked.is_some() && !it.record().is_kept();
+        let is_parked = !was_own && (is_parked(&stored) || is_parked(mirror));
+        // An end that is stored has yet to be carried out. Any other must not be taken back by a restart.
+        let has_ended = mirror.record().stage >= Stage::Ending
+            && !mirror.record().checkpoints.is_kept
+            && !stored.is(Stage::Ending);
         match look.token {
             _ if !is_silent || !is_eligible(&stored, own) => Act::Wait,
             None => Act::Remove,
-            Some(_) if is_parked || mirror.record().stage >= Stage::Ending => Act::Wait,
+            Some(_) if is_parked || has_ended => Act::Wait,
             Some(token) => {
                 // No more promises to this term.
                 mirror.tenure.term = token.term + 1;
@@ -211,16 +217,8 @@ impl Watch {
     }
 }
 
-/// Makes this host the coordinator, in the term that it began to claim at `begun`, and has the cluster restarted.
-///
-/// # Errors
-/// It has to end.
-pub(crate) fn take_over(
-    mirror: &mut Cluster,
-    mut stored: Cluster,
-    (own, term): (&str, u32),
-    begun: Now,
-) -> Result<()> {
+/// Makes this host the coordinator, in the term that it began to claim at `begun`, and has the cluster restarted if its job ran.
+pub(crate) fn take_over(mirror: &mut Cluster, mut stored: Cluster, (own, term): (&str, u32), begun: Now) {
     let (lost, seen) = (stored.record().coordinator.clone(), mirror.record().clone());
     (stored.caller, stored.stop) = (mirror.caller.take(), mirror.stop.take());
     // Beyond any handover that the stored state has missed, which a mirror would take the next one for.
@@ -239,5 +237,12 @@ pub(crate) fn take_over(
         record.checkpoints.restarts = record.checkpoints.restarts.max(seen.checkpoints.restarts);
     });
     *mirror = stored;
-    restart::after_loss(mirror, Error::Remote(format!("its coordinator {lost} was lost")), begun)
+    let loss = Error::Remote(format!("its coordinator {lost} was lost"));
+    if mirror.record().is_kept() {
+        restart::next_epoch(mirror);
+    } else if !mirror.is(Stage::Ending)
+        && let Err(why) = restart::after_loss(mirror, loss, begun)
+    {
+        ending::begin(mirror, &Cause::Other(why.to_string()));
+    }
 }

@@ -38,6 +38,7 @@ pub(super) async fn take_all<T>(own: &Coordinator, handle: &Handle, store: &Stor
 /// Makes sure of all that can fail without stopping the nodes, and then has them stopped. Returns false if something has come in between.
 async fn begin(own: &Coordinator, handle: &Handle, store: &Store<'_>) -> Result<bool> {
     handle.read(|cluster| check_copyable(cluster.record(), &own.config.park))?;
+    handle.read(|cluster| checkpoint::check_useful(cluster, own.now()))?;
     if !handle.read(Cluster::is_protected) {
         create(own, handle, store).await?;
     }

@@ -9,7 +9,7 @@ use crate::config::Config;
 use crate::error::{Error, Result};
 use crate::lifecycle::cluster::{Applied, Cluster};
 use crate::lifecycle::time::Now;
-use crate::lifecycle::{handover, orders};
+use crate::lifecycle::{ending, handover, orders};
 use crate::machine::Machine;
 use crate::order::{Answer, Call, CoordinatorOrder, Order};
 use crate::place::Parkable;
@@ -139,7 +139,13 @@ impl Coordinator {
     }
 
     fn apply(&self, handle: &Handle, call: Call) -> Result<()> {
-        if handle.change(|cluster| cluster.apply(call, &self.config.park, self.now()))? == Applied::Changed {
+        let apply = |cluster: &mut Cluster| match call {
+            Call::Continue(lifetime_s, is_tied) if cluster.record().is_kept() => {
+                ending::continue_job(cluster, lifetime_s, is_tied, self.now()).map(|()| Applied::Changed)
+            }
+            call => cluster.apply(call, &self.config.park, self.now()),
+        };
+        if handle.change(apply)? == Applied::Changed {
             handle.read(|cluster| cluster.is_up() && self.saved.save(cluster));
             handle.wake();
         }

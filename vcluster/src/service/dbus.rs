@@ -232,6 +232,64 @@ impl VCluster {
         Ok(self.service.call(&cluster, Call::Shown([out, err])).await?)
     }
 
+    /// Declare that the nodes will signal a job's ranks grace_s before the time limit. Only such a job is kept when it is cut short.
+    /// Errors: NotFound, Failed, NotAuthorized.
+    async fn alarm(
+        &self,
+        name: &str,
+        grace_s: u64,
+        #[zbus(connection)] bus: &Connection,
+        #[zbus(header)] header: Header<'_>,
+    ) -> Result<(), Error> {
+        let cluster = self.owned_cluster(name, bus, &header).await?;
+        Ok(self.service.call(&cluster, Call::Alarm(grace_s)).await?)
+    }
+
+    /// Declare that a job's files are being fetched. While this is repeated, no checkpoint begins, and the nodes stay for up to a day.
+    /// Errors: NotFound, Failed, NotAuthorized.
+    async fn fetching(
+        &self,
+        name: &str,
+        #[zbus(connection)] bus: &Connection,
+        #[zbus(header)] header: Header<'_>,
+    ) -> Result<(), Error> {
+        let (cluster, _) = self.find_owned(name, bus, &header).await?;
+        Ok(self.service.call(&cluster, Call::Fetching).await?)
+    }
+
+    /// End a job as its time limit does, without waiting for a fetch. Returns at once; Watch reports the stage parked, or gone.
+    /// Errors: NotFound, Failed, NotAuthorized.
+    async fn keep(
+        &self,
+        name: &str,
+        #[zbus(connection)] bus: &Connection,
+        #[zbus(header)] header: Header<'_>,
+    ) -> Result<(), Error> {
+        let cluster = self.owned_cluster(name, bus, &header).await?;
+        Ok(self.service.call(&cluster, Call::Keep).await?)
+    }
+
+    /// Restore a job that is kept at a checkpoint, and attach to it. A lifetime_s of 0 means none, as in Start. Returns at once.
+    /// Errors: InvalidArgs, NotFound, Failed, NotAuthorized.
+    #[zbus(name = "Continue")]
+    async fn continue_job(
+        &self,
+        name: &str,
+        lifetime_s: u64,
+        #[zbus(connection)] bus: &Connection,
+        #[zbus(header)] header: Header<'_>,
+    ) -> Result<(), Error> {
+        let cluster = self.owned_cluster(name, bus, &header).await?;
+        // A new lifetime is as good as a new cluster.
+        self.auth.allow(bus, &header, Action::Other(NAME, "trimtab-vc")).await?;
+        if cluster.read(|it| it.request.urgent) {
+            self.auth.allow(bus, &header, Action::Other(URGENT, "trimtab-urgent")).await?;
+        }
+        let limit_s = self.service.own.config.quota.lifetime_s(Some(lifetime_s).filter(|it| *it > 0))?;
+        self.service.call(&cluster, Call::Continue(limit_s, lifetime_s == 0)).await?;
+        Ok(self.service.attach(&cluster, header.sender().map(ToString::to_string)).await?)
+    }
+
     /// Declare that the caller follows a job on one of its clusters. From then on the cluster ends with its first lost node, and without a
     /// lifetime grace_s after the last caller of this method has left the bus.
     /// Errors: NotFound, Failed, NotAuthorized.

@@ -66,6 +66,12 @@ impl<'a> Monitor<'a> {
         loop {
             let (places, epoch) = handle.read(|cluster| (cluster.places_in_use(), cluster.epoch()));
             let answers = own.hosts.poll(&self.id, &places).await;
+            if handle.read(|cluster| cluster.record().is_kept()) {
+                // The hosts are polled only so that they keep its addresses.
+                self.save();
+                handle.rest(IDLE_POLL).await;
+                continue;
+            }
             let reports = if handle.read(|cluster| cluster.is(Stage::Restarting)) {
                 let reports = Reports::of(places, answers);
                 handle.change(|cluster| self.schedule.advance(cluster, &reports, own.now()));

@@ -128,9 +128,8 @@ pub(super) async fn watch(own: &Coordinator, handle: &Handle, is_answered: &Atom
                         cluster = handle.id(),
                         "its coordinator is lost, and this host takes over"
                     );
-                    let taken = handle
-                        .change(|it| succession::take_over(it, *stored, (own.name(), next.term), begun));
-                    return taken.err().map(|why| Cause::Other(why.to_string()));
+                    handle.change(|it| succession::take_over(it, *stored, (own.name(), next.term), begun));
+                    return None;
                 }
             }
             Ok(Act::Remove) => drop(own.machine.blocking(move |it| Ok(dir.remove(&*it.files))).await),

@@ -10,7 +10,9 @@ use super::{checkpoints, handover, restart, start, succession};
 use crate::checkpoint::CheckpointDir;
 use crate::error::Error;
 use crate::lifecycle::cluster::{Cluster, RECORD_RETENTION};
+use crate::lifecycle::ending::{self, Stay};
 use crate::lifecycle::intent::Cause;
+use crate::lifecycle::polling::Reports;
 use crate::lifecycle::time::HOST_TIMEOUT;
 use crate::order::{Directive, Order};
 use crate::record::Stage;
@@ -40,7 +42,7 @@ async fn manage(own: Arc<Coordinator>, handle: Handle) {
             return;
         }
         if let Some(cause) = ended {
-            break cause;
+            break handle.read(Cluster::cause).unwrap_or(cause);
         }
     };
     let owner = handle.read(|cluster| cluster.record().owner);
@@ -51,7 +53,6 @@ async fn manage(own: Arc<Coordinator>, handle: Handle) {
     }
     if own.coordinates(&handle) {
         remove_checkpoints(&own, &handle).await;
-        wait_for_fetch(&own, &handle).await;
         tear_down(&own, &handle).await;
     }
     handle.read(|cluster| own.saved.delete(cluster));
@@ -83,6 +84,26 @@ async fn coordinate(own: &Coordinator, handle: &Handle) -> Option<Cause> {
 
 /// [`coordinate`], for a host that is sure to be the only coordinator.
 async fn give_orders(own: &Coordinator, handle: &Handle, store: &Store<'_>) -> Option<Cause> {
+    loop {
+        if !handle.read(|cluster| cluster.is(Stage::Ending)) {
+            let cause = run_until_end(own, handle, store).await?;
+            tracing::info!(cluster = handle.id(), why = cause.to_string(), "has to end");
+            handle.change(|cluster| {
+                let was_up = cluster.is_up();
+                ending::begin(cluster, &cause);
+                was_up && cluster.awaits_fetch() && own.saved.save(cluster)
+            });
+        }
+        wait_for_fetch(own, handle).await;
+        if !handle.change(|cluster| ending::keep(cluster, own.config.park.limit_s(), own.now())) {
+            return handle.read(Cluster::cause);
+        }
+        tracing::info!(cluster = handle.id(), "its job is kept at its last checkpoint");
+    }
+}
+
+/// Returns why the cluster's nodes have to end; `None` if it is being handed over.
+async fn run_until_end(own: &Coordinator, handle: &Handle, store: &Store<'_>) -> Option<Cause> {
     let run = async {
         // An adopted cluster is already up.
         if handle.read(|cluster| cluster.record().stage < Stage::Ready) {
@@ -127,24 +148,27 @@ async fn remove_checkpoints(own: &Coordinator, handle: &Handle) {
     }
 }
 
-/// Leaves the nodes that hold a job's results for `grace_s`, or until somebody asks for the end, as `trimtab-vc` does once it has them.
+/// Leaves the nodes that hold a job's results until nobody has fetched for `grace_s`, or `trimtab-vc` has them.
 async fn wait_for_fetch(own: &Coordinator, handle: &Handle) {
     let (id, places) = (handle.id(), handle.read(Cluster::places_in_use));
     let resume = Order::Set(id.clone(), Directive::default());
     let renew_leases = async {
+        let (mut stay, grace) = (Stay::default(), Duration::from_secs(own.config.grace_s));
         loop {
             // They may stand still for a checkpoint or a restart.
             if handle.read(Cluster::is_protected) {
                 join_all(places.iter().map(|place| own.hosts.send(&place.host, resume.clone()))).await;
             }
-            own.hosts.poll(&id, &places).await;
+            let reports = Reports::of(places.clone(), own.hosts.poll(&id, &places).await);
+            if handle.read(|cluster| stay.is_over(cluster, &reports, grace, own.now())) {
+                return;
+            }
             sleep(Duration::from_secs(1)).await;
         }
     };
     tokio::select! {
         biased;
-        () = handle.until(|cluster| (cluster.stop.is_some() || !cluster.has_results()).then_some(())) => {}
-        () = sleep(Duration::from_secs(own.config.grace_s)) => {}
+        () = handle.until(|cluster| (!cluster.awaits_fetch()).then_some(())) => {}
         () = renew_leases => {}
     }
 }

@@ -9,7 +9,7 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::{MetadataExt as _, symlink};
 use std::path::Path;
 use tar::EntryType::{self, Char, Directory, Fifo, GNULongName, Link, Regular, Symlink};
-use trimtab_vc::archive::{Place, Unpacked};
+use trimtab_vc::archive::{Bookmark, Place, Unpacked};
 
 /// Kind, path, mode, and content or target.
 type Member<'a> = (EntryType, &'a str, u32, &'a str);
@@ -122,5 +122,66 @@ proptest! {
             *place.get_mut(&mut bytes) = byte;
         }
         vcluster_archive::run(&bytes);
+    }
+}
+
+/// Unpacks the first `end` bytes of an archive into DIR/node. Returns the offset that it went on from.
+fn resume(dir: &Path, archive: &[u8], end: usize, version: &str) -> io::Result<usize> {
+    fs::create_dir_all(dir.join("node"))?;
+    let place = Place::open(&dir.join("node"))?;
+    // A child that another test is starting shares the last lock for a moment.
+    let bookmark = loop {
+        match Bookmark::open(&dir.join("mark"), &place, version) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            opened => break opened?,
+        }
+    };
+    let offset = bookmark.offset() as usize;
+    let done = place.resume(&archive[offset..end.max(offset)], Some(bookmark), drop);
+    if end == archive.len() { done.map(|()| offset) } else { Ok(offset) }
+}
+
+const RESULTS: [Member<'_>; 5] = [
+    (Regular, "./a", 0o644, "first"),
+    (Regular, "./d/b", 0o400, "0123456789"),
+    (Link, "./c", 0o644, "./a"),
+    (Regular, "./d/empty", 0o644, ""),
+    (Regular, "./z", 0o644, "last"),
+];
+
+fn check_results(dir: &Path) -> io::Result<()> {
+    let dir = dir.join("node");
+    for (path, text) in
+        [("a", "first"), ("d/b", "0123456789"), ("c", "first"), ("d/empty", ""), ("z", "last")]
+    {
+        assert_eq!(fs::read_to_string(dir.join(path))?, text);
+    }
+    let b = dir.join("d/b").metadata()?;
+    assert_eq!((b.mode() & 0o777, b.mtime()), (0o400, 1_000_000));
+    assert_eq!((dir.read_dir()?.count(), dir.join("d").read_dir()?.count()), (4, 2), "no part is left");
+    Ok(())
+}
+
+#[test]
+fn a_fetch_goes_on_from_the_last_byte_unless_either_side_has_changed() {
+    let (archive, cut) = (archive(&RESULTS), 3 * 512 + 4);
+    for (version, deleted, offset) in [("1", "", cut), ("2", "", 0), ("1", "a", 0)] {
+        let dir = tempfile::tempdir().unwrap();
+        resume(dir.path(), &archive, cut, "1").unwrap();
+        assert!(!dir.path().join("node/d/b").exists());
+        drop(fs::remove_file(dir.path().join("node").join(deleted)));
+        assert_eq!(resume(dir.path(), &archive, archive.len(), version).unwrap(), offset);
+        check_results(dir.path()).unwrap();
+    }
+}
+
+proptest! {
+    #[test]
+    fn a_fetch_may_be_cut_anywhere(cuts in proptest::collection::vec((0..9_usize, 0..12_usize), 0..6)) {
+        let (archive, dir) = (archive(&RESULTS), tempfile::tempdir().unwrap());
+        for end in cuts.iter().map(|(block, byte)| 512 * block + byte).chain([archive.len()]) {
+            resume(dir.path(), &archive, end, "1").unwrap();
+        }
+        check_results(dir.path()).unwrap();
     }
 }

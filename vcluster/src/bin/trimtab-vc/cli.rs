@@ -51,6 +51,17 @@ pub(crate) enum Command {
         #[arg(long, value_name = "DIR")]
         out: Option<PathBuf>,
     },
+    /// Let a job that has reached its time limit or lost its terminal go on from its last checkpoint, and attach to it
+    Continue {
+        /// Name of the cluster
+        name: String,
+        /// New time limit, such as 30m, 8h or 2d; until then the job also outlives this command
+        #[arg(long = "for", value_name = "TIME", value_parser = seconds)]
+        lifetime_s: Option<u64>,
+        /// Copy the files that the job has created to DIR/NODE
+        #[arg(long, value_name = "DIR")]
+        out: Option<PathBuf>,
+    },
     /// Fetch the files of a job that nobody follows; started by `run --out`
     #[command(hide = true)]
     Keep { name: String, started: u64, out: PathBuf },

@@ -15,6 +15,8 @@ use zbus::proxy::CacheProperties;
 
 /// How long to wait for trimtab-vcd to come back after a restart.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(30);
+/// How often trimtab-vcd is told that a fetch goes on.
+const FETCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A connection to trimtab-vcd. Clusters started without a lifetime end when it closes.
 pub(crate) struct Client {
@@ -27,6 +29,8 @@ pub(crate) struct Client {
     restarts: Cell<u32>,
     /// The last failure of a checkpoint that the user has been told of.
     told: RefCell<Option<String>>,
+    /// When trimtab-vcd was last told of a fetch.
+    fetched: Cell<Option<Instant>>,
 }
 
 impl Client {
@@ -36,8 +40,8 @@ impl Client {
             VClusterProxy::builder(&connection).cache_properties(CacheProperties::No).build().await
         };
         let vcd = connect.await.map_err(|error| format!("{} cannot be reached: {error}", bus.described()))?;
-        let (has_answered, is_attached, has_checkpoints, restarts, told) = Default::default();
-        Ok(Self { vcd, has_answered, is_attached, has_checkpoints, restarts, told })
+        let (has_answered, is_attached, has_checkpoints, restarts, told, fetched) = Default::default();
+        Ok(Self { vcd, has_answered, is_attached, has_checkpoints, restarts, told, fetched })
     }
 
     /// Makes a call, retrying while the service restarts, which running clusters survive, or the user makes too many calls.
@@ -100,7 +104,7 @@ impl Client {
         let mut revision = 0;
         loop {
             let record = self.watch(name, revision).await?;
-            if record.stage >= Stage::Ending {
+            if record.stage >= Stage::Ending || record.is_kept() {
                 let why = record.why.as_deref().unwrap_or("reason unknown");
                 return Err(format!("{name} has ended: {why}").into());
             }
@@ -128,7 +132,8 @@ impl Client {
     /// False if the cluster is known to have ended.
     pub(crate) async fn is_alive(&self, name: &str) -> bool {
         match self.vcd.watch(name, u64::MAX).await {
-            Ok(record) => from_json(&record).is_ok_and(|record: Record| record.stage < Stage::Ending),
+            Ok(record) => from_json(&record)
+                .is_ok_and(|record: Record| record.stage < Stage::Ending && !record.is_kept()),
             Err(Error::ZBus(error)) if is_busy(&error) => true,
             Err(error) => is_away(&error),
         }
@@ -168,7 +173,7 @@ impl Client {
             };
             let record = self.wait_for(name, is_ready).await?;
             if was_restarted.get() {
-                output.note(&format!("{}; output that it repeats is left out", restarted_text(&record)));
+                output.note(&restarted_text(&record));
             } else if was_parked.get() {
                 output.note(&format!("{name} goes on"));
             }
@@ -206,6 +211,62 @@ impl Client {
     /// Says how many lines of a job's output have been shown. Returns whether that was heard.
     pub(crate) async fn shown(&self, name: &str, [out, err]: [u64; 2]) -> bool {
         self.vcd.shown(name, out, err).await.is_ok()
+    }
+
+    /// Says that the nodes will signal the ranks so long before the time limit.
+    pub(crate) async fn alarm(&self, name: &str, grace_s: u64) -> Result<(), Failure> {
+        Ok(self.retry_on_restart(async || self.vcd.alarm(name, grace_s).await).await?)
+    }
+
+    /// Waits until the nodes run, and have to be told their time limit.
+    pub(crate) async fn needs_alarm(&self, name: &str) -> Result<Record, Failure> {
+        self.wait_for(name, |it| (it.stage == Stage::Ready && it.checkpoints.needs_alarm).then_some(it)).await
+    }
+
+    /// Does `work` for a fetch, and keeps the nodes from being ended or stopped for a checkpoint meanwhile.
+    pub(crate) async fn fetching<T>(&self, name: &str, work: impl Future<Output = T>) -> T {
+        let tell = async {
+            loop {
+                // Many nodes are fetched from at a time, and the rate of calls is limited.
+                if self.fetched.get().is_none_or(|last| last.elapsed() >= FETCH_INTERVAL) {
+                    self.fetched.set(Some(Instant::now()));
+                    drop(self.vcd.fetching(name).await);
+                }
+                sleep(FETCH_INTERVAL / 4).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            never = tell => never,
+            done = work => done,
+        }
+    }
+
+    /// Waits until the nodes of a cluster that is ending no longer stay, or its job runs again.
+    pub(crate) async fn wait_for_removal(&self, name: &str) {
+        let mut seen = 0;
+        while let Ok(Record { stage: Stage::Ending, revision, .. }) = self.watch(name, seen).await {
+            seen = revision;
+        }
+    }
+
+    /// Ends the nodes of a job that has been cut short, and waits until it is kept at its checkpoint, or gone.
+    pub(crate) async fn keep(&self, name: &str) -> Result<(), Failure> {
+        let restarts = self.status(name).await?.checkpoints.restarts;
+        loop {
+            // A restart of the service forgets the call.
+            self.retry_on_restart(async || self.vcd.keep(name).await).await?;
+            sleep(FETCH_INTERVAL).await;
+            let record = self.status(name).await?;
+            if record.is_kept() || record.stage == Stage::Gone || record.checkpoints.restarts > restarts {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Has a job that is kept restored, and attaches to it.
+    pub(crate) async fn continue_job(&self, name: &str, lifetime_s: Option<u64>) -> Result<(), Failure> {
+        Ok(self.vcd.continue_job(name, lifetime_s.unwrap_or(0)).await?)
     }
 
     /// Takes a checkpoint, and waits until it is whole or has failed.
@@ -309,6 +370,7 @@ pub(crate) fn parked_text(record: &Record) -> String {
     let (name, left) = (&record.name, time_left(record).unwrap_or_default());
     let how = match &record.parked {
         Some(parked) if parked.returns => "when there is room".to_owned(),
+        _ if record.is_kept() => format!("after 'trimtab-vc continue {name}'"),
         _ => format!("after 'trimtab-vc unpark {name}'"),
     };
     format!("{name} is {record}. It goes on {how}, and ends if it is still parked in {left}.")

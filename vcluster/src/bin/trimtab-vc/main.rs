@@ -50,6 +50,9 @@ async fn run(cli: &Cli, output: &Output) -> Result<u8, Failure> {
             clusters::ssh(&cli.bus, output, name, node.as_deref(), command).await
         }
         Command::Attach { name, out } => job::attach(&cli.bus, output, name, out.as_deref()).await,
+        Command::Continue { name, lifetime_s, out } => {
+            job::continue_job(&cli.bus, output, name, *lifetime_s, out.as_deref()).await
+        }
         Command::Keep { name, started, out } => job::keeper::run(&cli.bus, output, name, *started, out).await,
         Command::Park { name } => clusters::park(&cli.bus, output, name).await,
         Command::Unpark { name } => clusters::unpark(&cli.bus, output, name).await,

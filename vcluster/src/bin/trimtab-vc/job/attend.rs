@@ -1,10 +1,12 @@
 //! Stays with a job that runs: shows its output, and fetches its files however it ends.
 
+use super::alarm;
 use super::nodes::{NodeError, Nodes, SSH_FAILED, address};
 use super::results::{Copies, Results};
 use super::signals::Signals;
 use super::spool::{self, End, Exit, Shown};
-use crate::client::Client;
+use super::transcript::Transcript;
+use crate::client::{Client, parked_text};
 use crate::output::{FAILED, Failure, Output};
 use futures_util::future::{join_all, try_join_all};
 use rustix::event::{PollFd, PollFlags, Timespec};
@@ -56,6 +58,8 @@ pub(super) enum Role {
 /// The exit status or failure, and what becomes of the cluster.
 enum Verdict {
     Remove(Result<u8, Failure>),
+    /// The nodes end, but the checkpoints stay.
+    Keep(Result<u8, Failure>),
     Leave(Result<u8, Failure>),
 }
 
@@ -75,6 +79,7 @@ impl Job<'_> {
         let Self { client, output, nodes, .. } = self;
         let (mut shown, mut restarts) =
             (Shown::after(nodes.record.checkpoints.shown), nodes.record.checkpoints.restarts);
+        shown.transcript = Transcript::of_stdout(restarts > 0);
         let counts = shown.counts.clone();
         // A restart takes back whatever the job has done since its checkpoint, even its end.
         let verdict = loop {
@@ -83,6 +88,7 @@ impl Job<'_> {
                 restarts = client.restart_after(self.name(), Some(restarts)) => restarts,
                 verdict = self.conclude(signals, &mut shown, role, takes_input) => break verdict,
                 never = self.report(&counts) => never,
+                never = alarm::renew(client, nodes) => never,
             };
             // Files that have been fetched are wanted again. The final fetch says if that cannot be.
             drop(self.out.map(|dir| Results { nodes, dir }.prepare()));
@@ -90,8 +96,23 @@ impl Job<'_> {
                 output.note("the job gets no more standard input");
             }
         };
-        match verdict {
-            Verdict::Remove(done) => super::remove(client, output, self.name(), done).await,
+        let done = self.carry_out(verdict).await;
+        shown.transcript.judge(output, done)
+    }
+
+    async fn carry_out(self, verdict: Verdict) -> Result<u8, Failure> {
+        let Self { client, output, nodes, out } = self;
+        if let (Some(dir), Verdict::Remove(_) | Verdict::Keep(_)) = (out, &verdict) {
+            Results { nodes, dir }.give_up();
+        }
+        let done = match verdict {
+            Verdict::Remove(done) => return super::remove(client, output, self.name(), done).await,
+            Verdict::Keep(done) => {
+                if let Err(why) = client.keep(self.name()).await {
+                    output.note(why.text());
+                }
+                done
+            }
             Verdict::Leave(done) => {
                 if done.is_err() && client.is_attached() && client.is_alive(self.name()).await {
                     output.note(&format!(
@@ -101,7 +122,14 @@ impl Job<'_> {
                 }
                 done
             }
+        };
+        if client.has_checkpoints()
+            && let Ok(record) = client.status(self.name()).await
+            && record.is_kept()
+        {
+            output.note(&parked_text(&record));
         }
+        done
     }
 
     /// Runs forever, telling trimtab-vcd how far the output of a job with checkpoints has been shown.
@@ -132,6 +160,7 @@ impl Job<'_> {
             Err(why) = self.pass_input(), if takes_input => Err(why),
             never = self.copy_files(), if role != Role::Attached => never,
         };
+        let is_cut_short = matches!(end, Err(_) | Ok(End::Exit(Exit { is_late: true, .. })));
         let unread = Ok(128 + Signal::PIPE.as_raw() as u8);
         let (done, exit) = match end {
             Ok(End::Exit(exit)) if exit.is_late => {
@@ -176,7 +205,7 @@ impl Job<'_> {
             return Verdict::Leave(done);
         }
         tokio::select! {
-            verdict = self.collect(done) => verdict,
+            verdict = self.collect(done, is_cut_short) => verdict,
             signal = signals.next() => Verdict::Leave(Err(Failure::interrupted(signal))),
         }
     }
@@ -199,15 +228,18 @@ impl Job<'_> {
     }
 
     /// Fetches the files of a job that has ended with `done`.
-    async fn collect(self, done: Result<u8, Failure>) -> Verdict {
+    async fn collect(self, done: Result<u8, Failure>, is_cut_short: bool) -> Verdict {
         let Self { client, output, nodes, out } = self;
         if done.as_ref().is_ok_and(|status| *status != 0) {
             self.doubt_end().await;
         }
+        if let Some(Err(why)) = out.map(|dir| Results { nodes, dir }.prepare()) {
+            return Verdict::Leave(Err(why));
+        }
         let collect = async || match out {
             Some(dir) => {
                 output.progress(nodes.record, &format!("{}: fetching files", self.name()));
-                Results { nodes, dir }.fetch(output).await
+                Results { nodes, dir }.fetch(client, output).await
             }
             // mpirun reports a lost node only as a vague network error. Probe the nodes to name it.
             None if done.as_ref().is_ok_and(|status| *status != 0) => {
@@ -225,7 +257,9 @@ impl Job<'_> {
         if done.is_ok() && errors.iter().any(|error| error.is_lost) {
             self.await_restart(NOTICE_HOST).await;
         }
-        let Some(first) = errors.first() else { return Verdict::Remove(done) };
+        let is_unfinished = is_cut_short || !errors.is_empty();
+        let end = if is_unfinished && client.has_checkpoints() { Verdict::Keep } else { Verdict::Remove };
+        let Some(first) = errors.first() else { return end(done) };
         let more =
             if errors.len() > 1 { format!(" (and {} more nodes)", errors.len() - 1) } else { String::new() };
         let what = if out.is_some() { "files could not be fetched from " } else { "" };
@@ -237,11 +271,7 @@ impl Job<'_> {
         } else {
             Err(text.into())
         };
-        if is_ending && errors.iter().all(|error| error.is_lost) {
-            Verdict::Remove(why)
-        } else {
-            Verdict::Leave(why)
-        }
+        if is_ending && errors.iter().all(|error| error.is_lost) { end(why) } else { Verdict::Leave(why) }
     }
 
     /// Signals the ranks, and shows the job's output until they have ended. Another signal to us ends their grace.

@@ -5,9 +5,10 @@
 #   follow [marks]         sends its output, as `STREAM CHUNK OFFSET LENGTH` and these bytes; each must be answered with a line. With `marks`,
 #                          the last answer follows LENGTH, so that the follower sees when the node has gone back to a checkpoint. Ends with
 #                          `exit STATUS FETCH`, and `late` if the time limit has ended it, or with `replaced` if another follower has come
+#   follow marks sums      the same, but an answer has a second word, and each stream begins with an empty part
 # On every node:
 #   stop MOST              signals the ranks as the file `ending` says (SIGNAL GRACE), and kills them after GRACE or MOST seconds
-#   alarm UPTIME           does that by itself when the node has been up for so many seconds
+#   alarm UPTIME           does that by itself when the node has been up for so many seconds, instead of at any time named earlier
 # Output waits in the files STREAM.CHUNK until it has been received. If they fill an eighth of the node's memory, the job waits.
 here=${0%/*}
 
@@ -40,15 +41,15 @@ spool() {
 
 # Sends the next part of a stream, or fails if there is none.
 send() {
-  read -r n at mark < "$1.sent"; is_full=
+  read -r n at mark sum < "$1.sent"; is_full=
   [ ! -e "$1.$((n + 1))" ] || is_full=1
   [ -s "$1.$n" ] && size=$(stat -c %s "$1.$n") || return
   if [ "$size" -gt "$at" ]; then
-    echo "$1 $n $at $((size - at))${marks:+${mark:+ $mark}}"; tail -c "+$((at + 1))" "$1.$n" | head -c "$((size - at))"
-    read -r mark || exit
-    is_follower; echo "$n $size $mark" > "$1.sent"
+    echo "$1 $n $at $((size - at))${marks:+${mark:+ $mark}}${sums:+${sum:+ $sum}}"; tail -c "+$((at + 1))" "$1.$n" | head -c "$((size - at))"
+    read -r mark sum || exit
+    is_follower; echo "$n $size $mark $sum" > "$1.sent"
   else
-    [ "$is_full" ] && echo "$((n + 1)) 0 $mark" > "$1.sent" && rm "$1.$n"
+    [ "$is_full" ] && echo "$((n + 1)) 0 $mark $sum" > "$1.sent" && rm "$1.$n"
   fi
 }
 
@@ -65,11 +66,12 @@ now() { read -r seconds _ < /proc/uptime; echo "${seconds%.*}"; }
 
 case $1 in
   alarm)
-    mkdir armed 2>/dev/null || exit 0
-    echo "${2%.*}" > due
+    echo "${2%.*}" > due; [ ! -e rang ] || { echo rang; exit; }
     setsid busybox sh "$0" wait "$2" < /dev/null > /dev/null 2>&1 &;;
   wait)
-    sleep "$(awk -v due="$2" '{ printf "%.2f", (due > $1 ? due - $1 : 0) }' /proc/uptime)"; : > rang; exec busybox sh "$0" stop;;
+    sleep "$(awk -v due="$2" '{ printf "%.2f", (due > $1 ? due - $1 : 0) }' /proc/uptime)"
+    [ "$(cat due)" = "${2%.*}" ] || exit 0
+    : > rang; exec busybox sh "$0" stop;;
   stop)
     read -r signal grace < ending; [ "${2:-$grace}" -ge "$grace" ] || grace=$2
     end=$(($(now) + grace)); ! mkdir stopped 2>/dev/null || signal_ranks "$signal"
@@ -79,7 +81,7 @@ case $1 in
     # The order is repeated if the cluster was parked meanwhile.
     mkdir started 2>/dev/null || exit 0
     shift; echo "$2" > fetch; mkfifo in.pipe out.pipe err.pipe
-    for stream in out err; do echo 0 0 0:0:0 > $stream.sent; done
+    for stream in out err; do echo 0 0 0:0:0 0:0 > $stream.sent; done
     # Holds the job's input open until `input` takes over.
     setsid sleep "$3" < /dev/null > in.pipe 2>/dev/null & echo $! > holder
     setsid busybox sh "$0" run "$1" < /dev/null > /dev/null 2>&1 &;;
@@ -90,11 +92,16 @@ case $1 in
     status=$?; wait; [ $status -ne 0 ] || [ ! -L lost ] || status=1
     # The alarm of another node may ring a little earlier.
     if [ -e rang ] || { [ $status -ne 0 ] && [ -e due ] && [ $(($(cat due) - $(now))) -le 5 ]; }; then ln -s 1 late; fi
+    [ ! -d stopped ] || ln -s 1 cut
     ln -s $status status;;                                 # works on a full file system
   input)
     exec > in.pipe; kill "$(cat holder)" 2>/dev/null; exec cat;;
   follow)
-    echo $$ > follower; idle=0 marks=${2:-}
+    echo $$ > follower; idle=0 marks=${2:-} sums=${3:-}
+    # A stream may stay silent after it has gone back.
+    for stream in ${sums:+out err}; do
+      read -r n at mark sum < "$stream.sent"; [ -z "$sum" ] || { echo "$stream $n $at 0 $mark $sum"; read -r _ || exit; }
+    done
     while is_follower; do
       status=; [ ! -L status ] || status=$(readlink status)
       if send out; then send err; idle=0; elif send err; then idle=0; elif [ "$status" ]; then break

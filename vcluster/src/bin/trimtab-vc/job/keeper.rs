@@ -1,14 +1,16 @@
 //! The process that looks after a job's files once its `trimtab-vc run` is gone: detached, killed or hung up.
 //!
-//! `run --out` starts it with the user's rights, which trimtab-vcd does not have. It never ends a cluster, nor a job whose cluster goes on.
+//! `run --out` starts it with the user's rights, which trimtab-vcd does not have. It ends neither a job nor a cluster that would go on.
 
+use super::alarm;
 use super::attend::Job;
 use super::nodes::Nodes;
 use super::results::{Copies, Results};
-use super::spool::{self, Shown};
+use super::spool::{self, End, Shown};
 use crate::client::Client;
 use crate::output::{Failure, Output};
 use crate::ssh::Ssh;
+use futures_util::future::join_all;
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -22,6 +24,8 @@ use trimtab_vc::record::{Record, Stage};
 
 /// How often, and how many times in a row, an absent trimtab-vcd is tried.
 const RETRY: (Duration, u32) = (Duration::from_secs(5), 720);
+/// The longest pause before a fetch that has failed is tried again.
+const LONGEST_PAUSE: Duration = Duration::from_secs(300);
 
 /// Starts the keeper. It takes over when the result is dropped or this process dies.
 pub(super) fn spawn(bus: &Bus, record: &Record, dir: &Path) -> Result<Child, Failure> {
@@ -47,21 +51,22 @@ pub(crate) async fn run(
     dir: &Path,
 ) -> Result<u8, Failure> {
     drop(io::copy(&mut io::stdin(), &mut io::sink()));
-    let mut failures = 0;
+    let (mut failures, mut restarts) = (0, None);
     loop {
         let keep = async {
             let client = Client::connect(bus).await?;
             let record = client.status(name).await?;
             failures = 0;
-            if record.started != started || record.stage == Stage::Gone {
+            if record.started != started || record.stage == Stage::Gone || record.is_kept() {
                 return Ok(());
             }
             let ssh = Ssh::new(&record, &client.key(name).await?)?;
-            keep(
-                Job { client: &client, output, nodes: Nodes { record: &record, ssh: &ssh }, out: Some(dir) },
-                dir,
-            )
-            .await
+            let (nodes, now) = (Nodes { record: &record, ssh: &ssh }, record.checkpoints.restarts);
+            // A restart may have taken the job's end back while trimtab-vcd was away.
+            if restarts.replace(now).is_some_and(|before| before != now) {
+                drop(Results { nodes, dir }.prepare());
+            }
+            keep(Job { client: &client, output, nodes, out: Some(dir) }, dir).await
         };
         match keep.await {
             Err(why) if !why.is_final && failures < RETRY.1 => failures += 1,
@@ -69,6 +74,31 @@ pub(crate) async fn run(
         }
         tokio::time::sleep(RETRY.0).await;
     }
+}
+
+/// Fetches until only nodes that have ended are left. The others stay meanwhile, so that a full disk can be cleared.
+async fn fetch(job: Job<'_>, results: Results<'_>) {
+    let (name, mut pause) = (&job.nodes.record.name, RETRY.0);
+    loop {
+        let errors = results.fetch(job.client, job.output).await;
+        for error in &errors {
+            let line = format!("trimtab-vc: files could not be fetched from {}\n", error.text);
+            drop(append(results, 1, line.as_bytes()));
+        }
+        if errors.iter().all(|error| error.is_lost) {
+            return;
+        }
+        job.client.fetching(name, tokio::time::sleep(pause)).await;
+        pause = LONGEST_PAUSE.min(2 * pause);
+    }
+}
+
+/// Adds to the file for the job's standard output (0) or standard error (1).
+fn append(results: Results<'_>, stream: usize, bytes: &[u8]) -> io::Result<()> {
+    let path = results.dir.join(format!("{}.{}", results.nodes.record.name, ["out", "err"][stream]));
+    let flags = rustix::fs::OFlags::NOFOLLOW.bits().cast_signed();
+    let mut file = File::options().append(true).create(true).custom_flags(flags).open(path)?;
+    file.write_all(bytes).and_then(|()| file.sync_data())
 }
 
 /// Copies the job's files while it runs, fetches them when it has ended, and then does nothing.
@@ -80,11 +110,10 @@ async fn copy_until_fetched<T>(job: Job<'_>, results: Results<'_>) -> T {
             continue;
         }
         let Ok(first) = job.nodes.first() else { break };
-        let has_ended = job.nodes.tell(first, &spool::has_ended()).await.is_ok();
-        if has_ended {
+        if job.nodes.tell(first, &spool::has_ended()).await.is_ok() {
             job.doubt_end().await;
-        }
-        if !has_ended || !results.fetch(job.output).await.is_empty() {
+            fetch(job, results).await;
+        } else {
             copies.update().await;
         }
     }
@@ -100,6 +129,7 @@ async fn keep(job: Job<'_>, dir: &Path) -> Result<(), Failure> {
                 biased;
                 _ = job.client.restart_after(name, None) => drop(results.prepare()),
                 never = copy_until_fetched(job, results) => break never,
+                never = alarm::renew(job.client, job.nodes) => break never,
             }
         }
     };
@@ -110,18 +140,47 @@ async fn keep(job: Job<'_>, dir: &Path) -> Result<(), Failure> {
     if !job.is_ending().await {
         return Err(why);
     }
-    job.stop(super::attend::LAST_GRACE_S).await;
-    let fetch = async {
-        if results.is_pending() {
-            results.fetch(job.output).await;
+    let saved = tokio::select! {
+        biased;
+        () = job.client.wait_for_removal(name) => Ok(()),
+        saved = save_all(job, results) => saved,
+    };
+    // If trimtab-vcd is only away, the fetch resumes when it is back.
+    job.client.status(name).await?;
+    results.give_up();
+    saved
+}
+
+/// Saves what there is of a job whose cluster is ending.
+async fn save_all(job: Job<'_>, results: Results<'_>) -> Result<(), Failure> {
+    let (client, name) = (job.client, &job.nodes.record.name);
+    let checkpoints = client.status(name).await?.checkpoints;
+    if checkpoints.is_kept {
+        // The nodes may still stand still for a checkpoint, and the job must have ended before its files count as fetched.
+        let probe = |node| job.nodes.tell(node, "true");
+        while join_all(job.nodes.record.nodes.iter().map(probe)).await.iter().all(Result::is_err) {
+            tokio::time::sleep(RETRY.0).await;
+        }
+    }
+    let has_succeeded =
+        checkpoints.is_kept && job.nodes.tell(job.nodes.first()?, &spool::has_succeeded()).await.is_ok();
+    client.fetching(name, job.stop(super::attend::LAST_GRACE_S)).await;
+    // Nobody can attach any more, so the output that nobody has seen is kept too.
+    let save = async |stream: usize, bytes: Vec<u8>| append(results, stream, &bytes);
+    let mut shown = Shown::after(checkpoints.shown);
+    let follow = async {
+        loop {
+            match job.follow(&mut shown, false, &save).await {
+                Ok(End::Lost) => tokio::time::sleep(RETRY.0).await,
+                end => return end,
+            }
         }
     };
-    // Nobody can attach any more, so the output that nobody has seen is kept too.
-    let save = async |stream: usize, bytes: Vec<u8>| {
-        let path = dir.join(format!("{name}.{}", ["out", "err"][stream]));
-        let flags = rustix::fs::OFlags::NOFOLLOW.bits().cast_signed();
-        File::options().append(true).create(true).custom_flags(flags).open(path)?.write_all(&bytes)
-    };
-    let mut shown = Shown::after(job.client.status(name).await?.checkpoints.shown);
-    tokio::join!(fetch, job.follow(&mut shown, false, save)).1.map(drop)
+    let ((), end) = tokio::join!(fetch(job, results), follow);
+    // Otherwise the nodes stay for `grace_s`, and then the checkpoints.
+    if matches!(end, Ok(End::Exit(_))) && checkpoints.is_kept && !results.is_pending() {
+        return if has_succeeded { client.end(job.output, name).await } else { client.keep(name).await };
+    }
+    client.wait_for_removal(name).await;
+    Ok(())
 }

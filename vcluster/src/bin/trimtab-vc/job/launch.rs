@@ -1,9 +1,9 @@
 //! Brings a job to its nodes and starts it. What can be wrong with the command is found before any node is started.
 
 use super::input::{Input, header};
-use super::nodes::{AT_ONCE, NodeError, Nodes};
+use super::nodes::{AT_ONCE, Nodes};
 use super::settings::Settings;
-use super::spool;
+use super::{alarm, spool};
 use crate::cli::RunArgs;
 use crate::output::Failure;
 use crate::ssh::{AS_ROOT, quoted};
@@ -12,10 +12,8 @@ use std::ffi::OsString;
 use std::io::{self, BufWriter, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Instant;
 use tar::{Builder, EntryType};
 use trimtab_vc::error::Context as _;
-use trimtab_vc::order::now_s;
 use trimtab_vc::record::{NodeRecord, Request};
 
 /// The job's working directory on each node, unless the user's own is shared.
@@ -34,7 +32,7 @@ pub(super) struct Launch<'a> {
     local: Option<PathBuf>,
     input: Input,
     settings: Settings,
-    grace_s: u64,
+    pub(super) grace_s: u64,
 }
 
 impl<'a> Launch<'a> {
@@ -108,14 +106,9 @@ impl<'a> Launch<'a> {
         Ok(self.local.as_deref())
     }
 
-    /// Starts one rank per vCPU. The nodes keep the time limit themselves: their clocks stand still while they are parked, as the
-    /// cluster's lifetime does.
+    /// Starts one rank per vCPU.
     pub(super) async fn start(&self, nodes: Nodes<'_>, shared: Option<&str>) -> Result<(), Failure> {
-        if let Some(until) = nodes.record.until {
-            let (begin, left_s) = (Instant::now(), until.saturating_sub(now_s() + self.grace_s) as f64);
-            let alarms = stream::iter(&nodes.record.nodes).map(|node| set_alarm(nodes, node, begin, left_s));
-            alarms.buffer_unordered(AT_ONCE).try_collect::<()>().await?;
-        }
+        alarm::set(nodes, self.grace_s).await?;
         let fetch = if self.args.out.is_some() { "1" } else { "0" };
         let arguments =
             quoted([shared.unwrap_or(DIR), fetch, if self.args.takes_input() { "60" } else { "0" }]);
@@ -124,16 +117,6 @@ impl<'a> Launch<'a> {
             .await
             .map(drop)
     }
-}
-
-/// Has a node signal its ranks `left_s` after `begin`. That goes by the node's own clock, since a login takes seconds on a busy one, and
-/// mpirun kills all ranks when the first has ended with an error.
-async fn set_alarm(nodes: Nodes<'_>, node: &NodeRecord, begin: Instant, left_s: f64) -> Result<(), Failure> {
-    let said = nodes.ask(node, "cat /proc/uptime").await?;
-    let uptime_s = String::from_utf8_lossy(&said).split(' ').next().and_then(|it| it.parse::<f64>().ok());
-    let uptime_s = uptime_s.ok_or_else(|| NodeError::new(node, "it does not tell its uptime"))?;
-    let due_s = (uptime_s + left_s - begin.elapsed().as_secs_f64()).max(0.0);
-    Ok(nodes.tell(node, &spool::script(&format!("alarm {due_s:.2}"))).await?)
 }
 
 /// What each node gets.

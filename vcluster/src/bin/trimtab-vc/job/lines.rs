@@ -13,6 +13,11 @@ const MAX_REMEMBERED: usize = 1 << 20;
 /// A line is no longer expected again when the job is this many lines beyond where it was.
 const SLACK_LINES: u64 = 1000;
 
+/// FNV-1a's step, but never stuck at 0.
+pub(super) fn hash(before: u64, byte: u8) -> u64 {
+    (before ^ (u64::from(byte) + 1)).wrapping_mul(0x100_0000_01b3)
+}
+
 /// A place in a stream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Mark {
@@ -91,8 +96,7 @@ impl Lines {
     pub(super) fn take(&mut self, bytes: &[u8]) -> Vec<u8> {
         let mut shown = Vec::with_capacity(bytes.len());
         for &byte in bytes {
-            // FNV-1a's step, but never stuck at 0.
-            self.at.hash = (self.at.hash ^ (u64::from(byte) + 1)).wrapping_mul(0x100_0000_01b3);
+            self.at.hash = hash(self.at.hash, byte);
             self.at.column += 1;
             self.held.push(byte);
             if self.begun.take_if(|begun| *begun == self.at).is_some() {
@@ -102,6 +106,9 @@ impl Lines {
                 self.end_line(&mut shown);
             } else if self.at.line >= self.forgotten && self.owed.is_empty() && self.begun.is_none() {
                 shown.append(&mut self.held);
+            } else if self.at.line >= self.forgotten && self.owed.is_empty() && self.begun < Some(self.at) {
+                // The line differs from the one that was begun. A progress bar must not wait for its end.
+                shown.extend(self.rest());
             }
         }
         shown
@@ -163,6 +170,14 @@ mod tests {
             "a\nb 1 s\nc\nb 2 s\nc 3 s\n"
         );
         assert_eq!(shown(Lines::after(2), 0, &["a\nb\nc\nd"]), "c\nd");
+    }
+
+    #[test]
+    fn a_progress_bar_moves_again_after_a_restart() {
+        let mut lines = Lines::default();
+        lines.take(b"\r1 [5 s]");
+        lines.seek(Mark::default());
+        assert_eq!(lines.take(b"\r1 [9 s]\r2"), b"\n\r1 [9 s]\r2");
     }
 
     proptest! {

@@ -1,5 +1,6 @@
 //! `trimtab-vc run` and `attach`: a job on a cluster of its own, which is removed when the job has ended and its output has been shown.
 
+mod alarm;
 mod attend;
 mod input;
 pub(crate) mod keeper;
@@ -11,6 +12,7 @@ mod settings;
 mod shared;
 mod signals;
 mod spool;
+mod transcript;
 
 use crate::cli::RunArgs;
 use crate::client::Client;
@@ -46,9 +48,7 @@ pub(crate) async fn run(bus: &Bus, output: &Output, args: &RunArgs) -> Result<u8
     if args.cluster.dry_run {
         return plan(&client, output, &request).await;
     }
-    if let Some(dir) = out {
-        std::fs::create_dir_all(dir).and_then(|()| tempfile::tempfile_in(dir)).context(dir.display())?;
-    }
+    out.map(check_writable).transpose()?;
     let start = async |record: &Record, ssh: &Ssh| {
         let (nodes, name, shared) = (Nodes { record, ssh }, &record.name, shared_dir(&request, record));
         if let Some(dir) = shared {
@@ -59,6 +59,12 @@ pub(crate) async fn run(bus: &Bus, output: &Output, args: &RunArgs) -> Result<u8
         // Parking puts off the time limit.
         let start = async || launch.start(Nodes { record: &client.status(name).await?, ssh }, shared).await;
         client.despite_parking(output, name, start).await?;
+        // An older trimtab-vcd does not know the call.
+        if let Err(why) = client.alarm(name, launch.grace_s).await
+            && args.checkpoint_every_s.is_some()
+        {
+            output.note(&format!("the job cannot be continued if it is cut short: {}", why.text()));
+        }
         let keep = |dir| Results { nodes, dir }.prepare().and_then(|()| keeper::spawn(bus, record, dir));
         let keeper = out.map(keep).transpose()?;
         client.attach(name).await.map(|()| keeper)
@@ -76,6 +82,39 @@ pub(crate) async fn run(bus: &Bus, output: &Output, args: &RunArgs) -> Result<u8
     let job = Job { client: &client, output, nodes: Nodes { record: &record, ssh: &ssh }, out };
     let role = if lifetime_s.is_some() { Role::Timed } else { Role::Tied };
     job.attend(&mut signals, role, args.takes_input()).await
+}
+
+fn check_writable(dir: &Path) -> Result<(), Failure> {
+    Ok(std::fs::create_dir_all(dir)
+        .and_then(|()| tempfile::tempfile_in(dir))
+        .map(drop)
+        .context(dir.display())?)
+}
+
+/// Lets a job that is kept go on from its checkpoint, and returns its exit status.
+pub(crate) async fn continue_job(
+    bus: &Bus,
+    output: &Output,
+    name: &str,
+    lifetime_s: Option<u64>,
+    out: Option<&Path>,
+) -> Result<u8, Failure> {
+    out.map(check_writable).transpose()?;
+    let client = Client::connect(bus).await?;
+    let record = client.status(name).await?;
+    if record.checkpoints.is_kept && !record.is_kept() {
+        output
+            .note(&format!("{name} goes on when its old nodes no longer wait for their files to be fetched"));
+        client.wait_for_removal(name).await;
+    }
+    let mut signals = Signals::new()?;
+    client.continue_job(name, lifetime_s).await?;
+    let (record, key) = (client.status(name).await?, client.key(name).await?);
+    let nodes = Nodes { record: &record, ssh: &Ssh::new(&record, &key)? };
+    let keep = |dir| Results { nodes, dir }.prepare().and_then(|()| keeper::spawn(bus, &record, dir));
+    let _keeper = out.map(keep).transpose()?;
+    let role = if lifetime_s.is_some() { Role::Timed } else { Role::Tied };
+    Job { client: &client, output, nodes, out }.attend(&mut signals, role, false).await
 }
 
 /// Follows a running job, and returns its exit status.

@@ -103,12 +103,14 @@ impl<'a> Nodes<'a> {
         };
         let (read, _, status) = tokio::join!(tokio::task::spawn_blocking(|| read(from)), listen, ssh.wait());
         let (status, said) = (status.map_err(failed)?, String::from_utf8_lossy(&said));
+        let is_lost = status.code().is_none_or(|code| code == SSH_FAILED);
+        let said = if is_lost && said.trim().is_empty() { "the connection was lost" } else { &*said };
         let is_cut = |error: &io::Error| error.kind() == io::ErrorKind::UnexpectedEof;
         match read.map_err(|error| NodeError::new(node, error))? {
             // The command fails too when nobody reads any more, but this is the cause.
             Err(error) if status.success() || !is_cut(&error) => Err(failed(error)),
             Ok(value) if status.success() => Ok(value),
-            _ => Err(NodeError { is_lost: status.code() == Some(SSH_FAILED), ..NodeError::new(node, said) }),
+            _ => Err(NodeError { is_lost, ..NodeError::new(node, said) }),
         }
     }
 }

@@ -2,24 +2,28 @@
 //!
 //! A node keeps them in its memory, so they die with it. While the job runs, what has changed is therefore copied to
 //! DIR/NODE.partial-STARTED now and then. When it has ended, all files are fetched to DIR/NODE, and only then is that copy deleted.
+//!
+//! Files that do not change make the same archive each time, so a fetch resumes by having the node skip the bytes that have arrived.
 
 use super::launch::{COPIED, DIR};
-use super::nodes::{AT_ONCE, NodeError, Nodes};
+use super::nodes::{AT_ONCE, NodeError, Nodes, SSH_FAILED};
+use crate::client::Client;
 use crate::output::{Failure, Output};
+use crate::ssh::quoted;
 use futures_util::{StreamExt as _, stream};
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs;
-use std::io::{self, BufReader, Read as _, Seek as _, Write as _};
+use std::io::{self, BufRead as _, BufReader, Read as _, Seek as _, Write as _};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::mpsc;
 use std::time::Duration;
 use tokio::time::Instant;
-use trimtab_vc::archive::{Place, Unpacked};
+use trimtab_vc::archive::{Bookmark, Place, Unpacked};
 use trimtab_vc::error::Context as _;
-use trimtab_vc::record::NodeRecord;
+use trimtab_vc::record::{NodeRecord, NodeState, Stage};
 
 /// The pause before the first copy. It doubles up to [`LONGEST_PAUSE`].
 const FIRST_PAUSE: Duration = Duration::from_secs(4);
@@ -30,6 +34,12 @@ const PAUSE_FACTOR: u32 = 10;
 const SIZE_FACTOR: u64 = 16;
 /// How many of the entries that were left out are named for each node.
 const MAX_NOTES: usize = 20;
+/// The pause before a node that does not answer is tried again.
+const RETRY: Duration = Duration::from_secs(2);
+/// The shell command that prints a digest of a directory's entries, in the order in which tar finds them.
+const DIGEST: &str =
+    "busybox find . -print0 | busybox xargs -0 busybox stat -c '%z %i %s %n' | busybox sha256sum";
+const DIGEST_BYTES: u64 = 64;
 
 /// Where a job's files go.
 #[derive(Clone, Copy)]
@@ -54,19 +64,49 @@ impl Results<'_> {
 
     /// Whether the files of some node have yet to be fetched.
     pub(super) fn is_pending(self) -> bool {
-        self.nodes.record.nodes.iter().any(|node| self.partial(node).exists())
+        self.nodes.record.nodes.iter().any(|node| self.is_pending_on(node))
     }
 
-    /// Fetches the files of every node that answers, and returns what went wrong with the others.
-    pub(super) async fn fetch(self, output: &Output) -> Vec<NodeError> {
-        let all = stream::iter(&self.nodes.record.nodes).map(|node| self.fetch_or_explain(output, node));
+    /// A directory that is out of reach, or has been removed, is no sign of a fetch.
+    fn is_pending_on(self, node: &NodeRecord) -> bool {
+        self.partial(node).try_exists().unwrap_or(true) || !self.dir.join(&node.name).exists()
+    }
+
+    fn bookmark(self, node: &NodeRecord) -> PathBuf {
+        self.dir.join(format!(".{}.fetch-{}", node.name, self.nodes.record.started))
+    }
+
+    /// Deletes what a fetch from a node needs to resume.
+    fn tidy_up(self, node: &NodeRecord) {
+        if let Ok(place) = Place::open(&self.dir.join(&node.name)) {
+            Bookmark::discard(&self.bookmark(node), &place);
+        }
+    }
+
+    /// Deletes what is left of fetches from nodes that have ended.
+    pub(super) fn give_up(self) {
+        self.nodes.record.nodes.iter().for_each(|node| self.tidy_up(node));
+    }
+
+    /// Fetches the files of every node that has yet to be fetched from, and returns what went wrong.
+    pub(super) async fn fetch(self, client: &Client, output: &Output) -> Vec<NodeError> {
+        let pending = self.nodes.record.nodes.iter().filter(|node| self.is_pending_on(node));
+        let all = stream::iter(pending).map(|node| self.fetch_or_explain(client, output, node));
         all.buffer_unordered(AT_ONCE).filter_map(std::future::ready).collect().await
     }
 
     /// Deletes the copy of a node's files once they are fetched, and otherwise points to it.
-    async fn fetch_or_explain(self, output: &Output, node: &NodeRecord) -> Option<NodeError> {
-        let (failed, partial) = (self.fetch_from(output, node).await.err(), self.partial(node));
+    async fn fetch_or_explain(
+        self,
+        client: &Client,
+        output: &Output,
+        node: &NodeRecord,
+    ) -> Option<NodeError> {
+        // It may have been removed, and marks the node as pending.
+        drop(fs::create_dir_all(self.partial(node)));
+        let (failed, partial) = (self.insist(client, output, node).await.err(), self.partial(node));
         if failed.is_none() {
+            self.tidy_up(node);
             drop(fs::remove_dir_all(&partial));
         } else if fs::read_dir(&partial).is_ok_and(|mut files| files.next().is_some()) {
             output.note(&format!(
@@ -78,22 +118,68 @@ impl Results<'_> {
         failed
     }
 
-    async fn fetch_from(self, output: &Output, node: &NodeRecord) -> Result<(), NodeError> {
-        let dir = self.dir.join(&node.name);
-        fs::create_dir_all(&dir)
-            .map_err(|error| NodeError::new(node, format!("{}: {error}", dir.display())))?;
+    /// Fetches from a node for as long as it may answer again. It does not while it stands still, or while a link is down.
+    async fn insist(self, client: &Client, output: &Output, node: &NodeRecord) -> Result<(), NodeError> {
+        let mut lost = NodeError { is_lost: true, ..NodeError::new(node, "it has ended") };
+        loop {
+            let record = client
+                .status(&self.nodes.record.name)
+                .await
+                .map_err(|why| NodeError::new(node, why.text()))?;
+            let is_down = record.nodes.iter().any(|it| it.name == node.name && it.state == NodeState::Down);
+            if record.stage == Stage::Gone || record.is_kept() || record.stage == Stage::Ending && is_down {
+                return Err(lost);
+            }
+            match self.fetch_from(client, output, node, record.checkpoints.restarts).await {
+                Err(error) if error.is_lost => lost = error,
+                done => return done,
+            }
+            output.note(&format!("{}; the fetch is tried again", lost.text));
+            tokio::time::sleep(RETRY).await;
+        }
+    }
+
+    async fn fetch_from(
+        self,
+        client: &Client,
+        output: &Output,
+        node: &NodeRecord,
+        restarts: u32,
+    ) -> Result<(), NodeError> {
+        // Only a node that answers is a reason for the cluster to stay.
         // Leave out the program only if we copied it there: an output file may be named like a program in the image.
-        let line = format!(
-            "cd {DIR} && {{ [ ! -e {COPIED} ] || rm -f \"./$(cat {COPIED})\"; }} && busybox tar -c -f - ."
-        );
+        let line = format!("cd {DIR} && {{ [ ! -e {COPIED} ] || rm -f \"./$(cat {COPIED})\"; }}");
+        self.nodes.pipe(node, &line, Stdio::null(), |_| Ok(())).await?;
+        client.fetching(&self.nodes.record.name, self.transfer(output, node, restarts)).await
+    }
+
+    /// Brings what is still missing of a node's files to the disk.
+    async fn transfer(self, output: &Output, node: &NodeRecord, restarts: u32) -> Result<(), NodeError> {
+        let read = |from: io::PipeReader| io::read_to_string(from.take(2 * DIGEST_BYTES));
+        let digest = self.nodes.pipe(node, &format!("cd {DIR} && {DIGEST}"), Stdio::null(), read).await?;
+        let dir = self.dir.join(&node.name);
+        let failed = |error: io::Error| NodeError::new(node, format!("{}: {error}", dir.display()));
+        // A crash of this host may have lost what seemed to be written.
+        let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+        let (version, file) = (format!("{boot:?} {restarts} {digest:?}"), self.bookmark(node));
+        let place = fs::create_dir_all(&dir).and_then(|()| Place::open(&dir)).map_err(failed)?;
+        // While another process has the bookmark, this one fetches without.
+        let bookmark = blocking(move || Bookmark::open(&file, &place, &version)).await.ok();
+        let offset = bookmark.as_ref().map_or(0, Bookmark::offset);
+        if offset > 0 {
+            output.note(&format!("{}: the fetch resumes after {offset} bytes", node.name));
+        }
+        let line = format!("cd {DIR} && {}", pack(offset, digest.trim()));
         let (notes, noted) = mpsc::sync_channel(MAX_NOTES);
         let report = move |Unpacked { path, left_out }| {
             drop(left_out.map(|why| notes.try_send(format!("{path:?} {why}, and was not fetched"))));
         };
-        let done = self.unpack(node, &line, Stdio::null(), &dir, report).await;
+        let done = self.unpack(node, &line, Stdio::null(), (&dir, bookmark), report).await;
         noted.try_iter().for_each(|note| output.note(&format!("{}: {note}", node.name)));
-        // It is still empty if the node is lost.
-        done.inspect_err(|_| drop(fs::remove_dir(&dir)))
+        done?;
+        // The other copies are about to be deleted.
+        let opened = fs::File::open(&dir).map_err(failed)?;
+        blocking(move || Ok(rustix::fs::syncfs(opened)?)).await.map_err(failed)
     }
 
     /// Unpacks into `dir` what a command on a node writes.
@@ -102,7 +188,7 @@ impl Results<'_> {
         node: &NodeRecord,
         line: &str,
         input: Stdio,
-        dir: &Path,
+        (dir, bookmark): (&Path, Option<Bookmark>),
         report: impl FnMut(Unpacked) + Send + 'static,
     ) -> Result<(), NodeError> {
         let place =
@@ -113,15 +199,43 @@ impl Results<'_> {
             .shape
             .memory_mib
             .max(self.nodes.record.scratch_mib)
-            .saturating_mul(SIZE_FACTOR << 20);
+            .saturating_mul(SIZE_FACTOR << 20)
+            .saturating_sub(bookmark.as_ref().map_or(0, Bookmark::offset));
         let unpack = move |from| {
             let mut from = BufReader::with_capacity(1 << 16, from).take(limit);
-            let done = place.unpack(&mut from, report);
+            let done = place.resume(&mut from, bookmark, report).map_err(|error| {
+                // The tar crate has no kind of error for an archive that ends in a header.
+                let is_cut =
+                    error.kind() == io::ErrorKind::Other && from.fill_buf().is_ok_and(<[u8]>::is_empty);
+                if is_cut { io::Error::new(io::ErrorKind::UnexpectedEof, error) } else { error }
+            });
             let too_much = || io::Error::other(format!("its files exceed {SIZE_FACTOR} times its memory"));
             if from.limit() == 0 { Err(too_much()) } else { done }
         };
         self.nodes.pipe(node, line, input, unpack).await
     }
+}
+
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+    tokio::task::spawn_blocking(work).await?
+}
+
+/// The shell command that sends a directory's archive from `offset` on. If its files no longer have this digest, the parts may not fit
+/// together, and it ends like a lost connection.
+fn pack(offset: u64, digest: &str) -> String {
+    const TAR: &str = "busybox tar -c -f - .";
+    if offset == 0 {
+        return TAR.to_owned();
+    }
+    // busybox's tail counts with 32 bits.
+    let skip = format!(
+        "busybox dd bs=16384 count={} iflag=fullblock && busybox dd bs=1 count={}",
+        offset / 16384,
+        offset % 16384
+    );
+    let check = format!("[ \"$({DIGEST})\" = \"$0\" ] || exit {SSH_FAILED}");
+    let script = format!("{TAR} | {{ {{ {skip}; }} > /dev/null 2>&1 && cat; }} || exit; {check}");
+    format!("busybox sh -o pipefail -c {}", quoted([script.as_str(), digest]))
 }
 
 /// The copies that are made while the job runs.
@@ -178,7 +292,7 @@ async fn copy(results: Results<'_>, node: &NodeRecord, copied: &mut Listing) -> 
         let pack = format!("cd {DIR} && busybox xargs -0 busybox sh -c 'tar -c -f - \"$@\" || exit 255' sh");
         let (arrived, paths) = mpsc::sync_channel(listing.len());
         let report = move |it: Unpacked| drop(arrived.try_send(Path::new(".").join(it.path)));
-        let done = results.unpack(node, &pack, input().context("a list")?.into(), &dir, report).await;
+        let done = results.unpack(node, &pack, input().context("a list")?.into(), (&dir, None), report).await;
         copied.extend(paths.try_iter().filter_map(|path| Some((path.clone(), listing.get(&path)?.clone()))));
         done?;
     }

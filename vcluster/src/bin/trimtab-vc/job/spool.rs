@@ -1,6 +1,7 @@
 //! Follows a job's output over as many connections as it takes. `job.sh` is the other end.
 
 use super::lines::{Lines, Mark};
+use super::transcript::{Sum, Transcript};
 use crate::output::Failure;
 use std::cell::Cell;
 use std::io::{self, Write as _};
@@ -19,12 +20,17 @@ pub(crate) fn script(part: &str) -> String {
 
 /// The shell command that sends an empty line and then the job's output, or exits with 1 if there is no job.
 pub(crate) fn follow() -> String {
-    format!("[ -d {DIR}/started ] && echo && exec {}", script("follow marks"))
+    format!("[ -d {DIR}/started ] && echo && exec {}", script("follow marks sums"))
 }
 
 /// The shell command that succeeds once the job has ended.
 pub(crate) fn has_ended() -> String {
     format!("[ -L {DIR}/status ]")
+}
+
+/// The shell command that succeeds if the job has ended with 0, and without having been told to.
+pub(crate) fn has_succeeded() -> String {
+    format!("[ \"$(readlink {DIR}/status)\" = 0 ] && [ ! -L {DIR}/cut ] && [ ! -L {DIR}/late ]")
 }
 
 /// How a job has ended.
@@ -60,12 +66,43 @@ pub(crate) struct Shown {
     chunks: [(u64, u64); 2],
     /// The numbers of lines.
     pub(super) counts: Rc<Cell<[u64; 2]>>,
+    pub(super) transcript: Transcript,
 }
 
 impl Shown {
     /// The output of a job of which so many lines have been shown before.
     pub(super) fn after(lines: [u64; 2]) -> Self {
         Self { lines: lines.map(Lines::after), ..Self::default() }
+    }
+
+    /// Takes in bytes that follow a mark. Returns what is to be shown, and the answer.
+    fn take(&mut self, stream: usize, (mark, sum): (Mark, Option<Sum>), bytes: &[u8]) -> (Vec<u8>, String) {
+        let lines = &mut self.lines[stream];
+        if stream == 0
+            && let Some(shown) = sum.and_then(|sum| self.transcript.adopt(mark, sum))
+        {
+            *lines = shown;
+        }
+        if stream == 0 && self.transcript.seek(sum, mark < lines.at) {
+            *lines = Lines::default();
+        }
+        lines.seek(mark);
+        let (new, sum) = (lines.take(bytes), sum.map(|sum| sum.with(bytes)));
+        if stream == 0 {
+            self.transcript.printed = sum;
+            self.transcript.add(&new);
+        }
+        (new, format!("{}{}\n", lines.at, sum.map(|sum| format!(" {sum}")).unwrap_or_default()))
+    }
+
+    /// Shows what has been held back.
+    async fn finish(&mut self, show: &impl AsyncFn(usize, Vec<u8>) -> io::Result<()>) {
+        for (stream, lines) in self.lines.iter_mut().enumerate() {
+            let rest = lines.rest();
+            if show(stream, rest.clone()).await.is_ok() && stream == 0 {
+                self.transcript.add(&rest);
+            }
+        }
     }
 
     /// Shows what the script sends, leaving out what it sends again after a restart, or because a connection was lost before our answer.
@@ -77,31 +114,29 @@ impl Shown {
     ) -> Result<End, Failure> {
         loop {
             let mut line = Vec::new();
-            if (&mut from).take(100).read_until(b'\n', &mut line).await.is_err()
-                || line.len() < 100 && line.pop() != Some(b'\n')
+            if (&mut from).take(200).read_until(b'\n', &mut line).await.is_err()
+                || line.len() < 200 && line.pop() != Some(b'\n')
             {
                 return Ok(End::Lost);
             }
             let line = String::from_utf8_lossy(&line);
             let bad = || Failure::from(format!("the first node has sent '{}'", line.escape_debug()));
             let number = |text: &str| text.parse::<u64>().map_err(|_| bad());
-            let (stream, chunk, offset, length, mark) = match line.split(' ').collect::<Vec<_>>()[..] {
+            let (stream, chunk, offset, length, mark, sum) = match line.split(' ').collect::<Vec<_>>()[..] {
                 ["replaced"] => return Ok(End::Replaced),
                 ["exit", status, fetch, ref rest @ ..] => {
                     let status = status.parse().map_err(|_| bad())?;
-                    for (stream, lines) in self.lines.iter_mut().enumerate() {
-                        // The job's status matters more than the end of its last line.
-                        drop(show(stream, lines.rest()).await);
-                    }
+                    self.finish(&show).await;
                     return Ok(End::Exit(Exit {
                         status,
                         has_files: fetch == "1",
                         is_late: rest == ["late"],
                     }));
                 }
-                [name @ ("out" | "err"), chunk, offset, length, ref mark @ ..] if mark.len() <= 1 => {
+                [name @ ("out" | "err"), chunk, offset, length, ref mark @ ..] if mark.len() <= 2 => {
+                    let sum = mark.get(1).map(|it| Sum::parse(it).ok_or_else(bad)).transpose()?;
                     let mark = mark.first().map(|it| Mark::parse(it).ok_or_else(bad)).transpose()?;
-                    (usize::from(name == "err"), number(chunk)?, number(offset)?, number(length)?, mark)
+                    (usize::from(name == "err"), number(chunk)?, number(offset)?, number(length)?, mark, sum)
                 }
                 _ => return Err(bad()),
             };
@@ -113,19 +148,17 @@ impl Shown {
             let (shown_chunk, shown) =
                 std::mem::replace(&mut self.chunks[stream], (chunk, offset.saturating_add(length)));
             let repeated = if shown_chunk == chunk { shown.saturating_sub(offset).min(length) } else { 0 };
-            let lines = &mut self.lines[stream];
             let (new, answer) = match mark {
-                Some(mark) => {
-                    lines.seek(mark);
-                    (lines.take(&bytes), format!("{}\n", lines.at))
-                }
+                Some(mark) => self.take(stream, (mark, sum), &bytes),
                 None => (bytes.split_off(repeated as usize), "\n".to_owned()),
             };
             match show(stream, new).await {
                 Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(End::Unread),
                 shown => shown.map_err(|error| format!("the job's output: {error}"))?,
             }
-            self.counts.set(self.lines.each_ref().map(Lines::count));
+            let [out, err] = self.lines.each_ref().map(Lines::count);
+            // A file may be cut back, and the next program must not leave out those lines.
+            self.counts.set([if self.transcript.is_file() { 0 } else { out }, err]);
             if answers.write_all(answer.as_bytes()).await.is_err() {
                 return Ok(End::Lost);
             }
@@ -173,7 +206,66 @@ mod tests {
         assert_eq!((streams, end), ([b"abcdefghij".to_vec(), b"!".to_vec()], Some(exit)));
     }
 
+    /// Shows runs of a job, each after the first going back to where that was after `kept` bytes. Somebody else adds `foreign` to the
+    /// file after each. Returns the file, and the status for a job that has ended with 0.
+    fn redirect(runs: &[Vec<u8>], kept: usize, foreign: &[u8]) -> (Vec<u8>, Option<u8>) {
+        let mut file = tempfile::NamedTempFile::new().unwrap();
+        file.write_all(b">").unwrap();
+        let transcript = Transcript::of(file.as_file().try_clone().ok(), false);
+        let mut shown = Shown { transcript, ..Shown::default() };
+        let show = async |_: usize, bytes: Vec<u8>| file.as_file().write_all(&bytes);
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let mut send = |head: &str, bytes: &[u8]| {
+            let (sent, mut answer) = ([head.as_bytes(), bytes].concat(), Vec::new());
+            runtime.block_on(shown.follow(&sent[..], &mut answer, &show)).unwrap();
+            String::from_utf8(answer).unwrap()
+        };
+        let mark = send(&format!("out 0 0 {kept} 0:0:0 0:0\n"), &vec![b'k'; kept]);
+        for run in runs {
+            send(&format!("out 0 {kept} {} {mark}", run.len()), run);
+            file.as_file().write_all(foreign).unwrap();
+        }
+        send("exit 0 0\n", b"");
+        let status = shown.transcript.judge(&crate::output::Output::new(false), Ok(0)).ok();
+        (std::fs::read(file.path()).unwrap(), status)
+    }
+
+    #[test]
+    fn a_file_that_others_write_to_is_not_cut_and_a_difference_is_a_failure() {
+        let twice = |second: &str| redirect(&["a\n".into(), second.into()], 0, b"!");
+        assert_eq!(twice("a\nb\n"), (b">a\n!b\n!".to_vec(), Some(0)));
+        assert_eq!(twice("A\nb\n"), (b">a\n!A\nb\n!".to_vec(), None));
+    }
+
+    #[test]
+    fn output_that_is_appended_to_an_earlier_programs_is_compared_with_that() {
+        let mut first = Lines::default();
+        first.take(b"a\n");
+        let marks = (first.at, Some(Sum::default().with(b"a\n")));
+        for (earlier, new, status) in [
+            ("a\nb\n", "c\n", Some(0)),
+            ("a\nb\nbye\n", "c\n", None),
+            ("x\n", "b\nc\n", None),
+            ("", "b\nc\n", Some(0)),
+        ] {
+            let mut file = tempfile::tempfile().unwrap();
+            file.write_all(earlier.as_bytes()).unwrap();
+            let mut shown = Shown { transcript: Transcript::of(Some(file), true), ..Shown::default() };
+            assert_eq!(shown.take(0, marks, b"b\nc\n").0, new.as_bytes());
+            assert_eq!(shown.transcript.judge(&crate::output::Output::new(false), Ok(0)).ok(), status);
+        }
+    }
+
     proptest! {
+        #[test]
+        fn a_file_holds_only_the_run_that_has_counted(
+            runs in proptest::collection::vec(proptest::collection::vec(8..14_u8, 0..40), 1..5),
+            kept in 0..5_usize,
+        ) {
+            let expected = [&b">"[..], &vec![b'k'; kept], runs.last().unwrap()].concat();
+            prop_assert_eq!(redirect(&runs, kept, b""), (expected, Some(0)));
+        }
+
         #[test]
         fn a_node_cannot_make_us_panic(text in "((out|err|exit|x)( [0-9]{1,20}){0,4}( [0-9]{1,20}:[0-9]{1,4}:0)?\n.{0,5}){0,4}") {
             let (streams, _) = follow(&[text.as_bytes(), text.as_bytes()]);

@@ -1,0 +1,94 @@
+//! The end of a job: its nodes stay while its files are fetched, and its checkpoints stay if it has been cut short.
+//!
+//! A job that is *kept* counts as parked, but has only its checkpoints and addresses. To continue it is to restart it.
+
+use super::cluster::Cluster;
+use super::intent::Cause;
+use super::polling::Reports;
+use super::restart;
+use super::time::{Now, Timer};
+use crate::error::{Error, Result};
+use crate::record::{NodeState, Parked, Stage};
+use std::time::Duration;
+
+/// The longest that nodes stay for a fetch. Users could otherwise keep them for ever.
+const MAX_STAY: Duration = Duration::from_secs(86_400);
+
+/// Begins the end of a cluster that nobody has asked for.
+pub(crate) fn begin(cluster: &mut Cluster, cause: &Cause) {
+    let is_kept = matches!(cause, Cause::TimeUp | Cause::ClientGone) && can_be_kept(cluster);
+    // Nodes that are being restored have nothing that the checkpoint lacks.
+    cluster.is_released |= is_kept && cluster.is(Stage::Restarting);
+    cluster.begin_ending(cause);
+    cluster.update(|record| record.checkpoints.is_kept = is_kept);
+}
+
+/// Unless the time of the ranks' signal is known, the checkpoints may be of a job that is already giving up.
+fn can_be_kept(cluster: &Cluster) -> bool {
+    let record = cluster.record();
+    cluster.intent.alarm_s.is_some() && !record.checkpoints.whole.is_empty()
+}
+
+/// How long the nodes of a cluster that is ending have waited for a fetch.
+#[derive(Default)]
+pub(crate) struct Stay {
+    all: Timer,
+    idle: Timer,
+}
+
+impl Stay {
+    /// Whether nobody has fetched for `grace`, although the nodes ran.
+    pub(crate) fn is_over(
+        &mut self,
+        cluster: &Cluster,
+        reports: &Reports,
+        grace: Duration,
+        now: Now,
+    ) -> bool {
+        let mut nodes = reports.statuses.values().flat_map(|status| &status.nodes);
+        let stands_still = cluster.is_protected() && nodes.any(|(state, _)| *state == NodeState::Paused);
+        self.all.has_lasted(now, true, MAX_STAY.max(grace))
+            || self.idle.has_lasted(now, !stands_still, grace) && !cluster.has_fetched_within(grace, now)
+    }
+}
+
+/// Has the nodes of a cluster that is ending discarded, and keeps its job for at most `limit_s`. Returns false if it is not to be kept.
+pub(crate) fn keep(cluster: &mut Cluster, limit_s: u64, now: Now) -> bool {
+    if !cluster.record().checkpoints.is_kept {
+        return false;
+    }
+    restart::next_epoch(cluster);
+    (cluster.intent.park, cluster.is_released, cluster.fetched) = (None, false, None);
+    cluster.intent.protection.iter_mut().for_each(|it| it.is_restart_wanted = false);
+    cluster.update(|record| {
+        let why = format!("at its last checkpoint ({})", record.why.as_deref().unwrap_or_default());
+        record.parked = Some(Parked { since: now.unix_s, until: now.unix_s + limit_s, why, returns: false });
+        (record.stage, record.failure, record.checkpoints.is_wanted) = (Stage::Parked, None, false);
+    });
+    true
+}
+
+/// Restarts a job that is kept, with a new lifetime. One that `is_tied` lives only as long as its user's program.
+///
+/// # Errors
+/// It would be signalled at once.
+pub(crate) fn continue_job(cluster: &mut Cluster, lifetime_s: u64, is_tied: bool, now: Now) -> Result<()> {
+    if Some(lifetime_s) <= cluster.intent.alarm_s {
+        return Err(Error::BadRequest("the time limit (--for) must be longer than the job's --grace"));
+    }
+    restart::begin(cluster, "its user continues it".to_owned(), false, now);
+    cluster.request.lifetime_s = (!is_tied).then_some(lifetime_s);
+    cluster.see_user(now);
+    let outdated = cluster.record().checkpoints.whole.iter().map(|it| it.id).collect();
+    if let Some(it) = &mut cluster.intent.protection {
+        (it.outdated, it.spare_s, it.fruitless) = (outdated, lifetime_s, 0);
+    }
+    cluster.update(|record| {
+        (record.until, record.why) = (Some(now.unix_s.saturating_add(lifetime_s)), None);
+        let checkpoints = &mut record.checkpoints;
+        checkpoints.whole.iter_mut().for_each(|it| it.left_s = Some(lifetime_s));
+        // The count includes what the job has printed after its signal, which it will not repeat.
+        (checkpoints.is_kept, checkpoints.shown, checkpoints.failure) = (false, [0; 2], None);
+    });
+    Ok(())
+}

@@ -36,11 +36,6 @@ pub(super) fn reject_singletons(ranks: i32) -> Result<()> {
     )))
 }
 
-/// Whether `mpirun` has started no other process on this node.
-pub(super) fn is_alone_on_node() -> bool {
-    ["OMPI_COMM_WORLD_LOCAL_SIZE", "MPI_LOCALNRANKS"].into_iter().find_map(number) == Some(1)
-}
-
 /// Fails if a command without MPI was launched several times, unless `srun` has given each process a node of its own.
 pub(super) fn reject_copies() -> Result<()> {
     let Some(started) = several().filter(|count| Some(*count) != number("SLURM_STEP_NUM_NODES")) else {

@@ -4,7 +4,6 @@ use std::num::NonZero;
 
 use clap::Args;
 
-use super::launcher;
 use crate::error::{Exit, Result};
 use crate::host::memory;
 use crate::kernels::hpcc::stream_program::{self, Settings};
@@ -42,11 +41,8 @@ fn threads() -> usize {
 /// Runs the subcommand.
 ///
 /// # Errors
-/// Not enough memory, the threads cannot be started, or a launcher started several processes on a node.
+/// Not enough memory, or the threads cannot be started.
 pub(super) fn run(args: &StreamArgs) -> Result<Exit> {
-    if !launcher::is_alone_on_node() {
-        launcher::reject_copies()?;
-    }
     crew::Binding::from_environment().warnings.iter().for_each(|why| say::warn(why));
     let mut settings = Settings { elements: 10_000_000, times: 10, threads: threads() };
     for define in &args.defines {

@@ -71,8 +71,8 @@ fn a_step_that_fell_apart_is_an_error_in_every_command() {
         (&[step], "ior", 3),
         (&[step], "mdtest -n 1", 3),
         (&[step], "iozone -s 64k", 2),
-        (&[step], stream, 2),
-        (&[step, "SLURM_STEP_NUM_NODES=3"], stream, 0),
+        (&[step], stream, 0),
+        (&[step, "SLURM_STEP_NUM_NODES=3"], "iozone -s 64k", 0),
         (&[step, "SLURM_PTY_PORT=1"], dgemm, 0),
         (&["SLURM_NTASKS=3"], dgemm, 0),
     ] {

@@ -115,7 +115,7 @@ impl<H: Hypervisor> Actuator<H> {
             return Turned { saved: saved.is_ok(), outcomes: Vec::new() };
         }
         let carried = self.carried(turn.guest, &turn.guest_name).await;
-        let found = self.hypervisor.knobs(turn.guest).await;
+        let found = self.read(turn).await;
         match (carried, found) {
             (Ok((_, carried)), Ok(found)) => {
                 let mut written = Vec::new();
@@ -126,6 +126,12 @@ impl<H: Hypervisor> Actuator<H> {
             }
             (Err(error), _) | (_, Err(error)) => refused(error.to_string()),
         }
+    }
+
+    /// Reads only the knobs of the turn: a trial switches every few seconds, and libvirt's work is taken from the guests.
+    async fn read(&self, turn: &Turn) -> Result<BTreeMap<Knob, KnobValue>, LibvirtError> {
+        let wanted: Vec<Knob> = turn.steps.iter().map(|step| step.knob).collect();
+        self.hypervisor.some_knobs(turn.guest, &wanted).await
     }
 
     /// Whether `current` counts as `value`. Some numeric knobs, such as the balloon, drift by themselves.
@@ -177,7 +183,7 @@ impl<H: Hypervisor> Actuator<H> {
         if written.iter().all(Result::is_err) {
             return written.into_iter().filter_map(Result::err).collect();
         }
-        let after = self.hypervisor.knobs(turn.guest).await;
+        let after = self.read(turn).await;
         let judge = |(step, written): (&Step, Result<Option<LibvirtError>, Outcome>)| {
             let unconfirmed = match written {
                 Ok(unconfirmed) => unconfirmed,

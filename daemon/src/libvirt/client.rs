@@ -69,6 +69,24 @@ impl LibvirtDbus {
         move |domain| Target { domain, name, pid_dir, scheduler: OnceCell::new(), xml: OnceCell::new() }
     }
 
+    async fn read_knobs(
+        &self,
+        id: GuestId,
+        families: Vec<&'static dyn KnobIo>,
+    ) -> Result<BTreeMap<Knob, KnobValue>, LibvirtError> {
+        let limit = self.link.config.read_timeout;
+        let target = self.target(id);
+        self.domain("GetVcpuPinInfo", id, limit, move |domain| async move {
+            let target = target(domain);
+            let mut knobs = BTreeMap::new();
+            for io in families {
+                knobs.extend(io.read(&target).await?);
+            }
+            Ok(knobs)
+        })
+        .await
+    }
+
     /// Makes a call on a guest's domain object, first probing the guest if it may be hung.
     pub(super) async fn domain<T, F, W>(
         &self,
@@ -231,17 +249,16 @@ impl Hypervisor for LibvirtDbus {
     }
 
     async fn knobs(&self, id: GuestId) -> Result<BTreeMap<Knob, KnobValue>, LibvirtError> {
-        let limit = self.link.config.read_timeout;
-        let (target, all) = (self.target(id), self.knobs);
-        self.domain("GetVcpuPinInfo", id, limit, move |domain| async move {
-            let target = target(domain);
-            let mut knobs = BTreeMap::new();
-            for io in all {
-                knobs.extend(io.read(&target).await?);
-            }
-            Ok(knobs)
-        })
-        .await
+        self.read_knobs(id, self.knobs.to_vec()).await
+    }
+
+    async fn some_knobs(
+        &self,
+        id: GuestId,
+        wanted: &[Knob],
+    ) -> Result<BTreeMap<Knob, KnobValue>, LibvirtError> {
+        let families = self.knobs.iter().filter(|io| wanted.iter().any(|&knob| io.family().owns(knob)));
+        self.read_knobs(id, families.copied().collect()).await
     }
 
     async fn set_knob(&self, change: &Change) -> Result<(), LibvirtError> {

@@ -188,6 +188,14 @@ pub trait Hypervisor: lookups::Lookups {
         &self,
         id: GuestId,
     ) -> impl Future<Output = Result<BTreeMap<Knob, KnobValue>, LibvirtError>> + Send;
+    /// The current values of at least the `wanted` knobs that the guest has. This takes fewer calls than reading all.
+    fn some_knobs(
+        &self,
+        id: GuestId,
+        _wanted: &[Knob],
+    ) -> impl Future<Output = Result<BTreeMap<Knob, KnobValue>, LibvirtError>> + Send {
+        self.knobs(id)
+    }
     /// Changes one knob of the running guest, never its persistent definition.
     fn set_knob(&self, change: &Change) -> impl Future<Output = Result<(), LibvirtError>> + Send;
     /// Makes the periods of the guest's CPU quota longer by `ms`, until this is called with 0 or the quota is written.

@@ -29,12 +29,7 @@ impl KnobIo for GangIo {
 
     fn read<'a>(&'a self, target: &'a Target) -> Answer<'a, Vec<(Knob, KnobValue)>> {
         Box::pin(async move {
-            let quota = match target.scheduler().await {
-                Ok(parameters) => quota(parameters),
-                // No CPU controller. priority.rs distinguishes this from a failing domain.
-                Err(zbus::Error::MethodError(..)) => None,
-                Err(error) => return Err(error),
-            };
+            let quota = target.cpu_controller().await?.and_then(quota);
             Ok(quota.map(|quota| (QUOTA, KnobValue::Number(quota))).into_iter().collect())
         })
     }

@@ -53,6 +53,17 @@ impl Target {
         self.scheduler.get_or_try_init(|| self.domain.get_scheduler_parameters(AFFECT_LIVE)).await
     }
 
+    /// The same, or `None` if libvirt has no CPU controller (session mode, or not mounted).
+    async fn cpu_controller(&self) -> zbus::Result<Option<&Parameters>> {
+        match self.scheduler().await {
+            // libvirt's error text is localised and cannot be matched. If another call succeeds, only the controller is missing.
+            Err(zbus::Error::MethodError(..)) => {
+                self.domain.get_vcpu_pin_info(AFFECT_LIVE).await.map(|_| None)
+            }
+            answer => answer.map(Some),
+        }
+    }
+
     /// The domain XML, fetched once and cached.
     async fn xml(&self) -> zbus::Result<roxmltree::Document<'_>> {
         let xml = self.xml.get_or_try_init(|| self.domain.get_xml_desc(0)).await?;

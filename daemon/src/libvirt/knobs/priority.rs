@@ -47,19 +47,8 @@ impl KnobIo for PriorityIo {
     }
 }
 
-/// The guest's CPU shares; `None` if libvirt has no CPU controller (session mode, or not mounted).
+/// The guest's CPU shares; `None` if libvirt has no CPU controller.
 async fn shares(target: &Target) -> zbus::Result<Option<i64>> {
-    match target.scheduler().await {
-        Ok(parameters) => {
-            let shares = parameters.get(CPU_SHARES).and_then(|value| super::super::stats::number(value));
-            Ok(shares.and_then(|shares| i64::try_from(shares).ok()))
-        }
-        // libvirt's error text is localised and cannot be matched. If another call succeeds, only the controller is
-        // missing.
-        Err(zbus::Error::MethodError(..)) => {
-            target.domain.get_vcpu_pin_info(AFFECT_LIVE).await?;
-            Ok(None)
-        }
-        Err(error) => Err(error),
-    }
+    let value = target.cpu_controller().await?.and_then(|parameters| parameters.get(CPU_SHARES));
+    Ok(value.and_then(|value| i64::try_from(super::super::stats::number(value)?).ok()))
 }

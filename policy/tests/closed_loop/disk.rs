@@ -1,12 +1,14 @@
 //! Writers that share a disk which is too slow for all of them.
 
+use super::hosts;
 use super::world::host::{DISK, Load};
-use super::world::{Priorities, World};
+use super::world::{Priorities, QUOTA, World};
 use trimtab_policy::decision::{Mode, Verdict};
 use trimtab_policy::engine::Command;
 use trimtab_policy::family::disk::NO_LIMIT;
 use trimtab_policy::identify::Bottleneck;
-use trimtab_policy::knob::KnobValue;
+use trimtab_policy::knob::{KnobValue, Name};
+use trimtab_policy::rules::{Rule, Rules};
 use trimtab_policy::units::GuestId;
 
 const WEIGHTS: [u32; 3] = [768, 512, 256];
@@ -189,4 +191,38 @@ fn a_guest_that_only_computes_does_not_count_in_the_shares_of_its_disk() {
     let [_, b, c] = rates(&mut w, ids, 20);
     assert!((b / c / 2.0 - 1.0).abs() < 0.15, "{b} {c}\n{}", w.story());
     assert!(!w.story().contains("reverted"), "{}", w.story());
+}
+
+#[test]
+fn a_guest_keeps_its_share_while_another_of_its_knobs_goes_back() {
+    let (mut w, ids) = writers(WEIGHTS);
+    w.seconds(60);
+    w.host.set_load(ids[0], Load::Idle);
+    w.seconds(6);
+    let rule = Rule { guests: "b".parse().unwrap(), cpu_max: Some(4.0), ..Rule::default() };
+    let capped: Rules = [(Name::new("cap"), rule)].into();
+    // Rounds of an odd length, because only every second tick fits.
+    for (rules, seconds) in [(&capped, 3), (&Rules::new(), 2)].repeat(2) {
+        w.set_rules(rules, &[QUOTA]);
+        for _ in 0..seconds {
+            w.seconds(1);
+            assert!((1..30_000_000).contains(&limit(&w, ids[2])), "{}", w.story());
+        }
+    }
+}
+
+#[test]
+fn more_cpu_time_is_not_tried_for_a_guest_at_its_disk_limit() {
+    let [free, limited] = [NO_LIMIT, 10_000_000].map(|limit| {
+        let mut w = World::new(2, Priorities::CgroupV1, Mode::Enforce, 1);
+        w.host.shared_disk = Some(2e9);
+        let writer = hosts::start_demo_writer(&mut w, Some(2048));
+        hosts::guest(&mut w, writer).knobs.insert(DISK, KnobValue::Number(limit));
+        for name in ["a", "b"] {
+            w.guest(name, Load::Burner, 2, 1024);
+        }
+        w.seconds(20);
+        w.decisions().count()
+    });
+    assert!(free > 0 && limited == 0, "{free} and {limited} decisions");
 }

@@ -118,3 +118,16 @@ fn nice_values_help_a_service_only_until_it_computes() {
     w.seconds(10);
     assert!(w.at_originals(), "{}\n{}", w.differences(), w.story());
 }
+
+#[test]
+fn a_service_does_not_wait_for_a_lesser_plan_that_leaves_it_out() {
+    let (mut w, service, _) = beside(40.0, &[Load::Burner; 2]);
+    w.host.shared_disk = Some(2e6);
+    for weight in [1024, 640] {
+        let excluded_knobs = [PRIORITY].into();
+        let meta = GuestMeta { weight: Some(weight), excluded_knobs, ..GuestMeta::default() };
+        hosts::start_with(&mut w, Load::Writer, 1, meta);
+    }
+    w.seconds(30);
+    assert_eq!(w.decisions().next().map(|it| it.guest), Some(service), "{}", w.story());
+}

@@ -135,6 +135,7 @@ pub fn propose(host: &Host, families: Families, taken: &[GuestId]) -> Proposals 
             .iter()
             .filter_map(|it| Some((it.guest, host.score.term(it.guest)?.speed, it.speed)));
         let gainers = gainers(host, plan.beneficiary, recipe, &plan.steps, speeds);
+        let against = against.or_else(|| paced(host, families, &plan, &gainers));
         let worth: f64 = gainers.iter().filter_map(|id| host.score.term(*id)).map(Term::worth).sum();
         let gainers = (gainers.len(), if worth > 0.0 { worth / host.score.worth() } else { 1.0 });
         Some((Proposal { plan, prediction, expected, why, gainers, profile }, against))
@@ -170,6 +171,19 @@ pub(crate) fn gainers(
     let changed =
         steps.iter().map(|step| step.guest).filter(|id| host.guests.get(id).is_some_and(recipe.is_for));
     expected.filter(|_| recipe.is_modelled).chain(changed).chain([beneficiary]).collect()
+}
+
+/// Says so if another family's limits set the pace of all the guests that the plan is for. The model knows only CPUs.
+fn paced(host: &Host, families: Families, plan: &Plan, gainers: &BTreeSet<GuestId>) -> Option<String> {
+    let gainers = || gainers.iter().filter_map(|id| host.guests.get(id));
+    let mut others = families.specs().filter(|spec| spec.name != plan.family && !plan.undoes);
+    let spec =
+        others.find(|spec| spec.monitor.is_some_and(|it| gainers().all(|guest| it.sets_pace(guest))))?;
+    Some(format!(
+        "would not help {}, which is at its {} limit",
+        host.guests.get(&plan.beneficiary)?.name,
+        spec.name
+    ))
 }
 
 /// Says so if the plan would keep vCPUs that may be spinning from running together.

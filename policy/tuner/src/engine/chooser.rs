@@ -12,7 +12,7 @@ use crate::knowledge::Knowledge;
 use crate::objective::{Score, Term};
 use crate::propose::{Proposal, Proposals};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use trimtab_base::mode::Mode;
 use trimtab_base::units::MonoNs;
 
@@ -173,9 +173,13 @@ impl Chooser {
             }
         }
         let proven = |p: &Proposal| self.knowledge.is_proven(&p.profile, &p.plan.recipe);
-        // Plans for other guests include what the services need.
         let serves = |p: &Proposal| host.guests.get(&p.plan.beneficiary).is_some_and(Guest::serves);
-        let kind = |p: &Proposal| (self.restores_floors(p, host), !serves(p), proven(p));
+        // A service waits for the plans for other guests only if one of them includes what it needs.
+        let steps = offers.iter().filter(|p| !serves(p)).flat_map(|p| &p.plan.steps);
+        let included: BTreeSet<_> = steps.map(|step| (step.guest, step.knob)).collect();
+        let waits =
+            |p: &Proposal| serves(p) && p.plan.steps.iter().any(|it| included.contains(&(it.guest, it.knob)));
+        let kind = |p: &Proposal| (self.restores_floors(p, host), !waits(p), proven(p));
         let first = offers.iter().map(kind).max();
         let (mut offers, others): (Vec<_>, Vec<_>) = offers.into_iter().partition(|p| Some(kind(p)) == first);
         let promises: Vec<_> = offers

@@ -6,6 +6,7 @@ use super::trials::Blame;
 use crate::decision::{BEFORE_THAT, Decision, Effect, Step};
 use crate::family::{Fitted, Plan, Spec};
 use crate::host::Guest;
+use crate::knob::Knob;
 use trimtab_base::mode::Mode;
 
 impl Engine {
@@ -15,7 +16,8 @@ impl Engine {
             return;
         }
         for spec in self.core.families.specs() {
-            let mut steps = spec.fitted.map(|family| family.fit(&self.core.host)).unwrap_or_default();
+            let Some(family) = spec.fitted.filter(|_| !self.awaits_another_family(spec)) else { continue };
+            let mut steps = family.fit(&self.core.host);
             steps.retain(|step| !self.is_measured(spec, step) && self.is_free(step));
             steps.retain(|step| self.join_decision(spec, step));
             self.revert_taken_back(spec, &mut steps);
@@ -30,7 +32,23 @@ impl Engine {
         }
     }
 
+    /// Whether a guest under this family's limits is just getting other knobs back, as in each pair of another family's trial. It may not be
+    /// tuned meanwhile, so a fit would give its part to the others. No fit waits for a write that has failed, and lent memory never waits.
+    fn awaits_another_family(&self, family: &Spec) -> bool {
+        let (host, ledger) = (&self.core.host, &self.core.ledger);
+        let owns = |knob: Knob| self.core.families.of(knob).is_some_and(|it| it.spec().name == family.name);
+        let is_switching = |guest: &Guest| {
+            let mut back = guest.knobs.going_back().map(|(knob, _)| knob);
+            back.any(|knob| {
+                !owns(knob) && family.borrows != Some(knob) && ledger.is_pending(host, guest, knob)
+            }) && guest.unresponsive_since.is_none()
+                && guest.knobs.all_held().any(|(knob, _)| owns(*knob))
+        };
+        family.tried().is_some() && ledger.is_turning(host) && host.present().any(is_switching)
+    }
+
     /// Reverts the kept decisions of which these steps would leave nothing, so that the journal says what is in force. That replaces their steps.
+    /// Their recipes back off, or a guest could win the same favour again within seconds.
     fn revert_taken_back(&mut self, family: &Spec, steps: &mut Vec<Step>) {
         let Some(why) = family.fitted.and_then(Fitted::why_taken_back).filter(|_| !steps.is_empty()) else {
             return;
@@ -47,7 +65,7 @@ impl Engine {
         for (_, decision) in over.into_iter().rev() {
             steps.retain(|step| !is_among(step, &decision.changes));
             let outcome = format!("reverted: {why}{BEFORE_THAT}{}", decision.outcome);
-            self.trials.revert(&mut self.core, decision, &outcome, Blame::Nothing, None);
+            self.trials.revert(&mut self.core, decision, &outcome, Blame::Recipe, None);
         }
     }
 

@@ -12,7 +12,7 @@
 use super::{Family, Fitted, Kind, Monitor, Plan, Spec, Throughput, Tried, Undo, names, restore_steps, step};
 use crate::decision::Step;
 use crate::host::{Guest, Host};
-use crate::identify::Bottleneck;
+use crate::identify::{Bottleneck, GuestRole};
 use crate::knob::{Knob, KnobValue};
 use crate::rates::Rates;
 use crate::rules::Rule;
@@ -253,6 +253,12 @@ impl Monitor for Disk {
         for (id, lost) in limited {
             host.guests.entry(id).and_modify(|guest| guest.finding.slow_by(lost));
         }
+    }
+
+    fn sets_pace(&self, guest: &Guest) -> bool {
+        let uses_its_share =
+            user_of(guest).is_some_and(|user| is_held(&user) && user.limit_use() >= Some(SHARE_USED));
+        (uses_its_share || reaches_a_limit(guest)) && guest.finding.role == GuestRole::Io && !guest.serves()
     }
 
     fn bottlenecks(&self, host: &Host) -> Vec<(GuestId, Bottleneck, f64)> {

@@ -241,6 +241,11 @@ pub trait Monitor: Sync {
         Vec::new()
     }
 
+    /// Whether a limit of this family sets the guest's pace, so that no other family can make it faster.
+    fn sets_pace(&self, _guest: &Guest) -> bool {
+        false
+    }
+
     /// Whether to measure how often all the guest's vCPUs run at once, which is expensive.
     fn needs_vcpu_overlap(&self, _host: &Host, _guest: &Guest) -> bool {
         false

@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 
 /// An error quotes at most so many characters.
 const QUOTED: usize = 60;
+/// A larger value is no measurement, and sums of such values could overflow.
+const MAX_VALUE: f64 = 1e30;
 
 /// The values of labels by name, with their escapes as they were written.
 pub(super) type Labels<'a> = BTreeMap<&'a str, &'a str>;
@@ -62,8 +64,9 @@ pub(super) fn value(text: &str) -> Result<(f64, Option<i64>), String> {
     // OpenMetrics puts an exemplar after a `#`.
     let mut words = text.split_whitespace().take_while(|word| *word != "#");
     let word = words.next().ok_or("the value is missing")?;
-    let value = word.parse::<f64>().ok().filter(|value| value.is_finite() && *value >= 0.0);
-    let value = value.ok_or_else(|| format!("want a number that is 0 or more, not {}", quoted(word)))?;
+    let value = word.parse::<f64>().ok().filter(|value| (0.0..=MAX_VALUE).contains(value));
+    let value =
+        value.ok_or_else(|| format!("want a number from 0 to {MAX_VALUE:e}, not {}", quoted(word)))?;
     let time = |word: &str| {
         word.parse::<i64>().map_err(|_| format!("want a time stamp in ms, not {}", quoted(word)))
     };

@@ -11,16 +11,15 @@ use std::str::FromStr;
 pub const MAX_READING_BYTES: usize = 60 << 10;
 /// The longest name of a metric.
 const MAX_NAME_BYTES: usize = 256;
-/// How the names of times end, and their units in seconds.
-const UNITS: [(&str, f64); 7] = [
-    ("_seconds", 1.0),
-    ("_milliseconds", 1e-3),
-    ("_ms", 1e-3),
-    ("_microseconds", 1e-6),
-    ("_usec", 1e-6),
-    ("_us", 1e-6),
-    ("_nanoseconds", 1e-9),
+/// The words by which the names of times tell their units, and those in seconds.
+const UNITS: [(&[&str], f64); 4] = [
+    (&["seconds"], 1.0),
+    (&["milliseconds", "millis", "msec", "ms"], 1e-3),
+    (&["microseconds", "micros", "usec", "us"], 1e-6),
+    (&["nanoseconds", "nanos", "nsec", "ns"], 1e-9),
 ];
+/// A gauge of more seconds is no latency, but a time stamp or an uptime.
+const MAX_LATENCY_S: f64 = 3600.0;
 
 /// How the values of a metric become a figure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -134,6 +133,9 @@ impl Reading {
         if metric_type == MetricType::Summary && !values.keys().eq(counts.keys()) {
             return Err(problem("needs a _sum and a _count for each series"));
         }
+        if values.is_empty() && selector.labels.iter().any(|(name, _)| name == "quantile" || name == "le") {
+            return Err(problem("is judged by its mean: choose no quantile or bucket"));
+        }
         if values.is_empty() {
             return Err(problem("has no series with these labels"));
         }
@@ -142,6 +144,11 @@ impl Reading {
         }
         let longest =
             Self { metric: metric.to_owned(), metric_type, values, counts, time_ms: Some(i64::MIN) };
+        if metric_type == MetricType::Gauge
+            && longest.values.values().any(|it| it * longest.unit_s() > MAX_LATENCY_S)
+        {
+            return Err(problem("is more than an hour, and so no latency"));
+        }
         if longest.to_string().len() > MAX_READING_BYTES {
             return Err(problem(&format!(
                 "has more than {} KiB of series: choose some",
@@ -176,10 +183,11 @@ impl fmt::Display for Reading {
 }
 
 fn unit_s(metric: &str) -> Option<f64> {
-    UNITS.iter().find(|(end, _)| metric.ends_with(end)).map(|(_, seconds)| *seconds)
+    let word = metric.rsplit('_').find(|word| !matches!(*word, "histogram" | "summary"))?;
+    UNITS.iter().find(|(words, _)| words.contains(&word)).map(|(_, seconds)| *seconds)
 }
 
-/// The format demands a line feed at the end. Without that rule, a half-written 1234 would be read as 12.
+/// The format demands a line feed at the end, or OpenMetrics's `# EOF`. Without that rule, a half-written 1234 would be read as 12.
 fn whole_text(bytes: &[u8]) -> Result<&str, Problem> {
     let line_at = |offset: usize| bytes[..offset].split(|byte| *byte == b'\n').count();
     let text =
@@ -191,7 +199,7 @@ fn whole_text(bytes: &[u8]) -> Result<&str, Problem> {
     if text.is_empty() {
         return Err(Problem::new("is empty"));
     }
-    if !text.ends_with('\n') {
+    if !text.ends_with('\n') && !text.ends_with("\n# EOF") {
         return Err(Problem::at(line_at(bytes.len()), "does not end with a line feed, and may be cut off"));
     }
     Ok(text)
@@ -249,6 +257,9 @@ fn metric_type(text: &str, selector: &Selector) -> Result<MetricType, &'static s
         _ if unit_s(metric).is_some() => Ok(MetricType::Gauge),
         Some("gauge") => Err("is a gauge, but no latency: its name does not end in _seconds"),
         _ if metric.ends_with("_total") || metric.ends_with("_count") => Ok(MetricType::Counter),
+        _ if metric.ends_with("_sum") || metric.ends_with("_bucket") => {
+            Err("is part of a summary or histogram: leave out the last word")
+        }
         _ => Err("has no type: a counter's name ends in _total, and a latency's in _seconds"),
     }
 }

@@ -45,7 +45,7 @@ impl ControlLoop {
         }
     }
 
-    /// Names a file that no guest has, as after a typing error. `None` without any file.
+    /// Names a file that no guest has, as after a typing error, and one that is ignored. `None` without any file.
     fn files_status(&self, scan: &Scan) -> Option<String> {
         let all = scan.by_uuid.len() + scan.by_name.len();
         if all == 0 || scan.problem.is_some() {
@@ -55,7 +55,10 @@ impl ControlLoop {
         let mut files = scan.by_uuid.values().chain(scan.by_name.values());
         let unused = files.find(|file| !used.contains(file.path.as_str()));
         let unused = unused.map(|file| format!("; {} does not", file.path)).unwrap_or_default();
-        Some(format!("{} of {all} files belong to a guest{unused}", used.len()))
+        let feeds = self.guests.values().filter_map(|it| it.feed.as_ref());
+        let ignored = feeds.filter(|feed| feed.path().is_some()).find_map(|feed| feed.record().problem);
+        let ignored = ignored.map(|problem| format!("; ignored: {problem}")).unwrap_or_default();
+        Some(format!("{} of {all} files belong to a guest{unused}{ignored}", used.len()))
     }
 
     /// Takes a reading from a client.

@@ -59,6 +59,8 @@ struct Interval {
 pub struct Feed {
     file: Option<Arc<File>>,
     last: Option<Point>,
+    /// The sum of the counters before they fell, until they grow again.
+    fallen_from: Option<f64>,
     interval: Option<Interval>,
     value: Option<f64>,
     problem: Option<Problem>,
@@ -91,7 +93,11 @@ impl Feed {
         let taken = reading.time_ms.map_or(written, UnixMs);
         let age_ms = now.wall.0.saturating_sub(taken.0);
         if now.is_stale(age_ms) || age_ms < -AHEAD_MS {
-            let what = if age_ms > 0 { "is stale" } else { "is ahead of this host's clock" };
+            let what = match age_ms {
+                _ if taken.0.abs_diff(now.wall.0 / 1000) < 60 => "has a time stamp in seconds instead of ms",
+                1.. => "is stale",
+                _ => "is ahead of this host's clock",
+            };
             let problem = Problem::new(format!("{what}: its value is from {}", rfc3339(taken.0)));
             return Err(self.problem.insert(problem).clone());
         }
@@ -101,7 +107,7 @@ impl Feed {
         }
         self.problem = None;
         let Some(last) = self.last.replace(point.clone()) else { return Ok(()) };
-        match between(&last, &point, now) {
+        match self.follow_falls(&last.reading, &point.reading).and_then(|()| between(&last, &point, now)) {
             Ok((amount, per)) => {
                 let interval =
                     self.interval.get_or_insert(Interval { from_ms: last.at_ms, amount: 0.0, per: 0.0 });
@@ -109,6 +115,17 @@ impl Feed {
                 interval.per += per;
             }
             Err(problem) => (self.interval, self.problem) = (None, Some(problem)),
+        }
+        Ok(())
+    }
+
+    /// Fails if counters return to where they were before a fall, as when a script prints 0 while it cannot read them.
+    fn follow_falls(&mut self, old: &Reading, new: &Reading) -> Result<(), Problem> {
+        let [was, is] = [old, new].map(|reading| reading.values.values().sum::<f64>());
+        if is < was && new.metric_type != MetricType::Gauge {
+            self.fallen_from = Some(was);
+        } else if is > was && self.fallen_from.take().is_some_and(|before| is >= before) {
+            return Err(Problem::new("a counter has jumped back after a fall; counting begins again"));
         }
         Ok(())
     }

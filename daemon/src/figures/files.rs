@@ -44,7 +44,8 @@ impl Scan {
     /// Reads what has changed in `dir` since this scan.
     pub(super) fn again(&self, dir: &Path) -> Self {
         let mut scan = Self::default();
-        let entries = match fs::read_dir(dir) {
+        // The dot needs the permission to search, without which the files could be listed but not read.
+        let entries = match fs::read_dir(dir.join(".")) {
             Ok(entries) => entries.map_while(Result::ok),
             Err(error) if error.kind() == ErrorKind::NotFound => return scan,
             Err(error) => return Self { problem: Some(format!("{}: {error}", dir.display())), ..scan },

@@ -52,6 +52,21 @@ fn a_reset_or_a_new_series_costs_one_interval() {
 }
 
 #[test]
+fn a_counter_that_reads_zero_for_a_moment_has_not_done_all_its_work_again() {
+    let found = values(&["a_total 9000", "a_total 0", "a_total 9020", "a_total 9030"]);
+    assert_eq!(found, [None, None, None, Some(10.0)]);
+    assert_eq!(values(&["a_total 9000", "a_total 0", "a_total 10"]), [None, None, Some(10.0)], "a restart");
+}
+
+#[test]
+fn a_name_tells_its_unit() {
+    for (name, unit_s) in [("r_millis", 1e-3), ("r_ns", 1e-9), ("r_ms_histogram", 1e-3), ("us_east", 1.0)] {
+        let text = format!("{name}_sum 1\n{name}_count 1\n# EOF");
+        assert_eq!(Reading::parse(text.as_bytes(), None).unwrap().unit_s(), unit_s, "{name}");
+    }
+}
+
+#[test]
 fn latencies_are_in_seconds_and_need_a_request() {
     let later = "t_ms{quantile=\"0.5\"} NaN\nt_ms_sum 3000\nt_ms_count 14";
     assert_eq!(values(&["t_ms_sum 1000\nt_ms_count 10", later, later]), [None, Some(0.5), None]);
@@ -91,6 +106,8 @@ fn what_is_malformed_is_named_with_its_line() {
         ("# a\na_total 12", "f:2: does not end with a line feed"),
         ("\na_total NaN\n", "f:2: want a number"),
         ("a_total -1\n", "f:1: want a number"),
+        ("a_total 1e308\n", "f:1: want a number"),
+        ("done_seconds 1798689113.5\n", "f:1: 'done_seconds' is more than an hour"),
         ("a_total 1,5\n", "f:1: want a number"),
         ("a_total.5 7\n", "f:1: want a metric's name"),
         ("a_total{b=c} 1\n", "f:1: want label="),

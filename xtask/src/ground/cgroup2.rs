@@ -22,8 +22,8 @@ const TRIES: u32 = 100;
 /// drivers/block/loop.c).
 const MOUNT_TRIES: u32 = 1500;
 const EVERY: Duration = Duration::from_millis(100);
-/// How often the hierarchies are unmounted before giving up.
-const UNMOUNTS: u32 = 4;
+/// How often the hierarchies are unmounted before giving up. Together the tries outlast that minute, which may follow a test on v1.
+const UNMOUNTS: u32 = 15;
 
 /// The unmounted v1 hierarchies, to be remounted later.
 #[derive(Debug)]
@@ -120,6 +120,10 @@ impl Taken {
 
     /// Remounts the v1 hierarchies.
     pub(super) fn put_back(self) -> Result<()> {
+        // After long tests, deleted groups can keep their controllers until the file systems are synced.
+        if !self.hierarchies.is_empty() {
+            drop(cmd::capture(&mut Command::new("sync")));
+        }
         let left: Vec<String> = self
             .hierarchies
             .iter()

@@ -226,3 +226,15 @@ fn more_cpu_time_is_not_tried_for_a_guest_at_its_disk_limit() {
     });
     assert!(free > 0 && limited == 0, "{free} and {limited} decisions");
 }
+
+#[test]
+fn a_short_dip_does_not_end_the_sharing_but_a_long_one_does() {
+    let (mut w, ids) = writers(WEIGHTS);
+    w.seconds(60);
+    let is_shared = |w: &World| (1..100_000_000).contains(&limit(w, ids[0]));
+    hosts::guest(&mut w, ids[0]).cost *= 30.0;
+    let dip = rates(&mut w, ids, 3);
+    assert!(dip[0] < 10e6 && is_shared(&w), "{dip:?}\n{}", w.story());
+    let total: f64 = rates(&mut w, ids, 5).iter().sum();
+    assert!(total > 0.9 * 40e6 && !is_shared(&w), "{total}\n{}", w.story());
+}

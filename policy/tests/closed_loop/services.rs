@@ -3,6 +3,7 @@
 use super::hosts::{self, Shape};
 use super::world::host::{Constants, Load, Truth};
 use super::world::{PRIORITY, Priorities, World};
+use trimtab_policy::family::priority::SHARES;
 use trimtab_policy::identify::Bottleneck;
 use trimtab_policy::sample::GuestMeta;
 use trimtab_policy::units::GuestId;
@@ -120,14 +121,33 @@ fn nice_values_help_a_service_only_until_it_computes() {
 }
 
 #[test]
-fn a_service_does_not_wait_for_a_lesser_plan_that_leaves_it_out() {
-    let (mut w, service, _) = beside(40.0, &[Load::Burner; 2]);
-    w.host.shared_disk = Some(2e6);
-    for weight in [1024, 640] {
-        let excluded_knobs = [PRIORITY].into();
-        let meta = GuestMeta { weight: Some(weight), excluded_knobs, ..GuestMeta::default() };
-        hosts::start_with(&mut w, Load::Writer, 1, meta);
+fn a_service_does_not_wait_for_a_plan_that_leaves_it_out() {
+    for heavy in [1024, 16_384] {
+        let (mut w, service, _) = beside(40.0, &[Load::Burner; 2]);
+        w.host.shared_disk = Some(2e6);
+        for weight in [heavy, 640] {
+            let excluded_knobs = [PRIORITY].into();
+            let meta = GuestMeta { weight: Some(weight), excluded_knobs, ..GuestMeta::default() };
+            hosts::start_with(&mut w, Load::Writer, 1, meta);
+        }
+        w.seconds(30);
+        assert_eq!(w.decisions().next().map(|it| it.guest), Some(service), "{}", w.story());
     }
-    w.seconds(30);
-    assert_eq!(w.decisions().next().map(|it| it.guest), Some(service), "{}", w.story());
+}
+
+#[test]
+fn shares_that_were_abused_are_not_given_again_at_once() {
+    let (mut w, service, _) = beside(40.0, &[Load::Burner; 2]);
+    let is_favoured = |w: &World| w.engine.host().guests[&service].knobs.held(SHARES).is_some();
+    w.seconds(90);
+    let serving = w.host.guests[&service].load;
+    w.host.set_load(service, Load::Burner);
+    w.seconds(8);
+    w.host.set_load(service, serving);
+    for _ in 0..45 {
+        w.seconds(1);
+        assert!(!is_favoured(&w), "{}", w.story());
+    }
+    w.seconds(200);
+    assert!(is_favoured(&w), "{}", w.story());
 }

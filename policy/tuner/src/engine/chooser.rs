@@ -6,7 +6,8 @@
 
 use super::rejection::Rejection;
 use crate::config::ArbiterConfig;
-use crate::family::home_node;
+use crate::decision::Step;
+use crate::family::{Families, home_node};
 use crate::host::{Guest, Host};
 use crate::knowledge::Knowledge;
 use crate::objective::{Score, Term};
@@ -66,6 +67,14 @@ fn safest_of_best(offers: &[(f64, f64)], worth: f64) -> Option<usize> {
     let about = offers.iter().enumerate().filter(|(_, o)| o.0 > best - worth);
     let order = |a: &(f64, f64), b: &(f64, f64)| a.1.total_cmp(&b.1).then(a.0.total_cmp(&b.0));
     about.max_by(|(_, a), (_, b)| order(a, b)).map(|(n, _)| n)
+}
+
+/// Whether `help` protects services for which the `other` proposal does nothing. Its trial costs the others next to nothing,
+/// whereas theirs would set the services' tail latency for as long as it lasts.
+fn is_left_out(help: &Proposal, other: &Proposal, families: Families) -> bool {
+    let is_included =
+        |step: &Step| other.plan.steps.iter().any(|it| (it.guest, it.knob) == (step.guest, step.knob));
+    families.recipe(&help.plan.recipe).protects && !help.plan.steps.iter().any(is_included)
 }
 
 impl Chooser {
@@ -161,6 +170,7 @@ impl Chooser {
         &self,
         proposals: Proposals,
         host: &Host,
+        families: Families,
     ) -> (Option<Proposal>, Vec<(Proposal, Rejection)>) {
         let Proposals { safe, rejected } = proposals;
         let mut rejected: Vec<_> =
@@ -181,16 +191,23 @@ impl Chooser {
             |p: &Proposal| serves(p) && p.plan.steps.iter().any(|it| included.contains(&(it.guest, it.knob)));
         let kind = |p: &Proposal| (self.restores_floors(p, host), !waits(p), proven(p));
         let first = offers.iter().map(kind).max();
-        let (mut offers, others): (Vec<_>, Vec<_>) = offers.into_iter().partition(|p| Some(kind(p)) == first);
+        let (mut offers, mut others): (Vec<_>, Vec<_>) =
+            offers.into_iter().partition(|p| Some(kind(p)) == first);
         let promises: Vec<_> = offers
             .iter()
             .map(|p| (self.worth(p, host) * p.gainers.1, floor_margin(p, &host.score)))
             .collect();
         let share = offers.iter().map(|p| p.gainers.1).fold(0.0, f64::max);
         let taken = safest_of_best(&promises, share * host.config.arbiter.min_gain_pct / 100.0);
-        let taken = taken.map(|taken| offers.swap_remove(taken));
+        let mut taken = taken.map(|taken| offers.swap_remove(taken));
+        others.append(&mut offers);
+        if let Some(taken) = taken.as_mut().filter(|it| !serves(it) && !self.restores_floors(it, host))
+            && let Some(help) = others.iter_mut().find(|it| is_left_out(it, taken, families))
+        {
+            std::mem::swap(taken, help);
+        }
         let later = |proposal| (proposal, Rejection::NotTheBest);
-        rejected.extend(others.into_iter().chain(offers).map(later));
+        rejected.extend(others.into_iter().map(later));
         (taken, rejected)
     }
 

@@ -42,7 +42,7 @@ impl Engine {
                 None => proposals.safe.push(proposal),
             }
         }
-        let (picked, mut rejected) = self.core.chooser.pick(proposals, &self.core.host);
+        let (picked, mut rejected) = self.core.chooser.pick(proposals, &self.core.host, self.core.families);
         let mut started = false;
         if let Some(proposal) = picked {
             let answer = match self.jobs.job_of_proposal(&self.core, &proposal) {

@@ -81,6 +81,10 @@ const MIN_THROUGHPUT_KEPT: f64 = 0.92;
 /// A guest below this fraction of its limit cannot use its share, and the others get what it leaves of `MIN_THROUGHPUT_FITTED`.
 const SHARE_USED: f64 = 0.8;
 const MIN_THROUGHPUT_FITTED: f64 = 0.96;
+/// A guest that has used its share keeps it through a dip of this length. What it leaves meanwhile goes to the others.
+const DIP_S: f64 = 4.0;
+/// For this long afterwards its share counts as what sets its pace. That outlasts a block in which the limits are lifted.
+const PACED_S: f64 = 15.0;
 /// The time from one fit to the next.
 const REFIT_INTERVAL_MS: u64 = 2_000;
 
@@ -235,7 +239,11 @@ impl Monitor for Disk {
     fn observe(&self, host: &mut Host, rates: &Rates) {
         let dt_s = rates.dt_s.unwrap_or_default();
         for (id, rates) in rates.guests.iter().filter(|(_, rates)| !rates.disks.is_empty()) {
-            host.guests.entry(*id).and_modify(|guest| guest.disks.update(&rates.disks, dt_s));
+            let Some(guest) = host.guests.get_mut(id) else { continue };
+            guest.disks.update(&rates.disks, dt_s);
+            if user_of(guest).is_some_and(|user| is_held(&user) && user.limit_use() >= Some(SHARE_USED)) {
+                guest.disks.since_share_used_s = Some(0.0);
+            }
         }
         let (mut free, mut limited) = (Vec::new(), Vec::new());
         for users in devices(host).values() {
@@ -257,7 +265,7 @@ impl Monitor for Disk {
 
     fn sets_pace(&self, guest: &Guest) -> bool {
         let uses_its_share =
-            user_of(guest).is_some_and(|user| is_held(&user) && user.limit_use() >= Some(SHARE_USED));
+            guest.disks.used_share_within(PACED_S) && user_of(guest).is_some_and(|user| is_held(&user));
         (uses_its_share || reaches_a_limit(guest)) && guest.finding.role == GuestRole::Io && !guest.serves()
     }
 
@@ -320,7 +328,9 @@ fn user_of(guest: &Guest) -> Option<DiskUser<'_>> {
     let uses = is_free || rate >= MIN_LIMIT_USE * limit as f64;
     let waits = rates.in_flight >= Some(if is_free { BUSY_IN_FLIGHT } else { BUSY_IN_FLIGHT_LIMITED });
     let bound = limit > NO_LIMIT && rate >= NEAR_LIMIT * limit as f64;
-    Some(DiskUser { guest, knob, rate, limit, wants_more: uses && (waits || bound) && rate > 0.0 })
+    let dips = !is_free && guest.disks.used_share_within(DIP_S);
+    let wants_more = (dips || (uses && (waits || bound))) && rate > 0.0;
+    Some(DiskUser { guest, knob, rate, limit, wants_more })
 }
 
 /// The guests that may be limited, by device. Those with a limit set by the admin are omitted.

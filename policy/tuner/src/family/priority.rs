@@ -16,7 +16,8 @@
 //! original, which would need privileges.
 
 use super::{
-    Families, Family, Fitted, Kind, Plan, Scheduling, Spec, Tried, Undo, names, neediest, restore_steps, step,
+    Families, Family, Fitted, Kind, Plan, Recipe, Scheduling, Spec, Tried, Undo, names, neediest,
+    restore_steps, step,
 };
 use crate::decision::Step;
 use crate::host::{Guest, Host};
@@ -33,6 +34,7 @@ use trimtab_base::units::GuestId;
 pub static SPEC: Spec = Spec {
     conflict: Tuner::ignores_weights,
     fitted: Some(&Priority),
+    recipes: &[Recipe { protects: true, ..Recipe::new(SERVICES_FIRST) }],
     ..Spec::new("priority", "cpu", Undo::AtFinalStop, Kind::Tried(&Priority))
 };
 
@@ -40,6 +42,8 @@ pub static SPEC: Spec = Spec {
 pub const SHARES: Knob = Name::new("cpu.shares");
 /// Nice value of every thread of the guest, -20..=19; only where there are no control groups.
 pub const NICE: Knob = Name::new("cpu.nice");
+
+const SERVICES_FIRST: &str = "services-first";
 
 /// The shares of a guest that mostly sleeps, as a multiple of its weight. They make it run sooner.
 const SLEEPER_TIMES: u32 = 8;
@@ -124,7 +128,7 @@ impl Tried for Priority {
             plan.steps.extend(raised.iter().cloned());
             plan.what = format!("{}, and {what}", plan.what);
         }
-        plans.extend(neediest(services.into_iter()).map(|it| plan("services-first", it, raised, what)));
+        plans.extend(neediest(services.into_iter()).map(|it| plan(SERVICES_FIRST, it, raised, what)));
         plans.retain(|p| !p.steps.is_empty() && p.steps.len() <= limit);
         plans
     }

@@ -20,6 +20,8 @@ pub struct Recipe {
     pub is_fitted: bool,
     /// Whether it saves energy rather than time.
     pub saves_energy: bool,
+    /// Whether it protects services, and so goes before any plan that leaves them out.
+    pub protects: bool,
     /// The knob that has to be held on every crowded node of a job, on all hosts, or on none.
     pub on_all_nodes: Option<Knob>,
 }
@@ -35,7 +37,7 @@ impl Recipe {
             goes_home: false,
             is_fitted: false,
             saves_energy: false,
-
+            protects: false,
             on_all_nodes: None,
         }
     }

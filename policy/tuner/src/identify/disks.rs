@@ -24,6 +24,8 @@ pub struct Disks {
     latest: BTreeMap<String, DiskRates>,
     /// The bytes per second of its main disk, and of all guests on that device, when Trimtab last limited none of them.
     pub unlimited_bps: Option<(f64, f64)>,
+    /// The seconds since it last used the share that Trimtab's limit gives it.
+    pub(crate) since_share_used_s: Option<f64>,
 }
 
 impl Disks {
@@ -43,6 +45,12 @@ impl Disks {
         };
         self.used = self.places.iter().filter_map(usage).collect();
         self.latest.clone_from(rates);
+        self.since_share_used_s = self.since_share_used_s.map(|since| since + dt_s);
+    }
+
+    /// Whether it has used its share of the device within the last `seconds`.
+    pub(crate) fn used_share_within(&self, seconds: f64) -> bool {
+        self.since_share_used_s.is_some_and(|since| since <= seconds)
     }
 
     /// The most recent rates of the main disk.

@@ -72,7 +72,7 @@ impl Jobs {
         let pins =
             |it: &Proposal| core.families.named(it.plan.family).is_some_and(|it| it.spec().moves_threads);
         let (cores, others) = safe.into_iter().partition(pins);
-        let pick = |safe| core.chooser.pick(Proposals { safe, rejected: Vec::new() }, host).0;
+        let pick = |safe| core.chooser.pick(Proposals { safe, rejected: Vec::new() }, host, core.families).0;
         match (pick(cores).or_else(|| pick(others)), rests_until) {
             (None, Some(until)) => {
                 Err(format!("its change was taken back, and rests until {}", host.time_of(until)))

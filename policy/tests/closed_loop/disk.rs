@@ -238,3 +238,19 @@ fn a_short_dip_does_not_end_the_sharing_but_a_long_one_does() {
     let total: f64 = rates(&mut w, ids, 5).iter().sum();
     assert!(total > 0.9 * 40e6 && !is_shared(&w), "{total}\n{}", w.story());
 }
+
+#[test]
+fn the_disk_is_tried_first_for_a_guest_that_it_holds_back() {
+    let mut w = World::new(2, Priorities::CgroupV1, Mode::Observe, 1);
+    w.host.shared_disk = Some(80e6);
+    let writer = w.guest("a", Load::Writer, 1, 2048);
+    w.guest("b", Load::Writer, 1, 1024);
+    for name in ["c0", "c1", "c2"] {
+        w.guest(name, Load::Burner, 2, 1024);
+    }
+    w.seconds(40);
+    assert_eq!(w.engine.host().guests[&writer].finding.bottleneck, Bottleneck::Disk);
+    w.command(Command::SetMode(Mode::Enforce));
+    w.seconds(10);
+    assert_eq!(w.decisions().next().map(|it| it.recipe.as_str()), Some("share-disk"), "{}", w.story());
+}

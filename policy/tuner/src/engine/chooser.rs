@@ -9,13 +9,14 @@ use crate::config::ArbiterConfig;
 use crate::decision::Step;
 use crate::family::{Families, home_node};
 use crate::host::{Guest, Host};
+use crate::knob::Name;
 use crate::knowledge::Knowledge;
 use crate::objective::{Score, Term};
 use crate::propose::{Proposal, Proposals};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use trimtab_base::mode::Mode;
-use trimtab_base::units::MonoNs;
+use trimtab_base::units::{GuestId, MonoNs};
 
 /// The required gain grows by `min_gain_pct` with this many knob writes for each guest that a plan is for, counting its own and
 /// recently wasted ones.
@@ -75,6 +76,23 @@ fn is_left_out(help: &Proposal, other: &Proposal, families: Families) -> bool {
     let is_included =
         |step: &Step| other.plan.steps.iter().any(|it| (it.guest, it.knob) == (step.guest, step.knob));
     families.recipe(&help.plan.recipe).protects && !help.plan.steps.iter().any(is_included)
+}
+
+/// The guests whose bottleneck was found by a family that offers a plan for them, with that family. The CPU model does not know such a
+/// bottleneck, and would promise these guests gains that they cannot have.
+fn cures(offers: &[Proposal], host: &Host, families: Families) -> BTreeMap<GuestId, Name> {
+    let mut cures = BTreeMap::new();
+    for Proposal { plan, .. } in offers {
+        let monitor = families.named(plan.family).and_then(|family| family.spec().monitor);
+        for (id, bottleneck, _) in monitor.into_iter().flat_map(|it| it.bottlenecks(host)) {
+            let is_covered = plan.beneficiary == id || plan.steps.iter().any(|step| step.guest == id);
+            if is_covered && host.guests.get(&id).is_some_and(|guest| guest.finding.bottleneck == bottleneck)
+            {
+                cures.insert(id, plan.family);
+            }
+        }
+    }
+    cures
 }
 
 impl Chooser {
@@ -182,6 +200,11 @@ impl Chooser {
                 None => offers.push(proposal),
             }
         }
+        let later = |proposal| (proposal, Rejection::NotTheBest);
+        let cures = cures(&offers, host, families);
+        let is_beside_the_point =
+            |p: &mut Proposal| cures.get(&p.plan.beneficiary).is_some_and(|family| *family != p.plan.family);
+        rejected.extend(offers.extract_if(.., is_beside_the_point).map(later));
         let proven = |p: &Proposal| self.knowledge.is_proven(&p.profile, &p.plan.recipe);
         let serves = |p: &Proposal| host.guests.get(&p.plan.beneficiary).is_some_and(Guest::serves);
         // A service waits for the plans for other guests only if one of them includes what it needs.
@@ -206,7 +229,6 @@ impl Chooser {
         {
             std::mem::swap(taken, help);
         }
-        let later = |proposal| (proposal, Rejection::NotTheBest);
         rejected.extend(others.into_iter().map(later));
         (taken, rejected)
     }

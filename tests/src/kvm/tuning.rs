@@ -130,15 +130,20 @@ fn compare(host: &Host, case: &Case) -> Result<()> {
 /// Waits until a change is kept, or patience ends. Returns the seconds, and the CPUs that the burner got meanwhile. It listens instead of
 /// asking, because a command takes one of the two CPUs for seconds.
 fn await_kept(host: &Host) -> Result<(f64, f64)> {
-    let count = "read now _ < /proc/uptime; read _ burner < /sys/fs/cgroup/machine.slice/*burner.scope/cpu.stat; \
-                 echo $now ${burner}e-6";
+    let count = "cd /sys/fs/cgroup; read now _ < /proc/uptime; echo $now; \
+                 for group in machine.slice/*burner.scope machine.slice system.slice/trimtabd.service system.slice; do \
+                 read _ used < $group/cpu.stat; echo ${used}e-6; done";
     let script = format!(
         "{count}; exec 3< <(exec timeout {PATIENCE_S} dbus-monitor --system member=DecisionChanged); \
          if grep -q '\"kept\"' <&3; then kill $!; fi; {count}"
     );
     let said = host.machine.run(2 * PATIENCE_S, &script)?;
-    let [seconds, burner] = growth(&said)?;
-    Ok((seconds, burner / seconds))
+    let [seconds, used @ ..] = growth::<5>(&said)?;
+    let [burner, guests, daemon, services] = used.map(|used| used / seconds);
+    println!(
+        "  CPUs in {seconds:.0} s of trials: the guests {guests:.2} (the burner {burner:.2}), the services {services:.2} (trimtabd {daemon:.2})"
+    );
+    Ok((seconds, burner))
 }
 
 /// How much each counter has grown between two readings of all of them.

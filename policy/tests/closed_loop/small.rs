@@ -165,3 +165,9 @@ fn many_unmarked_gains() {
 fn many_unmarked_hosts() {
     hosts::print(&harmed(hosts::seeds(2), 2 * 3600));
 }
+
+/// On this host, the last decision of a probation is reverted in the middle of a check.
+#[test]
+fn a_check_ends_with_its_decision() {
+    assert!(!tuned(3_000_007, true, 7200).1.iter().any(|it| it.is_harmed()));
+}

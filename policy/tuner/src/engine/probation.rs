@@ -331,10 +331,9 @@ impl Probations {
         // Each in turn is out of the list, which thus holds the others.
         for _ in 0..self.all.len() {
             let mut it = self.all.remove(0);
-            let count = it.decisions.len();
-            it.decisions.retain(|id| trials.kept.contains_key(id));
-            if it.decisions.len() < count {
+            if it.decisions.iter().any(|id| !trials.kept.contains_key(id)) {
                 self.end_check(core, &mut it);
+                it.decisions.retain(|id| trials.kept.contains_key(id));
                 core.accounts.book(&std::mem::take(&mut it.tallies));
                 (it.compared, it.doubtful) = (Vec::new(), 0);
             }

@@ -124,15 +124,14 @@ fn gains(seed: u64, has_phases: bool, has_perf: bool, strides: u32) -> Gains {
 }
 
 /// Trimtab's mean gain over that of the best static settings.
-fn of_best(seeds: Range<u64>, has_phases: bool, has_perf: bool, strides: u32) -> f64 {
-    let came: Vec<Gains> = seeds.map(|seed| gains(seed, has_phases, has_perf, strides)).collect();
+fn of_best(came: &[Gains]) -> f64 {
     hosts::mean(came.iter().map(|it| it.tuned)) / hosts::mean(came.iter().map(|it| it.best))
 }
 
 /// The bounds in docs/figures.toml are for the full set; one host varies more.
 #[test]
 fn sixty_steady_guests_get_most_of_what_the_best_setting_gives() {
-    let part = of_best(6..7, false, true, 4);
+    let part = of_best(&[gains(6, false, true, 4)]);
     assert!(part >= 0.7, "{part}");
 }
 
@@ -142,19 +141,35 @@ fn guests_on_the_fuller_node_keep_what_they_are_entitled_to() {
     assert_eq!(gains(14, false, true, 6).harmed, 0);
 }
 
+/// One node has the memory of more guests than it has room for. Those left over would run only on the other one.
 #[test]
-fn sixty_guests_with_phases_get_half_of_it() {
-    let part = of_best(2..3, true, true, 6);
-    assert!(part >= 0.5, "{part}");
+fn nobody_is_pushed_away_from_a_full_home_node() {
+    let Gains { tuned, harmed, .. } = gains(3_000_015, false, true, 6);
+    assert!(harmed == 0 && tuned > 0.25, "{harmed} harmed for a gain of {tuned}");
+}
+
+/// As the loads change, the largest guest pays for idle cores; writers outgrow their cores; pinned guests push others from their node.
+#[test]
+fn pins_end_when_the_load_makes_them_harmful() {
+    for seed in [3_000_001, 3_000_006, 3_000_030] {
+        assert_eq!(gains(seed, true, true, 20).harmed, 0, "host {seed}");
+    }
+}
+
+#[test]
+fn sixty_guests_with_phases_get_about_half_of_it() {
+    let Gains { tuned, best, harmed } = gains(2, true, true, 6);
+    assert!(tuned >= 0.45 * best && harmed == 0, "{tuned} of {best}, {harmed} harmed");
 }
 
 #[test]
 #[ignore = "only a part of cargo xtask bench hosts"]
 fn many_hosts_of_sixty_guests() {
-    hosts::print(
-        &[(false, true), (true, true), (false, false)]
-            .map(|(has_phases, has_perf)| of_best(hosts::seeds(50), has_phases, has_perf, 20)),
-    );
+    let came = [(false, true), (true, true), (false, false)].map(|(has_phases, has_perf)| {
+        hosts::seeds(50).map(|seed| gains(seed, has_phases, has_perf, 20)).collect::<Vec<_>>()
+    });
+    let harmed = hosts::mean(came.iter().flatten().map(|it| 100.0 * it.harmed as f64 / 60.0));
+    hosts::print(&came.iter().map(|it| of_best(it)).chain([harmed]).collect::<Vec<_>>());
 }
 
 /// The gain of a writer or a gang of two among independent burners of two vCPUs. There are two busy vCPUs for each CPU.

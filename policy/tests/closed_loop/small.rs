@@ -171,3 +171,9 @@ fn many_unmarked_hosts() {
 fn a_check_ends_with_its_decision() {
     assert!(!tuned(3_000_007, true, 7200).1.iter().any(|it| it.is_harmed()));
 }
+
+/// Heavy writers leave much of their entitlement unused. Two light burners are entitled to their part of that.
+#[test]
+fn light_burners_get_their_part_of_what_writers_leave() {
+    assert!(!tuned(3_000_314, false, 7200).1.iter().any(|it| it.is_harmed()));
+}

@@ -47,8 +47,13 @@ fn a_guest_that_is_confined_to_a_node_fills_it_once() {
 
 #[test]
 fn guests_on_isolated_cpus_make_no_room() {
-    let host = burner(burner(two_nodes(), "a", 2, 0), "b", 3, 0).guest("i", 1024, Does::Burns(8, 0.99));
-    assert_eq!(plan(&bound(host, "i", 8, "8-15").host(), "home-node"), A_GOES_HOME);
+    let beside = |vcpus| {
+        let host =
+            burner(burner(two_nodes(), "a", 2, 0), "b", vcpus, 0).guest("i", 1024, Does::Burns(8, 0.99));
+        plan(&bound(host, "i", 8, "8-15").host(), "home-node")
+    };
+    assert!(beside(2).contains(A_GOES_HOME), "{}", beside(2));
+    assert_eq!(beside(3), "", "the node has no room for both");
 }
 
 #[test]

@@ -139,11 +139,11 @@ impl Account {
         Self { since, ..Self::default() }
     }
 
-    /// Counts `seconds` of work. `term` is the guest's line in the score.
-    pub(crate) fn pass(&mut self, seconds: f64, term: Option<&Term>) {
+    /// Counts `seconds` of work. `term` is the guest's line in the score, and `used_level` is that of the score.
+    pub(crate) fn pass(&mut self, seconds: f64, term: Option<&Term>, used_level: f64) {
         self.seconds += seconds;
-        if let Some(&Term { run, want, entitled, is_serial, .. }) = term.filter(|it| it.want > 0.0) {
-            let entitled = entitled * if is_serial { SERIAL_DOUBT } else { 1.0 };
+        if let Some(term @ &Term { run, want, entitled, is_serial, .. }) = term.filter(|it| it.want > 0.0) {
+            let entitled = if is_serial { SERIAL_DOUBT * entitled } else { term.due(used_level) };
             self.cpu = (self.cpu.0 + seconds * run / want, self.cpu.1 + seconds * entitled.min(want) / want);
         }
     }

@@ -58,6 +58,10 @@ impl Term {
     pub(crate) fn claim(&self) -> f64 {
         if self.is_serial { SERIAL_HEADROOM * self.want } else { self.want }
     }
+    /// The CPU time that it would use if each unit of weight could have `level` CPUs.
+    pub(crate) fn due(&self, level: f64) -> f64 {
+        self.want.min(f64::from(self.weight) * level)
+    }
     /// Whether the guest gets less than its floor.
     pub fn is_below(&self) -> bool {
         self.run < self.floor - 1e-9
@@ -103,6 +107,14 @@ impl Score {
     pub fn below(&self) -> impl Iterator<Item = &Term> {
         self.terms.iter().filter(|t| t.is_below())
     }
+    /// Like `level`, if no headroom were kept for guests with serial I/O.
+    pub(crate) fn full_level(&self) -> f64 {
+        level(&self.terms, self.capacity, |t| t.want)
+    }
+    /// Like `level`, but with only as much headroom as is really left idle.
+    pub(crate) fn used_level(&self) -> f64 {
+        level(&self.terms, self.terms.iter().map(|t| t.run).sum(), |t| t.want).max(self.level)
+    }
     /// The term of one guest.
     pub fn term(&self, guest: GuestId) -> Option<&Term> {
         self.terms.binary_search_by_key(&guest, |t| t.guest).ok().map(|at| &self.terms[at])
@@ -122,7 +134,7 @@ pub fn score(mut terms: Vec<Term>, capacity: f64, floor_pct: f64) -> Score {
     for t in &mut terms {
         t.want = t.wanted().min(capacity);
     }
-    let level = level(&terms, capacity, weights);
+    let level = level(&terms, capacity, Term::claim);
     for t in &mut terms {
         t.entitled =
             (f64::from(t.weight) * level).min(t.claim()).max(f64::from(t.weight) * capacity / weights);
@@ -132,8 +144,9 @@ pub fn score(mut terms: Vec<Term>, capacity: f64, floor_pct: f64) -> Score {
 }
 
 /// The CPUs for each unit of weight once every guest has handed on what it does not claim (weighted max-min fairness).
-fn level(terms: &[Term], mut capacity: f64, mut weights: f64) -> f64 {
-    let mut claims: Vec<(f64, f64)> = terms.iter().map(|t| (t.claim(), f64::from(t.weight))).collect();
+fn level(terms: &[Term], mut capacity: f64, claim: fn(&Term) -> f64) -> f64 {
+    let mut claims: Vec<(f64, f64)> = terms.iter().map(|t| (claim(t), f64::from(t.weight))).collect();
+    let mut weights: f64 = claims.iter().map(|(_, weight)| weight).sum();
     claims.sort_by(|a, b| (a.0 / a.1).total_cmp(&(b.0 / b.1)));
     for (claim, weight) in claims {
         if claim * weights > capacity * weight {

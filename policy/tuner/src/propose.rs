@@ -54,8 +54,8 @@ pub(crate) const STALLING: f64 = 0.02;
 /// Samples soon tell whether vCPUs spin if chance has them run together for this part of the time.
 const SEEN_TOGETHER: f64 = 0.05;
 
-/// From this many elastic guests on, one window of CPU time says too little about each of them.
-const CROWD: usize = 16;
+/// From this many guests on, one window of CPU time says too little about each of them.
+pub(crate) const CROWD: usize = 16;
 
 /// A proposal that will not be tried now.
 #[derive(Clone, Debug, PartialEq)]
@@ -123,7 +123,7 @@ pub fn propose(host: &Host, families: Families, taken: &[GuestId]) -> Proposals 
             .or_else(|| stalls(host, &plan, &prediction).filter(|_| !spec.coschedules))
             .or_else(|| overdraws(host, &plan, &prediction))
             .or_else(|| backfires(host, &plan, &prediction).filter(|_| recipe.is_modelled))
-            .or_else(|| pins.then(|| shortchanges(host, &baseline, &plan))?);
+            .or_else(|| (pins || recipe.goes_home).then(|| shortchanges(host, &baseline, &plan))?);
         let expected = family.expected_gain(host, &plan, prediction.gain(&host.score));
         make_room_first(host, &prediction, &mut plan.steps);
         let mut bottlenecks = spec.monitor.into_iter().flat_map(|monitor| monitor.bottlenecks(host));
@@ -252,7 +252,7 @@ fn harm(
     }
 }
 
-/// Says so if pins would leave a guest less CPU time than a trial allows. Among many guests, a short trial may not see that.
+/// Says so if pins would leave a guest less than a trial allows. Among many guests, a short trial may not see that.
 fn shortchanges(host: &Host, baseline: &Baseline, plan: &Plan) -> Option<String> {
     let guest = baseline.shortchanged(host, &plan.steps, host.config.arbiter.kept_part())?;
     Some(format!("would leave {} less than it is entitled to", guest.name))

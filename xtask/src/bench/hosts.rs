@@ -54,10 +54,11 @@ const WIDE_ROWS: [Wanted; 2] = [
     ("unmarked.wide-no-perf", "the same without perf events", Bound::Reported, "ratio"),
 ];
 
-const SIXTY_ROWS: [Wanted; 3] = [
+const SIXTY_ROWS: [Wanted; 4] = [
     ("sixty.steady", "60 guests: gain over that of the best static setting", AtLeast(0.85), "ratio"),
     ("sixty.phases", "60 guests: the same with phases", AtLeast(0.5), "ratio"),
     ("sixty.no-perf", "60 steady guests without perf events", Bound::Reported, "ratio"),
+    ("sixty.harmed", "60 guests: those that are harmed in these three cases", AtMost(0.1), "%"),
 ];
 
 const VICTIM_ROWS: [Wanted; 2] = [

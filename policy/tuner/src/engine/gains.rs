@@ -78,11 +78,12 @@ impl Accounts {
                 accounts.entry(*id).or_insert_with(|| Account::new(wall));
             }
         }
+        let used_level = host.score.used_level();
         for (id, account) in accounts {
             let Some(guest) = host.guests.get_mut(id).filter(|guest| guest.finding.role.is_active()) else {
                 continue;
             };
-            account.pass(dt_s, host.score.term(*id));
+            account.pass(dt_s, host.score.term(*id), used_level);
             // A later change multiplies what the earlier ones bring.
             let mut seconds = [dt_s; 2];
             let on = changes.iter_mut().filter(|(is_on, _)| *is_on);

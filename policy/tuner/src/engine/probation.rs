@@ -16,7 +16,7 @@ use crate::family::{Family, Spec};
 use crate::host::{Guest, Host};
 use crate::knob::Knob;
 use crate::model::Baseline;
-use crate::propose::{STALLING, may_spin, stalled};
+use crate::propose::{CROWD, STALLING, may_spin, stalled};
 use crate::trial::{FIRST_PAIRS, max_pairs};
 use check::Check;
 use std::collections::{BTreeMap, BTreeSet};
@@ -421,7 +421,8 @@ impl Probations {
             && !changed().any(|it| self.is_taken(trials, jobs, it.id))
         {
             it.modelled = host.now;
-            if let Some(why) = stalls(core, it.family, &decisions).or_else(|| it.overdraws(host, &decisions))
+            if let Some(why) =
+                model_objection(core, it.family, &decisions).or_else(|| it.overdraws(host, &decisions))
             {
                 it.fail(core, trials, &why, None);
                 return false;
@@ -461,15 +462,24 @@ fn is_payer_below(core: &Core, decisions: &[&Decision]) -> bool {
         && !core.host.score.below().map(|it| it.guest).collect::<BTreeSet<_>>().is_subset(&is_for())
 }
 
-/// Says so if the model expects the change to cost a guest that may be spinning. It would lose too much until a check could show it.
-fn stalls(core: &Core, family: &Spec, decisions: &[&Decision]) -> Option<String> {
+/// Says so if, under the present load, the model expects the change to cost a guest that may be spinning, or pins to leave one of many
+/// guests too little. Either would lose too much until a check could show it.
+fn model_objection(core: &Core, family: &Spec, decisions: &[&Decision]) -> Option<String> {
     let host = &core.host;
-    if family.coschedules || !host.present().any(Guest::may_spin) {
+    let may_stall = !family.coschedules && host.present().any(Guest::may_spin);
+    let pins = family.moves_threads
+        && host.score.terms.len() >= CROWD
+        && decisions.iter().any(|it| !core.families.recipe(&it.recipe).is_fitted);
+    if !may_stall && !pins {
         return None;
     }
     let undone = |step: &Step| Some(Step { to: host.held(step)?.original.clone(), ..step.clone() });
     let back: Vec<Step> = decisions.iter().flat_map(|it| &it.changes).filter_map(undone).collect();
-    let without = Baseline::of(host, core.families).predict(host, &back)?;
+    let baseline = Baseline::of(host, core.families);
+    if pins && let Some(guest) = baseline.kept_short(host, &back) {
+        return Some(format!("under the present load it leaves {} less than it is entitled to", guest.name));
+    }
+    let without = may_stall.then(|| baseline.predict(host, &back))??;
     let guest = stalled(host, &without.score, &host.score, STALLING_KEPT)?;
     Some(format!("it takes CPU time from {}, whose vCPUs {}", guest.name, may_spin(host, guest)))
 }

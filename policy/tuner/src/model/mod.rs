@@ -9,6 +9,7 @@
 //! (docs/internals/algorithms/model.md). The unit is CPUs.
 
 mod load;
+mod shortfall;
 mod spread;
 
 pub use load::{CpuLoad, CpuUse, cpu_loads, cpu_uses};
@@ -107,6 +108,8 @@ struct Raw {
     crowd: f64,
     /// The speed of its threads beside their SMT siblings, over that on cores of their own.
     core_speed: f64,
+    /// The mean of [`Guest::nearness`] over the time that it runs.
+    nearness: f64,
     /// See `Scheduling::together`.
     together: Option<f64>,
 }
@@ -127,18 +130,6 @@ impl Baseline {
     pub fn of(host: &Host, families: Families) -> Self {
         let (raw, competition) = evaluate(host, families, &BTreeMap::new(), None);
         Self { families, raw, competition }
-    }
-
-    /// An elastic guest whose share these steps would take below `part` of its entitlement. Unlike a prediction, this rests on no
-    /// measurement of its CPU time, which scatters by more than that on a full host.
-    pub fn shortchanged<'h>(&self, host: &'h Host, steps: &[Step], part: f64) -> Option<&'h Guest> {
-        let raw = self.evaluate(host, steps);
-        let scale = host.capacity() / host.cpus().len() as f64;
-        let is_short = |(guest, (now, then)): &(&Guest, (&Raw, Raw))| {
-            let due = host.score.term(guest.id).map_or(0.0, |term| term.entitled.min(term.want));
-            is_elastic(guest) && then.run < part * now.run && then.run * scale < part * due
-        };
-        host.present().zip(self.raw.iter().zip(raw)).find(is_short).map(|(guest, _)| guest)
     }
 
     fn evaluate(&self, host: &Host, steps: &[Step]) -> Vec<Raw> {
@@ -256,6 +247,7 @@ fn evaluate(
     let got = fill(&claims);
     let crowds = crowds(&classes, &spread, subjects.len());
     let core_speeds = core_speeds(host, &classes, &spread, &got);
+    let nearness = shortfall::nearness(host, &subjects, &classes, &spread);
     let mut raw = Vec::with_capacity(subjects.len());
     for g in 0..subjects.len() {
         let mine = || classes_of(&classes, g);
@@ -271,6 +263,7 @@ fn evaluate(
             speed,
             crowd: crowds[g],
             core_speed: 1.0 - mine().map(|i| got[i] * (1.0 - core_speeds[i])).sum::<f64>() / run.max(1e-9),
+            nearness: mine().map(|i| got[i] * nearness[i]).sum::<f64>() / run.max(1e-9),
             together: limits[g].together,
         });
     }

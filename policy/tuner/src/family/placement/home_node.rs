@@ -16,7 +16,7 @@ use trimtab_base::units::GuestId;
 /// The recipe's name.
 pub const RECIPE: &str = "home-node";
 /// How much longer work takes on a node other than that of the memory or card (docs/internals/algorithms/large-hosts.md).
-const REMOTE_COST: f64 = 0.2;
+pub(crate) const REMOTE_COST: f64 = 0.2;
 
 /// The plan for as many guests as one decision may change, those that gain most first.
 pub(super) fn plan(host: &Host, seats: &Seats) -> Option<Plan> {

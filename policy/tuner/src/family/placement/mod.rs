@@ -182,10 +182,12 @@ fn spare_dedicated(host: &Host, seats: &Seats, steps: &mut Vec<Step>) {
 }
 
 /// Narrows the steps of each guest that they would take to a worse place to the CPUs near its memory, if it fits there.
-/// Otherwise one such guest would rule out the whole plan.
+/// Otherwise one such guest would rule out the whole plan. The other guests of its node go along, or it would push them away.
 fn keep_near(host: &Host, steps: &mut Vec<Step>) {
     let strays: BTreeSet<_> = strays(host, steps).collect();
-    for guest in strays.iter().filter_map(|id| host.guests.get(id)) {
+    let nodes: BTreeSet<_> = strays.iter().filter_map(|id| seats::home_node(host.guests.get(id)?)).collect();
+    let is_displaced = |guest: &Guest| seats::home_node(guest).is_some_and(|node| nodes.contains(&node));
+    for guest in host.present().filter(|guest| strays.contains(&guest.id) || is_displaced(guest)) {
         let near = near_memory(host, guest);
         if guest.vcpus.is_none_or(|vcpus| vcpus as usize > host.topology.cores_in(&near)) {
             continue;

@@ -2,7 +2,7 @@
 
 use super::affinities;
 use crate::host::{Guest, Host};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use trimtab_base::topology::CpuSet;
 use trimtab_base::units::GuestId;
 
@@ -80,6 +80,8 @@ impl Seats {
     /// A guest fits if the node has a core for each of its vCPUs, and is then no fuller than its cores or the rest of
     /// the host: sharing a core costs more than remote memory does. Guests with a card come first, then those that are
     /// on their node already. The CPUs in `aside` belong to their node, but offer no room to vCPUs.
+    ///
+    /// A node without room for all its guests takes only those with a card. Whoever was left over would be pushed to the other nodes.
     pub(super) fn homes(&self, host: &Host, aside: &CpuSet) -> BTreeMap<GuestId, CpuSet> {
         let mut nodes: BTreeMap<u32, CpuSet> = BTreeMap::new();
         for cpu in host.topology.cpus.iter().filter(|cpu| self.open.contains(cpu.cpu)) {
@@ -88,19 +90,21 @@ impl Seats {
         if nodes.len() < 2 {
             return BTreeMap::new();
         }
-        let want = |guest: &Guest| host.score.term(guest.id).map_or(0.0, |term| term.want);
+        // On a full host a large guest gets no more than a small one of its weight, however much it wants.
+        let level = host.score.full_level();
+        let due = |guest: &Guest| host.score.term(guest.id).map_or(0.0, |term| term.due(level));
         // Guests on dedicated or isolated CPUs take nothing from the others.
         let shares = |guest: &&Guest| {
             vcpu_bounds(guest).next().is_none() || vcpu_bounds(guest).any(|it| !it.and(&self.open).is_empty())
         };
         let sharing: Vec<&Guest> = host.present().filter(shares).collect();
-        let load = sharing.iter().copied().map(want).sum::<f64>() / self.open.minus(aside).len() as f64;
+        let load = sharing.iter().copied().map(due).sum::<f64>() / self.open.minus(aside).len() as f64;
         // A guest that its admin has confined to a node fills it, whether or not that is its home.
         let is_bound = |guest: &Guest, cpus: &CpuSet| {
             vcpu_bounds(guest).next().is_some()
                 && vcpu_bounds(guest).all(|it| it.and(&self.open).is_subset(cpus))
         };
-        let bound_to = |cpus| sharing.iter().copied().filter(|it| is_bound(it, cpus)).map(want).sum();
+        let bound_to = |cpus| sharing.iter().copied().filter(|it| is_bound(it, cpus)).map(due).sum();
         let mut filled: BTreeMap<u32, f64> =
             nodes.iter().map(|(node, cpus)| (*node, bound_to(cpus))).collect();
         let mut guests: Vec<(&Guest, u32, bool)> = sharing
@@ -112,20 +116,26 @@ impl Seats {
             })
             .collect();
         guests.sort_by_key(|(guest, _, is_there)| (guest.card_node().is_none(), !is_there));
-        let mut homes = BTreeMap::new();
+        let (mut homes, mut overfull) = (Vec::new(), BTreeSet::new());
         for (guest, node, is_there) in guests {
             let Some(cpus) = nodes.get(&node) else { continue };
             let left = cpus.minus(aside);
             let room = (host.topology.cores_in(&left) as f64).max(load * left.len() as f64);
             let room = room * if is_there { ROOM_TO_STAY } else { ROOM_TO_ENTER };
             let filled = filled.entry(node).or_default();
-            let adds = if is_bound(guest, cpus) { 0.0 } else { want(guest) };
-            if has_cores(host, guest, &left) && (!guest.is_counted() || *filled + adds <= room) {
+            let adds = if is_bound(guest, cpus) { 0.0 } else { due(guest) };
+            if !has_cores(host, guest, &left) {
+                continue;
+            }
+            if !guest.is_counted() || *filled + adds <= room {
                 *filled += adds;
-                homes.insert(guest.id, cpus.clone());
+                homes.push((guest, node, cpus));
+            } else {
+                overfull.insert(node);
             }
         }
-        homes
+        homes.retain(|(guest, node, _)| !overfull.contains(node) || guest.card_node().is_some());
+        homes.into_iter().map(|(guest, _, cpus)| (guest.id, cpus.clone())).collect()
     }
 }
 

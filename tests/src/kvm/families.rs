@@ -12,8 +12,8 @@ const SELDOM: &str = "[sensors]\ninterval_ms = 4000";
 const RESTART: &str = "systemctl restart trimtabd";
 /// Time for a trial at that interval, in which the test asks nothing.
 const UNDISTURBED_S: u64 = 90;
-/// A smaller difference may be the guest's own doing.
-const NOISE_MIB: f64 = 10.0;
+/// The least that an idle guest has to lend.
+const LENT_MIB: f64 = 10.0;
 
 /// Adds settings with the command `apply`. They hold until it is run again.
 fn configure(host: &Host, settings: &str, apply: &str) -> Result<()> {
@@ -23,30 +23,28 @@ fn configure(host: &Host, settings: &str, apply: &str) -> Result<()> {
 
 /// An idle guest lends memory, and has it back when tuning ends.
 pub(super) fn memory(host: &Host) -> Result<()> {
-    // With autodeflate, what the balloon holds counts as used.
-    let free_mib = || {
-        let said = WRITER.run(&host.machine, "{ read _; read _ free _; } < /proc/meminfo; echo $free")?;
-        said.parse().map(|kib: f64| kib / 1024.0).with_context(|| format!("MemFree is {said:?}"))
+    // MemFree would miss the pages that have come back to a CPU's own list.
+    let lent_mib = || {
+        let pages = "while read k v; do case $k in balloon_inflate) i=$v;; balloon_deflate) echo $((i - v));; esac; done < /proc/vmstat";
+        let said = WRITER.run(&host.machine, pages)?;
+        said.parse()
+            .map(|pages: f64| pages / 256.0)
+            .with_context(|| format!("the balloon has {said:?} pages"))
     };
-    let (before, last) = (free_mib()?, host.last_decision()?);
+    let last = host.last_decision()?;
     configure(host, RECLAIM, "trimtabctl reload")?;
     host.run("trimtabctl mode enforce")?;
     host.wait_for("a loan of memory is accepted", 120, || {
         Ok(host.decisions_after(last)?.into_iter().find(|it| it.knob == "memory" && it.verdict == "accepted"))
     })?;
-    let lent = before - free_mib()?;
     host.figure(
         "memory that an idle guest of 256 MiB has lent",
-        Some(lent),
-        Bound::AtLeast(NOISE_MIB),
+        Some(lent_mib()?),
+        Bound::AtLeast(LENT_MIB),
         "MiB",
     );
     host.run("trimtabctl mode observe; trimtabctl reload")?;
-    host.wait_for(
-        "the guest has its memory back",
-        60,
-        || Ok((free_mib()? > before - NOISE_MIB).then_some(())),
-    )
+    host.wait_for("the guest has its memory back", 60, || Ok((lent_mib()? <= 0.0).then_some(())))
 }
 
 /// A guest with work for two vCPUs gets its second, uses it, and loses it when tuning ends.

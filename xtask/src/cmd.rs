@@ -4,7 +4,7 @@
 
 use anyhow::{Context, Result, bail};
 use std::io::{self, BufRead, BufReader, Write};
-use std::os::unix::process::CommandExt;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 
@@ -71,6 +71,7 @@ pub(crate) fn shown_ok(command: &mut Command) -> Result<()> {
 }
 
 /// Like [`shown`], and hands each line of both output streams to `read` as it comes. An error of `read` is returned when the program ends.
+/// It reaps every child that ends meanwhile, so the caller must wait for no other.
 pub(crate) fn each_line(
     mut command: Command,
     mut read: impl FnMut(&str) -> Result<()>,
@@ -79,10 +80,11 @@ pub(crate) fn each_line(
     let _guard = SignalGuard::take();
     let (reader, writer) = io::pipe()?;
     command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
-    let mut child = command.spawn().with_context(|| format!("cannot run {text}"))?;
+    let pid = command.spawn().with_context(|| format!("cannot run {text}"))?.id();
     // It holds the pipe open.
     drop(command);
-    watch(child.id());
+    watch(pid);
+    let reaper = std::thread::spawn(move || reap_until(pid));
     let mut result = Ok(());
     for bytes in BufReader::new(reader).split(b'\n').map_while(io::Result::ok) {
         let line = String::from_utf8_lossy(&bytes);
@@ -90,9 +92,23 @@ pub(crate) fn each_line(
         // The program still has to clean up when the terminal is gone.
         let _ = writeln!(io::stdout(), "{line}");
     }
-    let status = child.wait().with_context(|| format!("cannot wait for {text}"));
+    let status = reaper.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
     unwatch();
-    result.and(status)
+    result.and(status.with_context(|| format!("cannot wait for {text}")))
+}
+
+/// Reaps children until this one has ended. A subreaper inherits orphans, and as zombies they would keep their cgroups' controllers.
+fn reap_until(pid: u32) -> io::Result<ExitStatus> {
+    loop {
+        let mut status = 0;
+        // SAFETY: `status` is valid for the write.
+        let ended = unsafe { libc::wait(&raw mut status) };
+        match u32::try_from(ended).map_err(|_| io::Error::last_os_error()) {
+            Ok(ended) if ended == pid => return Ok(ExitStatus::from_raw(status)),
+            Err(error) if error.kind() != io::ErrorKind::Interrupted => return Err(error),
+            _ => {}
+        }
+    }
 }
 
 /// A background program whose standard error is held back.
@@ -218,7 +234,6 @@ impl Drop for SignalGuard {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::os::unix::process::ExitStatusExt;
 
     // A single test, because the target of forwarded signals is a global.
     #[test]

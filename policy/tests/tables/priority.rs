@@ -51,6 +51,15 @@ fn one_step_after_the_other_and_back() {
 }
 
 #[test]
+fn the_shares_of_a_gang_in_turns_are_no_reason_for_a_plan() {
+    let raised =
+        || Setting::neighbours(CgroupV1).turned("w", "cpu.shares", "2048").turned("a", "cpu.shares", "8192");
+    assert_eq!(plan(raised(), "shares-by-weight"), "a.shares=1024");
+    let in_turns = raised().was("a", "cpu.quota", "-1").turned("a", "cpu.quota", "70000");
+    assert_eq!(plan(in_turns, "shares-by-weight"), "");
+}
+
+#[test]
 fn nice_is_only_ever_raised_above_what_it_was() {
     let was = || Setting::neighbours(Nice).was("a", "cpu.nice", "18").was("b", "cpu.nice", "-5");
     assert_eq!(plan(was(), "nice-x2"), "a.nice=19 b.nice=1");

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use trimtab_policy::config::PolicyConfig;
 use trimtab_policy::decision::{Mode, Outcome};
+use trimtab_policy::family::gang::QUOTA;
 use trimtab_policy::family::placement::{EMULATOR, vcpu};
 use trimtab_policy::family::priority::{NICE, SHARES};
 use trimtab_policy::family::{Plan, Tried};
@@ -145,7 +146,7 @@ impl Setting {
     /// A knob that the admin had set before Trimtab came.
     pub(crate) fn was(mut self, name: &str, knob: &str, text: &str) -> Self {
         let knob = knob.parse().unwrap();
-        self.0.guests.get_mut(&id(name)).unwrap().knobs.values.insert(knob, value(knob, text)).unwrap();
+        self.0.guests.get_mut(&id(name)).unwrap().knobs.values.insert(knob, value(knob, text));
         self
     }
 
@@ -161,7 +162,7 @@ pub(crate) fn id(name: &str) -> GuestId {
 }
 
 fn value(knob: Knob, text: &str) -> KnobValue {
-    if [SHARES, NICE].contains(&knob) {
+    if [SHARES, NICE, QUOTA].contains(&knob) {
         KnobValue::Number(text.parse().unwrap())
     } else {
         KnobValue::Cpus(text.parse().unwrap())

@@ -121,6 +121,10 @@ impl Tried for Priority {
             "the services get CPU shares for {SLEEPER_TIMES} times their weight ({})",
             names(services.iter().copied())
         );
+        // Borrowed shares are left out of a plan. If nothing else remained, it would raise the services in another guest's name.
+        plans.retain(|plan| {
+            plan.steps.iter().any(|step| !host.guests.get(&step.guest).is_some_and(is_borrowed))
+        });
         for plan in plans
             .iter_mut()
             .filter(|plan| !plan.undoes && !raised.is_empty() && plan.steps.len() + raised.len() <= limit)
@@ -154,7 +158,7 @@ impl Fitted for Priority {
                     computes(guest)
                         && held.set > held.original
                         && shares(host, guest, SLEEPER_TIMES / 2).is_some_and(|half| held.set >= half)
-                        && Families::default().borrower(guest.knobs.all_held(), SHARES).is_none()
+                        && !is_borrowed(guest)
                 })
         };
         let raised = host.present().filter(is_raised).filter(|guest| host.may_tune(guest, SPEC.name));
@@ -164,6 +168,11 @@ impl Fitted for Priority {
     fn why_taken_back(&self) -> Option<&'static str> {
         Some("a guest that it favours has begun to take more CPU time than it is entitled to")
     }
+}
+
+/// Whether another family sets the guest's shares.
+fn is_borrowed(guest: &Guest) -> bool {
+    Families::default().borrower(guest.knobs.all_held(), SHARES).is_some()
 }
 
 /// Whether Trimtab's nice values favour one guest over the other far more than a higher weight would explain.

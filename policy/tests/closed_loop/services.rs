@@ -5,6 +5,8 @@ use super::world::host::{Constants, Load, Truth};
 use super::world::{PRIORITY, Priorities, World};
 use trimtab_policy::family::priority::SHARES;
 use trimtab_policy::identify::Bottleneck;
+use trimtab_policy::knob::Name;
+use trimtab_policy::rules::Rule;
 use trimtab_policy::sample::GuestMeta;
 use trimtab_policy::units::GuestId;
 
@@ -71,6 +73,30 @@ fn there_are_no_turns_beside_a_service_that_cannot_be_protected() {
         "{}",
         w.story()
     );
+}
+
+#[test]
+fn a_service_whose_shares_a_rule_holds_does_not_suffer_by_turns() {
+    let speed = |has_turns: bool| {
+        let (mut w, _, others) = beside(40.0, &[Load::Ranks, Load::Burner]);
+        hosts::guest(&mut w, others[0]).meta =
+            GuestMeta { excluded: !has_turns, ..GuestMeta::default() }.into();
+        let rule = Rule { guests: "g000".parse().unwrap(), weight: Some(2048), ..Rule::default() };
+        w.set_rules(&[(Name::new("first"), rule)].into(), &[SHARES]);
+        1.0 + harmless(&mut w, 900)[0].gain()
+    };
+    let [with, without] = [true, false].map(speed);
+    assert!(with >= 0.95 * without, "{with} against {without}");
+}
+
+#[test]
+fn a_job_whose_shares_a_rule_holds_is_told_why_it_gets_no_turns() {
+    let (mut w, _, others) = beside(40.0, &[Load::Ranks, Load::Burner]);
+    let rule = Rule { guests: "g001".parse().unwrap(), weight: Some(1024), ..Rule::default() };
+    w.set_rules(&[(Name::new("first"), rule)].into(), &[SHARES]);
+    w.seconds(300);
+    let why = w.engine.why_nothing(others[0]).unwrap();
+    assert!(why.contains("rule first holds cpu.shares"), "{why}");
 }
 
 #[test]

@@ -62,7 +62,7 @@ function describeGain(measured) {
     if (!measured)
         return ["no trial has measured it"];
     return [
-        `${gain(measured.mean)} work against untouched (95 % interval: ${interval(measured)})`,
+        `${gain(measured.mean)} speed against untouched (95 % interval: ${interval(measured)})`,
         `in ${duration(measured.seconds)} of work since ${localTime(measured.since)}, with failed trials and probation as cost`,
     ];
 }

@@ -120,7 +120,7 @@ fn interval(it: &GainRecord) -> String {
 /// One guest's gain, in two lines.
 pub(crate) fn describe(it: &GainRecord) -> [String; 2] {
     [
-        format!("{} work against untouched (95 % interval: {})", gain(it.mean), interval(it)),
+        format!("{} speed against untouched (95 % interval: {})", gain(it.mean), interval(it)),
         format!("in {} of work since {}", duration(it.seconds), local_time(it.since)),
     ]
 }

@@ -76,7 +76,8 @@ impl Engine {
         } else if self.core.paused {
             Some("Trimtab is paused")
         } else if known_since.is_none() && self.taken().next().is_some() {
-            Some("other changes are being tried")
+            let is_check = self.trials.open.is_empty() && self.jobs.reserved().next().is_none();
+            Some(if is_check { "a kept change is being checked" } else { "other changes are being tried" })
         } else if !self.trials.closing.is_empty() || self.core.ledger.is_turning(host) {
             Some("knobs are being turned")
         } else if known_since.is_some_and(|since| host.now.ms_since(since) < host.config.trial.before_ms) {

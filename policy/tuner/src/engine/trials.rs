@@ -218,13 +218,14 @@ impl Trial {
         revise(host, &mut self.compared);
         self.tallies.add(&self.compared[self.compared.len() - 1]);
         let case = self.case(host);
-        let ratios: BTreeMap<GuestId, f64> =
-            case.reported().into_iter().map(|(id, (.., pair))| (id, pair.on / pair.off.max(1e-9))).collect();
-        let (objective, worth) = (case.objective(), case.worth());
+        let (speeds, objective, worth) = (case.reported(), case.objective(), case.worth());
         (self.decision.before, self.decision.after) = objective.unzip();
         self.worth = worth;
         for guest in &mut self.decision.guests {
-            guest.after = ratios.get(&guest.guest).map(|ratio| (guest.before * ratio).min(1.0));
+            // The guest may have been faster before the trial than in its blocks without the change. No gain reaches beyond what was seen.
+            guest.after = speeds.get(&guest.guest).map(|(_, pair)| {
+                (guest.before * pair.on / pair.off.max(1e-9)).min(pair.on.max(guest.before)).min(1.0)
+            });
         }
     }
 

@@ -310,13 +310,25 @@ impl Case<'_> {
         Some((net.gain * net.before / own.before, net.error * net.before / own.before))
     }
 
+    /// The gain that a verdict states. Its interval also covers the spinning that the samples may have missed.
+    fn stated(&self) -> Option<Evidence> {
+        let of =
+            |case: Case<'_>| Evidence::of(&case.own_pairs(), self.host.config.trial.confidence_pct / 100.0);
+        let mut compared = self.compared.to_vec();
+        compared.iter_mut().flat_map(|it| it.guests.values_mut()).for_each(GuestPair::tighten);
+        let own = of(*self)?;
+        let tighter = of(Case { compared: &compared, ..*self }).unwrap_or(own);
+        let low = if tighter.gain < own.gain { own.low.min(tighter.low) } else { own.low };
+        Some(Evidence { low, high: own.high.max(tighter.high), ..own })
+    }
+
     /// Describes the gain, and the guests whose work changed most.
     pub(super) fn summary(&self) -> String {
         let pairs = match self.compared.len() {
             1 => "1 pair of blocks".to_owned(),
             count => format!("{count} pairs of blocks"),
         };
-        let Some(own) = Evidence::of(&self.own_pairs(), self.host.config.trial.confidence_pct / 100.0) else {
+        let Some(own) = self.stated() else {
             return pairs;
         };
         if self.aim == Aim::Energy {
@@ -393,6 +405,32 @@ mod tests {
         let (host, compared) = (&Host::default(), &compared[..]);
         Case { host, family: &disk::SPEC, aim: Aim::Gain, beneficiary: "g1", was_kept: false, compared }
             .look(true)
+    }
+
+    #[test]
+    fn a_verdicts_interval_covers_spinning_that_the_samples_missed() {
+        let units = [Unit::Together { is_watched: true, by_instructions: false }, Unit::Cpu];
+        let subject = Subject {
+            name: "job".to_owned(),
+            weight: 1024,
+            vcpus: 2,
+            role: GuestRole::Cpu,
+            side: Side::Gains,
+            coupling: Coupling::Spinning(Some(0.5)),
+            measures: units.map(|unit| Measure { unit, scale: 1.0 }).into(),
+            granted: 1.0,
+            least: 0.0,
+            seems_idle: false,
+        };
+        let speeds = [(0.1, 0.4), (0.5, 0.5)].map(|(off, on)| Some(Pair { off, on, noise: Some(1e-6) }));
+        let job = GuestPair::new(subject, speeds.into(), CpuTime::default());
+        let guests = [(GuestId([1; 16]), job)].into();
+        let compared = &vec![Compared { guests, watts: None, transients: (0.0, 0.0) }; 3];
+        let (host, family) = (&Host::default(), &crate::family::gang::SPEC);
+        let case = Case { host, family, aim: Aim::Gain, beneficiary: "job", was_kept: false, compared };
+        // A loss of a half gives 0.45 / 0.3, and one of three quarters 0.425 / 0.2.
+        let Evidence { gain, low, high, .. } = case.stated().unwrap();
+        assert!((gain - 0.5).abs() < 1e-6 && low > 0.4 && (1.125..1.3).contains(&high), "{}", case.summary());
     }
 
     #[test]

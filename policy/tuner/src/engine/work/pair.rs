@@ -99,6 +99,13 @@ impl GuestPair {
         })
     }
 
+    /// Takes it to spin as much as the samples leave possible.
+    pub(in crate::engine) fn tighten(&mut self) {
+        if let Some((Measure { unit: Unit::Unspun, .. }, work)) = &mut self.work {
+            *work = self.if_tighter.unwrap_or(*work);
+        }
+    }
+
     /// The work that reports may claim: time together only if the admin says that the guest spins.
     pub(in crate::engine) fn reported(&self) -> Option<Pair> {
         self.bounds()

@@ -146,7 +146,9 @@ impl Setting {
     /// A knob that the admin had set before Trimtab came.
     pub(crate) fn was(mut self, name: &str, knob: &str, text: &str) -> Self {
         let knob = knob.parse().unwrap();
-        self.0.guests.get_mut(&id(name)).unwrap().knobs.values.insert(knob, value(knob, text));
+        let old = self.0.guests.get_mut(&id(name)).unwrap().knobs.values.insert(knob, value(knob, text));
+        // Guests are built without a quota.
+        assert!(old.is_some() || knob == QUOTA, "{name} has no {knob}");
         self
     }
 

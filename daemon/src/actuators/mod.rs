@@ -118,10 +118,13 @@ impl<H: Hypervisor> Actuator<H> {
         let found = self.read(turn).await;
         match (carried, found) {
             (Ok((_, carried)), Ok(found)) => {
-                let mut written = Vec::new();
-                for step in &turn.steps {
-                    written.push(self.write_step(step, &carried, found.get(&step.knob)).await);
+                let mut steps: Vec<(usize, &Step)> = turn.steps.iter().enumerate().collect();
+                steps.sort_by_key(|(_, step)| !Families::default().goes_first(step));
+                let mut written = BTreeMap::new();
+                for (at, step) in steps {
+                    written.insert(at, self.write_step(step, &carried, found.get(&step.knob)).await);
                 }
+                let written = written.into_values().collect();
                 Turned { saved: saved.is_ok(), outcomes: self.verify(turn, &found, written).await }
             }
             (Err(error), _) | (_, Err(error)) => refused(error.to_string()),

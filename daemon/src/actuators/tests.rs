@@ -3,6 +3,7 @@
 use super::*;
 use crate::libvirt::fake::FakeHypervisor;
 use trimtab_policy::decision::{HeldKnob, Holdings};
+use trimtab_policy::family::gang::{NO_LIMIT, QUOTA};
 use trimtab_policy::family::placement::{EMULATOR, iothread, vcpu};
 use trimtab_policy::family::priority::SHARES;
 
@@ -83,6 +84,19 @@ async fn the_knobs_of_a_guest_are_set_together_and_a_second_time_they_are_so_alr
         (None, turn.steps.iter().cloned().map(|s| Step { from: s.to, to: s.from, ..s }).collect());
     assert_eq!(b.actuator.turn(&back).await, Turned { saved: true, outcomes: vec![Outcome::Done; 4] });
     assert!(steps.iter().all(|(knob, from, _)| b.present(*knob) == *from));
+}
+
+#[tokio::test]
+async fn a_gang_never_has_its_shares_without_its_quota() {
+    let (b, n) = (bench(), KnobValue::Number);
+    b.fake.admin_sets(b.id, QUOTA, n(NO_LIMIT));
+    let on = [(QUOTA, n(NO_LIMIT), n(90_000)), (SHARES, n(1024), n(8192))];
+    let off = on.clone().map(|(knob, from, to)| (knob, to, from));
+    for steps in [on, off] {
+        assert_eq!(b.actuator.turn(&b.turn(&steps)).await.outcomes, vec![Outcome::Done; 2]);
+    }
+    let order: Vec<Knob> = b.fake.writes().iter().map(|write| write.knob).collect();
+    assert_eq!(order, [QUOTA, SHARES, SHARES, QUOTA]);
 }
 
 #[tokio::test]

@@ -157,6 +157,11 @@ impl Families {
             || self.borrower(held, knob).is_some_and(temporary)
     }
 
+    /// Whether the step has to precede the others of its guest. A borrowed knob is lowered before the limit goes that made it harmless.
+    pub fn goes_first(self, step: &Step) -> bool {
+        step.to < step.from && self.specs().any(|spec| spec.borrows == Some(step.knob))
+    }
+
     /// Whether one temporary family sets both knobs, so that neither should stay without the other.
     pub fn are_coupled(self, one: Knob, other: Knob) -> bool {
         let turns = |family: &dyn Family, knob| family.owns(knob) || family.spec().borrows == Some(knob);

@@ -97,7 +97,7 @@ async fn a_report_is_a_page_too() {
     for part in [
         "<svg",
         "Speed of guests",
-        "Work under Trimtab against untouched",
+        "Speed under Trimtab against untouched",
         "+48.0 % to +75.0 %",
         "a &lt;b&gt; \\u{202e}c",
         "usable CPUs changed",

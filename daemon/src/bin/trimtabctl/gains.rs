@@ -15,7 +15,7 @@ const ROWS_BESIDE_LOSSES: usize = 3;
 pub(crate) const COLUMNS: [&str; 5] = ["guest", "gain", "95 % interval", "worked for", "since"];
 /// What the figures mean.
 pub(crate) const HEADING: &str =
-    "Work under Trimtab against untouched, with failed trials and probation as cost";
+    "Speed under Trimtab against untouched, with failed trials and probation as cost";
 
 /// One guest's gain.
 #[derive(Debug, Serialize)]

@@ -135,7 +135,7 @@ impl Families {
     }
 
     fn add_gain(&mut self, uuid: &str, gain: &GainRecord) {
-        let about = "Work under Trimtab against untouched since the guest's first trial; 0.1 is 10 % more.";
+        let about = "Speed under Trimtab against untouched since the guest's first trial; 0.1 is 10 % more.";
         for (name, about, value) in [
             ("ratio", about, gain.mean),
             ("low_ratio", "Lower end of the gain's 95 % confidence interval.", gain.low),

@@ -118,7 +118,7 @@ impl Tried for Priority {
         let (services, raised): (Vec<&Guest>, Vec<Step>) =
             services.into_iter().filter_map(|it| Some((it, raise(host, it)?))).take(limit).unzip();
         let what = format!(
-            "the services get CPU shares for {SLEEPER_TIMES} times their weight ({})",
+            "the services get CPU shares for up to {SLEEPER_TIMES} times their weight ({})",
             names(services.iter().copied())
         );
         // Borrowed shares are left out of a plan. If nothing else remained, it would raise the services in another guest's name.

@@ -3,7 +3,7 @@
 use super::world::host::Load;
 use super::world::{PRIORITY, Priorities, QUOTA, SHARES, World};
 use trimtab_policy::decision::{Decision, Mode, Verdict};
-use trimtab_policy::family::gang::NO_LIMIT;
+use trimtab_policy::family::gang::{NO_LIMIT, PERIOD_US};
 use trimtab_policy::identify::Bottleneck;
 use trimtab_policy::knob::{KnobValue, Name};
 use trimtab_policy::sample::GuestMeta;
@@ -84,19 +84,26 @@ fn a_burst_of_other_processes_does_not_end_a_trial() {
 }
 
 #[test]
-fn a_limit_does_not_follow_what_its_own_trial_has_cost() {
-    let (mut w, job, _) = beside(Load::Burner, 2, job());
-    let process = w.guest("process", Load::Idle, 1, 1024);
-    w.host.guests.get_mut(&process).unwrap().luck = 0.3;
-    w.sensing = |_, sample| sample.guests.retain(|_, guest| guest.name != "process");
-    let mut quotas = std::collections::BTreeSet::new();
-    for _ in 0..100 {
-        let load = if w.count(Verdict::Pending) > 0 { Load::Burner } else { Load::Idle };
-        w.host.set_load(process, load);
-        w.seconds(1);
-        quotas.extend(w.host.guests[&job].knobs[&QUOTA].number().filter(|quota| *quota != NO_LIMIT));
+fn a_gang_pays_its_part_of_a_trial_and_nothing_afterwards() {
+    for meta in [job(), GuestMeta::default()] {
+        let (mut w, job, burner) = beside(Load::Burner, 2, meta);
+        let process = w.guest("process", Load::Idle, 1, 1024);
+        w.host.guests.get_mut(&process).unwrap().luck = 0.3;
+        w.sensing = |_, sample| sample.guests.retain(|_, guest| guest.name != "process");
+        let (mut in_trial, mut afterwards) = (Vec::new(), Vec::new());
+        for _ in 0..150 {
+            let is_trying = w.count(Verdict::Pending) > 0;
+            w.host.set_load(process, if is_trying { Load::Burner } else { Load::Idle });
+            let quota = w.host.guests[&job].knobs[&QUOTA].number().filter(|quota| *quota != NO_LIMIT);
+            let cpus = w.measure(burner, 1).1;
+            (if is_trying { &mut in_trial } else { &mut afterwards }).extend(quota.map(|it| (it, cpus)));
+        }
+        let story = format!("{in_trial:?}\n{afterwards:?}\n{}", w.story());
+        assert_eq!(w.count(Verdict::Kept), 1, "{story}");
+        let (quota, cpus) = *in_trial.iter().min_by_key(|(quota, _)| *quota).unwrap();
+        assert!(cpus >= quota as f64 / PERIOD_US as f64, "the burner gets no less than the job: {story}");
+        assert!(afterwards[2..].iter().all(|(it, _)| *it == afterwards[2].0 && *it >= 90_000), "{story}");
     }
-    assert_eq!((w.count(Verdict::Kept), quotas.len()), (1, 1), "{quotas:?}\n{}", w.story());
 }
 
 #[test]

@@ -63,6 +63,16 @@ fn a_service_neither_suffers_by_turns_nor_blocks_them_whoever_comes_first() {
 }
 
 #[test]
+fn a_service_is_protected_before_the_turns_begin() {
+    let (mut w, service, others) = beside(40.0, &[Load::Ranks, Load::Burner]);
+    w.seconds(200);
+    let turns = w.decisions().find(|it| it.recipe.ends_with("-turns")).unwrap();
+    let mut order: Vec<_> = turns.changes.iter().map(|step| step.guest).collect();
+    order.dedup();
+    assert_eq!(order, [service, others[0]], "{}", w.story());
+}
+
+#[test]
 fn there_are_no_turns_beside_a_service_that_cannot_be_protected() {
     let (mut w, service, _) = beside(40.0, &[Load::Ranks, Load::Burner]);
     hosts::guest(&mut w, service).meta =

@@ -93,16 +93,13 @@ fn compare(host: &Host, case: &Case) -> Result<()> {
     let name = case.guest.name;
     sleep_s(SETTLE_S);
     Recording::start(host, name, 25)?.finish()?;
-    let (mut untouched, mut tuned, mut trials_s, mut in_trials) =
-        (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let (mut untouched, mut trials, mut tuned) = (Vec::new(), Vec::new(), Vec::new());
     let last = host.last_decision()?;
     for round in 1..=ROUNDS {
         host.run("trimtabctl pause --restore")?;
         untouched.push(measure(host, case)?);
         host.run("trimtabctl resume; trimtabctl mode enforce")?;
-        let (seconds, burner) = await_kept(host)?;
-        trials_s.push(seconds);
-        in_trials.push(burner / untouched[round - 1].burner);
+        trials.push(await_kept(host)?);
         // A round in which nothing is kept counts like any other: it is what the guest gets.
         tuned.push(measure(host, case)?);
         let [a, b] = [&untouched, &tuned].map(|arm| arm[round - 1].work);
@@ -120,30 +117,46 @@ fn compare(host: &Host, case: &Case) -> Result<()> {
     figure("its own counter, untouched", mean(&before), Bound::Reported, case.unit);
     figure("Trimtab against untouched", gain(|it| it.work), Bound::AtLeast(case.least), "1");
     figure("the burner's CPU time, Trimtab against untouched", gain(|it| it.burner), case.burner, "1");
-    figure("time until a change is kept", mean(&trials_s), Bound::Reported, "s");
-    figure("the burner's CPU time until then, against untouched", mean(&in_trials), Bound::Reported, "1");
+    let until = |of: fn(&Trials, &Rates) -> f64| {
+        mean(&trials.iter().zip(&untouched).map(|(it, before)| of(it, before)).collect::<Vec<_>>())
+    };
+    figure("time until a change is kept", until(|it, _| it.seconds), Bound::Reported, "s");
+    let (of_untouched, of_entitled) =
+        (until(|it, before| it.burner / before.burner), until(|it, _| it.burner / it.entitled));
+    figure("the burner's CPU time until then, against untouched", of_untouched, Bound::Reported, "1");
+    figure("the burner's CPU time until then, against its entitlement", of_entitled, case.burner, "1");
     let services: Vec<f64> = tuned.iter().map(|rates| rates.services).collect();
     figure("the host's services under Trimtab", mean(&services), Bound::Reported, "CPUs");
     Ok(())
 }
 
-/// Waits until a change is kept, or patience ends. Returns the seconds, and the CPUs that the burner got meanwhile. It listens instead of
-/// asking, because a command takes one of the two CPUs for seconds.
-fn await_kept(host: &Host) -> Result<(f64, f64)> {
+/// The time until a change is kept.
+struct Trials {
+    seconds: f64,
+    /// The CPUs that the burner gets.
+    burner: f64,
+    /// Half of the CPUs that the services and the further guests leave to it and to the job's guest, which has the same weight.
+    entitled: f64,
+}
+
+/// Waits until a change is kept, or patience ends. It listens instead of asking, because a command takes one of the two CPUs for seconds.
+fn await_kept(host: &Host) -> Result<Trials> {
     let count = "cd /sys/fs/cgroup; read now _ < /proc/uptime; echo $now; \
-                 for group in machine.slice/*burner.scope machine.slice system.slice/trimtabd.service system.slice; do \
-                 read _ used < $group/cpu.stat; echo ${used}e-6; done";
+                 for group in machine.slice/*{burner,job}.scope machine.slice system.slice/trimtabd.service system.slice; do \
+                 read _ used < $group/cpu.stat; echo ${used}e-6; done; \
+                 read _ idle < /proc/uptime; echo $idle";
     let script = format!(
         "{count}; exec 3< <(exec timeout {PATIENCE_S} dbus-monitor --system member=DecisionChanged); \
          if grep -q '\"kept\"' <&3; then kill $!; fi; {count}"
     );
     let said = host.machine.run(2 * PATIENCE_S, &script)?;
-    let [seconds, used @ ..] = growth::<5>(&said)?;
-    let [burner, guests, daemon, services] = used.map(|used| used / seconds);
+    let [seconds, used @ ..] = growth::<7>(&said)?;
+    let [burner, job, guests, daemon, services, idle] = used.map(|used| used / seconds);
     println!(
-        "  CPUs in {seconds:.0} s of trials: the guests {guests:.2} (the burner {burner:.2}), the services {services:.2} (trimtabd {daemon:.2})"
+        "  CPUs in {seconds:.0} s of trials: the guests {guests:.2} (the burner {burner:.2}, the job {job:.2}), \
+         the services {services:.2} (trimtabd {daemon:.2}), idle {idle:.2}"
     );
-    Ok((seconds, burner))
+    Ok(Trials { seconds, burner, entitled: (burner + job + idle) / 2.0 })
 }
 
 /// How much each counter has grown between two readings of all of them.

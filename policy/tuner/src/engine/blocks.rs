@@ -133,6 +133,9 @@ pub(super) struct Blocks {
     settle_ms: u64,
     block_ms: u64,
     moves_threads: bool,
+    /// When the first block began, and the usual capacity then.
+    pub(super) began: MonoNs,
+    usual_capacity: f64,
     /// The arm of the present block.
     pub(super) arm: Arm,
     /// When that arm was asked for.
@@ -159,6 +162,8 @@ impl Blocks {
             settle_ms: family.settle_ms.max(config.settle_ms),
             block_ms: config.after_ms / FIRST_PAIRS as u64 * if is_slow { SLOW_TIMES } else { 1 },
             moves_threads: family.moves_threads,
+            began: host.now,
+            usual_capacity: host.usual_capacity.unwrap_or(host.capacity()),
             arm,
             switched: host.now,
             turned: Some(MonoNs::default()),
@@ -224,6 +229,16 @@ impl Blocks {
     /// The time that a block usually takes with its settling.
     pub(super) fn length_ms(&self, host: &Host) -> u64 {
         self.settle_ms / host.tick_ms() * host.tick_ms() + self.block_ms.max(MIN_TICKS * host.tick_ms())
+    }
+
+    /// The mean capacity that quotas follow during these blocks, whose switching takes CPU time from the guests.
+    fn capacity(&self, host: &Host, assessment: &Assessment) -> f64 {
+        assessment.recent_capacity(host).min(assessment.capacity_since(host, self.began))
+    }
+
+    /// That capacity as a part of the one before.
+    pub(super) fn part_left(&self, host: &Host, assessment: &Assessment) -> f64 {
+        self.capacity(host, assessment) / self.usual_capacity.max(1e-9)
     }
 
     /// How long the present block has been measured.
@@ -317,7 +332,7 @@ impl Blocks {
         // Another host may have switched since the clock's block has ended.
         let until = self.clock.map_or(host.now, |clock| clock.end().min(host.now));
         // Quotas follow a mean of the capacity, so a calm block entitles nobody to more.
-        let recent = assessment.recent_capacity(host);
+        let recent = self.capacity(host, assessment);
         let capacity = assessment.capacity_since(host, from).min(recent) / host.capacity().max(1e-9);
         let worked = |(&id, subject): (&GuestId, &Subject)| {
             let guest = host.guests.get(&id).filter(|guest| guest.unresponsive_since.is_none())?;

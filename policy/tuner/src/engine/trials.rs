@@ -68,7 +68,8 @@ pub(super) struct Trial {
     pub(super) decision: Decision,
     pub(super) family: &'static Spec,
     pub(super) aim: Aim,
-    opened: MonoNs,
+    /// The decision's steps with the values of the last block in which they were on.
+    steps: Vec<Step>,
     /// The guests whose work it may change. No other trial or check may affect them meanwhile.
     pub(super) affects: BTreeSet<GuestId>,
     pub(super) blocks: Blocks,
@@ -98,10 +99,10 @@ impl Trial {
         blocks: Blocks,
     ) -> Self {
         Self {
+            steps: decision.changes.clone(),
             decision,
             family,
             aim,
-            opened: blocks.switched,
             affects,
             tallies: Outcomes::of(&blocks.subjects),
             blocks,
@@ -135,8 +136,16 @@ impl Trial {
             let value = host.guests.get(&step.guest).and_then(|guest| guest.knobs.values.get(&step.knob));
             !is_on || value.is_none_or(|value| *value == step.to)
         };
-        self.decision.changes.iter().all(|step| is_written(step) && is_there(step))
+        self.steps.iter().all(|step| is_written(step) && is_there(step))
             && self.stand_ins.iter().all(is_written)
+    }
+
+    /// The steps for the next block with the change. One that has proved itself is kept as it was planned.
+    fn next_steps(&self, host: &Host, assessment: &Assessment) -> Vec<Step> {
+        let family = self.family.fitted.filter(|_| self.proved.is_none());
+        let part = self.blocks.part_left(host, assessment);
+        let scaled = |step: &Step| Some(Step { to: family?.scaled(host, step, part)?, ..step.clone() });
+        self.decision.changes.iter().map(|step| scaled(step).unwrap_or_else(|| step.clone())).collect()
     }
 
     /// Advances the trial by one tick. `gap` means that the tick has no measurements.
@@ -177,7 +186,7 @@ impl Trial {
     /// The guests of the trial that have stopped answering since it began.
     fn silent<'h>(&self, host: &'h Host) -> impl Iterator<Item = (&'h Guest, MonoNs)> {
         let silent = host.guests.values().filter_map(|guest| Some((guest, guest.unresponsive_since?)));
-        silent.filter(|(guest, since)| *since >= self.opened && self.concerns(guest.id))
+        silent.filter(|(guest, since)| *since >= self.blocks.began && self.concerns(guest.id))
     }
 
     fn interruption(&self, host: &Host, gap: bool) -> Option<End> {
@@ -341,7 +350,7 @@ impl Trials {
 
     /// Begins a trial's next block, or says why it cannot.
     fn switch(&mut self, core: &mut Core, id: DecisionId, arm: Arm) -> Result<(), String> {
-        let Core { host, ledger, families, .. } = core;
+        let Core { host, ledger, families, assessment, .. } = core;
         let Some(trial) = self.open.iter_mut().find(|trial| trial.decision.id == id) else { return Ok(()) };
         if arm == Arm::On
             && trial.blocks.arm == Arm::Off
@@ -354,7 +363,10 @@ impl Trials {
         }
         let steps = &trial.decision.changes;
         match (arm, trial.family.is_one_way) {
-            (Arm::On, false) => ledger.start(host, steps),
+            (Arm::On, false) => {
+                trial.steps = trial.next_steps(host, assessment);
+                ledger.start(host, &trial.steps);
+            }
             (Arm::Off, false) => ledger.take_back(host, steps),
             (Arm::On, true) => ledger.take_back(host, &trial.stand_ins),
             (Arm::Off, true) => {

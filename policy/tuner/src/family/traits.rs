@@ -215,6 +215,11 @@ pub trait Fitted: Sync {
     /// The steps that adjust held knobs to the current load. Called every tick.
     fn fit(&self, host: &Host) -> Vec<Step>;
 
+    /// The value of a trial's step while the guests have only this `part` of the CPU time that it was planned for, if that matters.
+    fn scaled(&self, _host: &Host, _step: &Step, _part: f64) -> Option<KnobValue> {
+        None
+    }
+
     /// The reason for its steps, if they only ever put knobs back. A decision of which they leave nothing is then reverted.
     fn why_taken_back(&self) -> Option<&'static str> {
         None

@@ -177,10 +177,9 @@ impl Tried for Gang {
 
     fn why_pointless(&self, host: &Host, steps: &[Step]) -> Option<String> {
         let is_batch = |guest: &&Guest| {
-            let limits = |step: &Step| {
-                (step.guest, step.knob) == (guest.id, QUOTA) && step.to != turns::out_of_reach(guest)
-            };
-            guest.coupling() == Coupling::Independent && !guest.is_node && steps.iter().any(limits)
+            guest.coupling() == Coupling::Independent
+                && !guest.is_node
+                && steps.iter().any(|it| limits(it, guest))
         };
         let batch = names(host.present().filter(is_batch));
         (!batch.is_empty()).then(|| format!("the vCPUs of {batch} turn out not to wait for each other"))
@@ -220,6 +219,12 @@ impl Fitted for Gang {
             }
         }
         steps
+    }
+
+    /// A gang's shares get it all of its quota, so its neighbours alone would pay for what the trial itself costs.
+    fn scaled(&self, host: &Host, step: &Step, part: f64) -> Option<KnobValue> {
+        let guest = host.guests.get(&step.guest)?;
+        turns::scaled(step.to.number().filter(|_| limits(step, guest))?, part)
     }
 
     fn serves_neighbours(&self, guest: &Guest) -> bool {
@@ -265,6 +270,12 @@ fn why_no_gang(guest: &Guest) -> Option<&'static str> {
     } else {
         (!has_its_quota(guest)).then_some("its quota is needed to try further vCPUs")
     }
+}
+
+/// Whether the step sets a quota that this guest can reach.
+fn limits(step: &Step, guest: &Guest) -> bool {
+    (step.guest, step.knob) == (guest.id, QUOTA)
+        && ![KnobValue::Number(NO_LIMIT), turns::out_of_reach(guest)].contains(&step.to)
 }
 
 fn has_shares(host: &Host, guest: &Guest) -> bool {

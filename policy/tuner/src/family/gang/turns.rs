@@ -65,6 +65,17 @@ pub(super) fn out_of_reach(guest: &Guest) -> KnobValue {
     KnobValue::Number(i64::from(guest.known_vcpus() + io_threads + 1) * PERIOD_US)
 }
 
+/// The quota for so many CPUs, in hundredths of one. The kernel takes no less than 1 ms (`min_cfs_quota_period` in kernel/sched/core.c).
+fn quota_for(cpus: f64) -> i64 {
+    (cpus * 100.0).round().max(1.0) as i64 * (PERIOD_US / 100)
+}
+
+/// This part of a quota, if it is clearly less.
+pub(super) fn scaled(quota: i64, part: f64) -> Option<KnobValue> {
+    (part < 1.0 - REFIT_TOLERANCE_UNKNOWN)
+        .then(|| KnobValue::Number(quota_for(part * quota as f64 / PERIOD_US as f64)))
+}
+
 /// The steps that leave a guest as it would be untouched. Its quota stays held, so that fitting continues.
 fn rest(guest: &Guest) -> Vec<Step> {
     let shares = guest.knobs.original(SHARES).and_then(|shares| step(guest, SHARES, shares.clone()));
@@ -203,14 +214,6 @@ impl<'h> Turns<'h> {
             gangs.iter().partition(|it| fraction(it).is_some());
         let mut steps: Vec<Step> = alone.into_iter().flat_map(rest).collect();
         let raise = |guest: &Guest, times| step(guest, SHARES, priority::shares(host, guest, times)?);
-        for guest in &crowded {
-            steps.extend(
-                fraction(guest)
-                    .and_then(|it| self.limit(guest, it))
-                    .into_iter()
-                    .chain(raise(guest, self.times(guest, &all))),
-            );
-        }
         // The same factor keeps the ratio of their shares to those of the gang, unless the maximum of the cgroup cuts it off.
         let Some(times) = crowded.iter().map(|guest| self.times(guest, &all)).max() else { return steps };
         let near = reach::around(host, crowded.iter().map(|guest| guest.id).collect(), &[]);
@@ -219,6 +222,15 @@ impl<'h> Turns<'h> {
         for guest in light.filter(|guest| may(guest)) {
             steps.extend(step(guest, QUOTA, out_of_reach(guest)));
             steps.extend(raise(guest, times).filter(|step| step.to > step.from));
+        }
+        // The gangs come last, and so go back first: no light guest meets their shares without its own.
+        for guest in &crowded {
+            steps.extend(
+                fraction(guest)
+                    .and_then(|it| self.limit(guest, it))
+                    .into_iter()
+                    .chain(raise(guest, self.times(guest, &all))),
+            );
         }
         steps
     }
@@ -232,7 +244,7 @@ impl<'h> Turns<'h> {
         } else {
             REFIT_TOLERANCE
         };
-        let quota = (fraction * usual * 100.0).round().max(1.0) as i64 * (PERIOD_US / 100);
+        let quota = quota_for(fraction * usual);
         let off = quota as f64 / guest.knobs.number(QUOTA).unwrap_or(NO_LIMIT) as f64 - 1.0;
         let fits = is_held(guest) && (-REFIT_TOLERANCE..=too_low).contains(&off);
         step(guest, QUOTA, KnobValue::Number(quota)).filter(|_| !fits)

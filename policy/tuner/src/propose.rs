@@ -125,7 +125,9 @@ pub fn propose(host: &Host, families: Families, taken: &[GuestId]) -> Proposals 
             .or_else(|| backfires(host, &plan, &prediction).filter(|_| recipe.is_modelled))
             .or_else(|| (pins || recipe.goes_home).then(|| shortchanges(host, &baseline, &plan))?);
         let expected = family.expected_gain(host, &plan, prediction.gain(&host.score));
-        make_room_first(host, &prediction, &mut plan.steps);
+        if recipe.is_modelled {
+            make_room_first(host, &prediction, &mut plan.steps);
+        }
         let mut bottlenecks = spec.monitor.into_iter().flat_map(|monitor| monitor.bottlenecks(host));
         let seen = bottlenecks.find(|(guest, ..)| *guest == plan.beneficiary);
         let why = why(host, &plan, seen.map(|(_, bottleneck, _)| bottleneck));

@@ -157,7 +157,12 @@ impl Lint {
         });
         if held.restore_to.as_ref() != Some(&c.to) {
             let open = self.decisions.values().filter(|d| d.verdict == Verdict::Pending);
-            let planned = open.flat_map(|d| &d.changes).any(|planned| planned == c);
+            // A quota on trial shrinks with the capacity, and never grows.
+            let shrinks = |planned: &Step| {
+                let is_same = (planned.guest, planned.knob, &planned.from) == (c.guest, c.knob, &c.from);
+                is_same && c.knob == gang::QUOTA && c.to.number() > Some(0) && c.to < planned.to
+            };
+            let planned = open.flat_map(|d| &d.changes).any(|planned| planned == c || shrinks(planned));
             // A limit that was kept is fitted to the load.
             let loan = |d: &Decision| {
                 Families::default().named(d.knob).unwrap().spec().undo == Undo::AtEveryExit

@@ -144,14 +144,16 @@ fn await_kept(host: &Host) -> Result<Trials> {
     let count = "cd /sys/fs/cgroup; read now _ < /proc/uptime; echo $now; \
                  for group in machine.slice/*{burner,job}.scope machine.slice system.slice/trimtabd.service system.slice; do \
                  read _ used < $group/cpu.stat; echo ${used}e-6; done; \
-                 read _ idle < /proc/uptime; echo $idle";
+                 for cpu in all 0 1 2; do read _ _ _ _ idle _; echo ${idle}e-2; done < /proc/stat";
     let script = format!(
         "{count}; exec 3< <(exec timeout {PATIENCE_S} dbus-monitor --system member=DecisionChanged); \
          if grep -q '\"kept\"' <&3; then kill $!; fi; {count}"
     );
     let said = host.machine.run(2 * PATIENCE_S, &script)?;
-    let [seconds, used @ ..] = growth::<7>(&said)?;
-    let [burner, job, guests, daemon, services, idle] = used.map(|used| used / seconds);
+    let [seconds, used @ ..] = growth::<10>(&said)?;
+    // CPU 0 is isolated, so no guest could have had its idle time.
+    let [burner, job, guests, daemon, services, _, _, idle_1, idle_2] = used.map(|used| used / seconds);
+    let idle = idle_1 + idle_2;
     println!(
         "  CPUs in {seconds:.0} s of trials: the guests {guests:.2} (the burner {burner:.2}, the job {job:.2}), \
          the services {services:.2} (trimtabd {daemon:.2}), idle {idle:.2}"

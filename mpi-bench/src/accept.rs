@@ -1,16 +1,19 @@
-//! The verdict of `suite accept`: which nodes and links stand out from their peers, or from a stored run. It needs
-//! nothing but result files.
+//! The verdict of `suite accept`: which nodes and links stand out from their peers or from a stored run, or miss a limit.
+//! It needs nothing but result files.
 
 mod draw;
+mod endurance;
 mod figures;
 mod groups;
 mod judge;
+mod limits;
 mod makeup;
 #[cfg(test)]
 mod tests;
 
 pub use draw::charts;
 pub use judge::links_are_clear;
+pub(crate) use limits::Limits;
 
 use crate::document::Document;
 use crate::verdict::{Finding, KERNEL, Verdict};
@@ -28,6 +31,11 @@ pub fn is_reference(stored: &Document) -> bool {
     let mut nodes = stored.spreads.iter().flat_map(|spread| &spread.nodes);
     stored.acceptance.as_ref().is_some_and(|verdict| verdict.nodes > 0)
         && nodes.all(|node| node.slowest_rank_value.is_some())
+}
+
+/// Whether a run has measured HPL on each node.
+pub(crate) fn has_hpl(run: &Document) -> bool {
+    figures::HPL.is_due(run)
 }
 
 /// Judges a run. `failures` are the messages of kernels that did not run or did not verify.
@@ -49,14 +57,17 @@ pub(crate) fn judge_with(
     mut findings: Vec<Finding>,
 ) -> Verdict {
     let nodes = makeup::nodes(run).len();
-    let mut notes = Vec::new();
-    if nodes < 2 && stored.is_none() {
-        notes.push("one node has no peers: --against compares it with a stored run".to_owned());
+    let limits = Limits::of(run);
+    let (faults, mut notes) = endurance::faults(run, &limits);
+    findings.extend(faults.into_iter().chain(makeup::against_limits(run, &limits)));
+    if nodes <= 2 && stored.is_none() && KINDS.iter().all(|kind| (kind.limit)(&limits).is_none()) {
+        let one = if nodes == 2 { "link" } else { "node" };
+        notes.push(format!("one {one} has no peers: --against compares it with a stored run"));
     }
-    if nodes == 2 && stored.is_none() {
-        notes.push("one link has no peers: --against compares it with a stored run".to_owned());
+    if nodes < 2 && limits.min_link_gbytes_s.or(limits.max_link_latency_us).is_some() {
+        notes.push("one node has no links, so their limits are not checked".to_owned());
     }
-    for kind in KINDS.iter().filter(|kind| nodes > 1 || !kind.is_link) {
+    for kind in KINDS.iter().filter(|kind| kind.is_due(run)) {
         let Some(mut figure) = kind.of(run) else {
             findings.push(Finding::general(kind.what, format!("{} was not measured", kind.what)));
             continue;
@@ -75,6 +86,9 @@ pub(crate) fn judge_with(
             Some(Some(before)) => found.extend(judge::against_stored(&figure, &before, tolerance)),
             Some(None) => notes.push(format!("the stored run has no {}", kind.what)),
             None => {}
+        }
+        if let Some(limit) = (kind.limit)(&limits) {
+            found.extend(judge::against_limit(&figure.of_whole_nodes(run), limit));
         }
         findings.extend(found);
     }

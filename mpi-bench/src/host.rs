@@ -1,6 +1,7 @@
 //! Host metadata for the result file, from /proc and /sys: CPU, kernel, hypervisor, affinity, memory. Unavailable values
 //! are omitted.
 
+pub(crate) mod health;
 pub mod memory;
 pub mod network;
 

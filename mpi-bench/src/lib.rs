@@ -4,6 +4,7 @@
 //! may be shown. Kernels neither print nor read the command line, and all unsafe MPI calls are in `mpi_raw`.
 
 pub mod accept;
+mod burn_in;
 pub mod charts;
 pub mod cli;
 pub mod compare;

@@ -4,6 +4,7 @@ use serde_json::Value;
 use trimtab_stats::page::{Block, Page, Table};
 use trimtab_stats::text::{bytes, significant};
 
+use crate::burn_in;
 use crate::charts;
 use crate::document::Document;
 use crate::keys::keyed;
@@ -59,6 +60,9 @@ pub fn of_run(document: &Document) -> Page {
         facts.push(vec!["memory".to_owned(), bytes(kib << 10)]);
     }
     blocks.extend(charts::of_document(document).into_iter().map(Block::Chart));
+    if let Some(table) = burn_in::table(document) {
+        blocks.push(Block::Details("Each node's burn-in".to_owned(), vec![Block::Table(table)]));
+    }
     blocks.push(Block::Details(
         "Where it ran".to_owned(),
         vec![Block::Table(Table { head: vec![String::new(); 2], rows: facts })],

@@ -5,10 +5,11 @@ use std::fmt::Write as _;
 use serde_json::{Value, json};
 use trimtab_stats::text::significant;
 
+use crate::burn_in::{self, BurnIn};
 use crate::document::Document;
 use crate::entry::Entry;
 use crate::result::{Outcome, Row};
-use crate::spread::Spread;
+use crate::spread::{NODE_HPL, Spread};
 
 /// Every kernel with metrics, units, variants, parameters and source.
 #[must_use]
@@ -70,14 +71,24 @@ pub fn rows(rows: &[Row]) -> String {
 /// verdict rests on.
 #[must_use]
 pub fn closing(document: &Document, all: bool) -> String {
-    let mut spreads: Vec<&Spread> =
-        document.spreads.iter().filter(|spread| spread.min < spread.max).collect();
+    let mut spreads: Vec<&Spread> = document
+        .spreads
+        .iter()
+        .filter(|spread| {
+            spread.min < spread.max || (spread.name == NODE_HPL && document.acceptance.is_some())
+        })
+        .collect();
     if !all && document.acceptance.is_some() {
         spreads.retain(|spread| matches!(spread.metric.as_str(), "gflops" | "triad"));
     } else if !all {
         spreads = spreads.into_iter().max_by(|a, b| a.gap().total_cmp(&b.gap())).into_iter().collect();
     }
-    let lines: String = spreads.iter().map(|spread| wrapped(&spread.line()) + "\n").collect();
+    let lines: String = spreads
+        .iter()
+        .map(|spread| spread.line())
+        .chain(burn_in::line(&BurnIn::of(document)))
+        .map(|line| wrapped(&line) + "\n")
+        .collect();
     lines + &document.acceptance.as_ref().map_or_else(String::new, |verdict| verdict.text(all))
 }
 

@@ -41,6 +41,9 @@ pub struct NodeValue {
     pub slowest_rank_value: Option<f64>,
 }
 
+/// The kernel whose ranks all report the figures of their node.
+pub(crate) const NODE_HPL: &str = "hpl-node";
+
 /// Ranks that are closer together than this share have no slowest one worth naming.
 const ALIKE: f64 = 0.02;
 
@@ -63,6 +66,7 @@ impl Spread {
         let Self { name, metric, unit, .. } = self;
         let [min, mean, max] = [self.min, self.mean, self.max].map(significant);
         let slowest = self.slowest().map_or_else(String::new, |who| format!("; slowest: {who}"));
-        format!("{name} {metric} of each rank: min {min}, mean {mean}, max {max} {unit}{slowest}")
+        let each = if name == NODE_HPL { "node" } else { "rank" };
+        format!("{name} {metric} of each {each}: min {min}, mean {mean}, max {max} {unit}{slowest}")
     }
 }

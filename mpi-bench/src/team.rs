@@ -40,6 +40,11 @@ impl Team {
         Self { peers: Some(world.comm.duplicate()), ..Self::solo() }
     }
 
+    /// All ranks that keep step with this team. Collective over those.
+    pub(crate) fn with_peers(&self) -> Self {
+        Self::new(self.peers.as_ref().unwrap_or(&self.comm).duplicate())
+    }
+
     /// A team of only this rank.
     #[must_use]
     pub fn solo() -> Self {

@@ -44,6 +44,11 @@ impl Finding {
         Self { nodes: Vec::new(), what: what.to_owned(), text }
     }
 
+    /// A finding that reads `node: what text`.
+    pub(crate) fn of_node(node: &str, what: &str, text: &str) -> Self {
+        Self { nodes: vec![node.to_owned()], what: what.to_owned(), text: format!("{node}: {what} {text}") }
+    }
+
     /// A finding for each link with this `fault`, from its paths' hosts and details; but only one if several links all meet in one node.
     pub(crate) fn of_paths(fault: &str, paths: impl Iterator<Item = ([String; 2], String)>) -> Vec<Self> {
         let links: BTreeMap<BTreeSet<String>, String> =

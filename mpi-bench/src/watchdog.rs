@@ -36,6 +36,8 @@ struct Phase {
     advice: Option<String>,
     /// Names the time limit in the error message.
     within: &'static str,
+    /// The node that this rank names before a forced exit.
+    node: Option<String>,
 }
 
 struct Shared {
@@ -62,6 +64,7 @@ fn shared() -> &'static Shared {
             grace: MIN_GRACE,
             advice: None,
             within: TIMEOUT,
+            node: None,
         }),
         changed: Condvar::new(),
         finished: Mutex::new(None),
@@ -107,7 +110,13 @@ pub fn phase(what: &str, limit: Option<Duration>) {
         grace,
         advice: None,
         within: TIMEOUT,
+        node: None,
     });
+}
+
+/// Has this rank name its node if the present phase hangs, which rank 0 cannot know while nodes work by themselves.
+pub(crate) fn speak_for(node: &str) {
+    lock(&shared().phase).node = Some(node.to_owned());
 }
 
 /// Starts the phase of the first message. If it takes more than a few seconds, prints `advice`, and ends the run a
@@ -120,6 +129,7 @@ pub fn first_contact(advice: String) {
         grace: MAX_GRACE,
         advice: Some(advice),
         within: "a minute",
+        node: None,
     });
 }
 
@@ -175,6 +185,9 @@ fn wait_for_deadline() {
                 continue;
             }
             if TIMED_OUT.swap(true, Ordering::Relaxed) {
+                if let Some(node) = &phase.node {
+                    say::warn(&format!("{node} hangs in {}", phase.what));
+                }
                 terminate(&format!(
                     "no end of {} within {}; every rank is stopped",
                     phase.what, phase.within

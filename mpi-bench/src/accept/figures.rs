@@ -5,8 +5,11 @@
 
 use std::collections::BTreeMap;
 
+use super::{Limits, makeup};
+use crate::burn_in::{self, BurnIn};
 use crate::document::Document;
 use crate::result::{Facts, Row};
+use crate::spread::NODE_HPL;
 
 /// A figure of every node, or of every link.
 #[derive(Debug)]
@@ -18,17 +21,42 @@ pub(super) struct Kind {
     pub(super) is_link: bool,
     /// Lower is better.
     pub(super) is_time: bool,
+    /// Its limit, which is that of a whole node or of a link.
+    pub(super) limit: fn(&Limits) -> Option<f64>,
 }
 
 /// What a link can carry.
 pub(super) const BANDWIDTH: Kind = Kind { metrics: &["pair_best", "pair"], ..LOADED };
 /// What it carries beside the other pairs of its round.
-pub(super) const LOADED: Kind =
-    Kind { what: "link bandwidth", kernel: "net-matrix", metrics: &["pair"], is_link: true, is_time: false };
+pub(super) const LOADED: Kind = Kind {
+    what: "link bandwidth",
+    kernel: "net-matrix",
+    metrics: &["pair"],
+    is_link: true,
+    is_time: false,
+    limit: |it| it.min_link_gbytes_s,
+};
 
-pub(super) static KINDS: [Kind; 4] = [
-    Kind { what: "compute", kernel: "dgemm", metrics: &["gflops"], is_link: false, is_time: false },
-    Kind { what: "memory bandwidth", kernel: "stream", metrics: &["triad"], is_link: false, is_time: false },
+pub(super) const HPL: Kind = Kind {
+    what: "HPL",
+    kernel: NODE_HPL,
+    metrics: &["gflops"],
+    is_link: false,
+    is_time: false,
+    limit: |it| it.min_hpl_gflops,
+};
+
+pub(super) static KINDS: [Kind; 6] = [
+    Kind { what: "compute", kernel: "dgemm", limit: |it| it.min_dgemm_gflops, ..HPL },
+    Kind {
+        what: "memory bandwidth",
+        kernel: "stream",
+        metrics: &["triad"],
+        limit: |it| it.min_triad_gbytes_s,
+        ..HPL
+    },
+    HPL,
+    Kind { what: "sustained HPL", kernel: burn_in::KEY, ..HPL },
     BANDWIDTH,
     Kind {
         what: "link latency",
@@ -36,6 +64,7 @@ pub(super) static KINDS: [Kind; 4] = [
         metrics: &["pair_latency"],
         is_link: true,
         is_time: true,
+        limit: |it| it.max_link_latency_us,
     },
 ];
 
@@ -51,13 +80,35 @@ pub(super) struct Figure<'a> {
 }
 
 impl Kind {
+    /// Whether the ranks of a node produce the figure together.
+    pub(super) fn is_of_node(&self) -> bool {
+        [NODE_HPL, burn_in::KEY].contains(&self.kernel)
+    }
+
+    /// Whether this run was to measure it.
+    pub(super) fn is_due(&self, run: &Document) -> bool {
+        match self.kernel {
+            NODE_HPL => (self.limit)(&Limits::of(run)).is_some() || self.is_in(run),
+            burn_in::KEY => run.meta.contains_key(burn_in::KEY),
+            _ => !self.is_link || makeup::nodes(run).len() > 1,
+        }
+    }
+
+    fn is_in(&self, run: &Document) -> bool {
+        run.spreads.iter().any(|it| it.name == self.kernel)
+    }
+
+    pub(super) fn misses(&self, (value, limit): (f64, f64)) -> bool {
+        if self.is_time { value > limit } else { value < limit }
+    }
+
     pub(super) fn metric(&self, is_there: impl Fn(&str) -> bool) -> Option<&'static str> {
         self.metrics.iter().copied().find(|metric| is_there(metric))
     }
 
     /// `None` if the run has no verified value.
     pub(super) fn of<'a>(&'static self, run: &'a Document) -> Option<Figure<'a>> {
-        let (unit, mut params, values): (_, _, BTreeMap<_, _>) = if self.is_link {
+        let (unit, mut params, values): (&str, _, BTreeMap<_, _>) = if self.is_link {
             let metric = self.metric(|metric| run.results.iter().any(|row| row.metric == metric))?;
             let rows = || run.results.iter().filter(|row| row.name == self.kernel && row.metric == metric);
             let first = rows().next()?;
@@ -68,6 +119,12 @@ impl Kind {
                 *worst = if self.is_time { worst.max(value) } else { worst.min(value) };
             }
             (&first.unit, first.params.clone(), links)
+        } else if self.kernel == burn_in::KEY {
+            let all = BurnIn::of(run);
+            let rates: BTreeMap<_, _> = all.iter().map(|it| (it.node.as_str(), it.gflops)).collect();
+            let names = makeup::nodes(run).iter().map(makeup::name);
+            let nodes = names.filter_map(|name| Some((vec![name], (*rates.get(name)?)?)));
+            ("GF/s", all.first()?.params.clone(), nodes.collect())
         } else {
             let spread =
                 run.spreads.iter().find(|it| it.name == self.kernel && it.metric == self.metrics[0])?;
@@ -104,6 +161,16 @@ impl Kind {
 }
 
 impl<'a> Figure<'a> {
+    /// The figure as its limit means it: that of a node's slowest rank counts once for each rank.
+    pub(super) fn of_whole_nodes(mut self, run: &'a Document) -> Self {
+        for node in makeup::nodes(run).iter().filter(|_| !self.kind.is_of_node()) {
+            if let Some(value) = self.values.get_mut(&[makeup::name(node)][..]) {
+                *value *= node["ranks"].as_f64().unwrap_or(1.0);
+            }
+        }
+        self
+    }
+
     /// What a healthy node or link has. Not the median of all links: a third of the nodes have most of those.
     pub(super) fn reference(&self) -> f64 {
         self.kind.typical(self.by_node().into_values())

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trimtab_stats::text::short;
+use trimtab_stats::text::{short, significant};
 
 use super::figures::{Figure, KINDS, Kind};
 use crate::kernel::Reading;
@@ -14,11 +14,13 @@ const LATENCY_FACTOR: f64 = 2.0;
 /// A link that is bad in the best of so many laps is not just disturbed.
 const LINK_LAPS: usize = 15;
 
+/// The worst value that passes beside this reference.
+pub(super) fn bound(kind: &Kind, tolerance: f64, reference: f64) -> f64 {
+    reference * if kind.is_time { LATENCY_FACTOR } else { 1.0 - tolerance }
+}
+
 pub(super) fn is_bad(kind: &Kind, tolerance: f64, (value, reference): (f64, f64)) -> bool {
-    match kind.is_time {
-        true => value > LATENCY_FACTOR * reference,
-        false => value < (1.0 - tolerance) * reference,
-    }
+    kind.misses((value, bound(kind, tolerance, reference)))
 }
 
 /// Whether no link stands out in its best lap, or there have been laps enough to believe it.
@@ -46,17 +48,18 @@ pub fn links_are_clear(laps: &[Vec<Reading>], tolerance: f64) -> bool {
 /// The nodes that have no value.
 pub(super) fn unmeasured<'a>(figure: &Figure<'_>, nodes: impl Iterator<Item = &'a str>) -> Vec<Finding> {
     let (measured, what) = (figure.by_node(), figure.kind.what);
-    let finding = |node: &str| Finding {
-        nodes: vec![node.to_owned()],
-        what: what.to_owned(),
-        text: format!("{node}: {what} was not measured"),
-    };
+    let finding = |node: &str| Finding::of_node(node, what, "was not measured");
     nodes.filter(|node| !measured.contains_key(node)).map(finding).collect()
 }
 
 pub(super) fn against_peers(figure: &Figure<'_>, tolerance: f64) -> Vec<Finding> {
     let reference = figure.reference();
-    outliers(figure, tolerance, "its peers", |_| reference)
+    outliers(figure, |values| is_bad(figure.kind, tolerance, values), "its peers", |_| reference)
+}
+
+pub(super) fn against_limit(figure: &Figure<'_>, limit: f64) -> Vec<Finding> {
+    let whose = if figure.kind.is_link { "the limit" } else { "the limit for a whole node" };
+    outliers(figure, |values| figure.kind.misses(values), whose, |_| limit)
 }
 
 /// Compares with the stored value of the same node or link, or with the typical one if the stored run lacks it.
@@ -70,26 +73,31 @@ pub(super) fn against_stored(figure: &Figure<'_>, stored: &Figure<'_>, tolerance
         return vec![Finding::general(what, text)];
     }
     let typical = stored.reference();
-    outliers(figure, tolerance, "the stored run", |ends| stored.values.get(ends).copied().unwrap_or(typical))
+    let is_bad = |values| is_bad(figure.kind, tolerance, values);
+    outliers(figure, is_bad, "the stored run", |ends| stored.values.get(ends).copied().unwrap_or(typical))
 }
 
 /// Names a node instead of its links if most of them are bad.
 fn outliers<'a>(
     figure: &Figure<'a>,
-    tolerance: f64,
+    is_bad: impl Fn((f64, f64)) -> bool,
     whose: &str,
     reference: impl Fn(&[&'a str]) -> f64,
 ) -> Vec<Finding> {
     let Figure { kind, unit, .. } = figure;
-    let is_bad = |values: &(f64, f64)| is_bad(kind, tolerance, *values);
+    let is_bad = |values: &(f64, f64)| is_bad(*values);
     let finding = |ends: &[&str], (value, reference): (f64, f64), more: &str| {
         let side = if kind.is_time { "above" } else { "below" };
         let percent = 100.0 * (value / reference - 1.0).abs();
-        let (who, what, value, reference) = (ends.join(" - "), kind.what, short(value), short(reference));
+        let (shown, digits): (fn(f64) -> String, _) =
+            if percent < 1.0 { (significant, 2) } else { (short, 0) };
+        let (who, what, value, reference) = (ends.join(" - "), kind.what, shown(value), shown(reference));
         Finding {
             nodes: ends.iter().map(|end| (*end).to_owned()).collect(),
             what: what.to_owned(),
-            text: format!("{who}: {what} {value} {unit}, {percent:.0} % {side} {whose} ({reference}){more}"),
+            text: format!(
+                "{who}: {what} {value} {unit}, {percent:.digits$} % {side} {whose} ({reference}){more}"
+            ),
         }
     };
     let all = || figure.values.iter().map(|(ends, value)| (ends, (*value, reference(ends))));

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
+use super::Limits;
 use crate::document::Document;
 use crate::verdict::Finding;
 
-const MEMORY: &str = "memory_kib";
+pub(super) const MEMORY: &str = "memory_kib";
 /// Firmware keeps different amounts of memory for itself, but far less than this share. A missing module is more.
 const MEMORY_SLACK: f64 = 0.02;
 /// A difference in these fails a node.
@@ -70,4 +71,17 @@ pub(super) fn differences(run: &Document, stored: Option<&Document>) -> (Vec<Fin
     }
     notes.extend(by_name.keys().map(|name| format!("{name}: only in the stored run")));
     (findings, notes)
+}
+
+/// Missing nodes and memory.
+pub(super) fn against_limits(run: &Document, limits: &Limits) -> Vec<Finding> {
+    let count = nodes(run).len();
+    let few = limits.min_nodes.filter(|least| count < *least);
+    let few = few.map(|least| Finding::general("nodes", format!("only {count} of {least} nodes took part")));
+    let small = |node: &Value| {
+        let gib = node[MEMORY].as_f64().unwrap_or(0.0) / f64::from(1 << 20);
+        let least = limits.min_memory_gib.filter(|least| gib < *least)?;
+        Some(Finding::of_node(name(node), "memory", &format!("{gib:.2} GiB, below the limit ({least})")))
+    };
+    few.into_iter().chain(nodes(run).iter().filter_map(small)).collect()
 }

@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use super::{TOLERANCE, charts, judge};
+use crate::burn_in::BurnIn;
 use crate::document::Document;
 use crate::keys::tests::row;
 use crate::result::Row;
@@ -201,4 +202,45 @@ fn a_node_without_a_figure_fails() {
     let mut run = even(3);
     run.spreads[1].nodes.remove(1);
     assert_eq!(named(&run, None), ["n1 memory bandwidth"]);
+}
+
+fn with(mut run: Document, key: &str, value: serde_json::Value) -> Document {
+    run.meta.insert(key.to_owned(), value);
+    run
+}
+
+#[test]
+fn a_cluster_that_is_slow_everywhere_misses_its_limits() {
+    let node = |name| json!({"name": name, "ranks": 4, "memory_kib": 1 << 20});
+    let run = with(even(2), "nodes", json!([node("n0"), node("n1")]));
+    for (key, met, missed, found) in [
+        ("min_dgemm_gflops", json!(200), json!(201), "n0 compute,n1 compute"),
+        ("min_triad_gbytes_s", json!(200), json!(201), "n0 memory bandwidth,n1 memory bandwidth"),
+        ("min_link_gbytes_s", json!(1), json!(1.01), "n0-n1 link bandwidth"),
+        ("max_link_latency_us", json!(1), json!(0.99), "n0-n1 link latency"),
+        ("min_memory_gib", json!(1), json!(1.01), "n0 memory,n1 memory"),
+        ("min_nodes", json!(2), json!(3), " nodes"),
+        ("min_hpl_gflops", json!(null), json!(1), " HPL"),
+    ] {
+        let named = |limit| named(&with(run.clone(), "limits", json!({key: limit})), None).join(",");
+        assert_eq!([met, missed].map(named), ["", found], "{key}");
+    }
+}
+
+#[test]
+fn a_burn_in_names_what_slows_down_errs_or_cannot_be_checked() {
+    let healthy = |n| BurnIn { node: format!("n{n}"), gflops: Some(100.0), ..BurnIn::default() };
+    let mut nodes = [0, 1, 2].map(healthy);
+    let found = |nodes: &[BurnIn], limits| {
+        named(&with(with(even(3), "burn_in", json!(nodes)), "limits", limits), None).join(",")
+    };
+    assert_eq!(found(&nodes, json!({})), "");
+    assert_eq!(found(&nodes[..2], json!({})), "n2 sustained HPL");
+    (nodes[0].health.corrected_errors, nodes[1].health.corrected_errors) = (Some(2), Some(0));
+    assert_eq!(found(&nodes, json!({"max_corrected_errors": 2})), "n2 corrected errors");
+    (nodes[1].health.uncorrected_errors, nodes[2].health.throttle_events) = (Some(1), Some(1));
+    nodes[2].gflops = Some(90.0);
+    assert_eq!(found(&nodes, json!({})), "n0 corrected errors,n1 uncorrected errors,n2 sustained HPL");
+    let is_hot = |most| found(&nodes, json!({"max_throttle_events": most})).contains("n2 throttle");
+    assert!(is_hot(0) && !is_hot(1));
 }

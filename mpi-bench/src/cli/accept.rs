@@ -1,15 +1,20 @@
 //! The options and the kernels of `suite accept`.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Args;
+use jiff::{Span, SpanRelativeTo};
 
 use super::args::parse_percent;
-use crate::accept;
+use crate::accept::{self, Limits};
 use crate::document::Document;
-use crate::driver::{Star, UntilClear};
+use crate::driver::burn_in::Plan;
+use crate::driver::{Item, Star, UntilClear};
 use crate::error::{Error, Result};
+use crate::registry;
 use crate::setup::{ParamMap, Size};
+use crate::spread::NODE_HPL;
 
 pub(super) const KERNELS: [&str; 3] = ["dgemm", "stream", "net-matrix"];
 /// Fixed, so that a stored run stays comparable when memory is added or lost.
@@ -18,6 +23,8 @@ const LAPS: u32 = 5;
 /// Further laps are taken only to tell a node from its peers, so a comparison with a stored run starts with more.
 const LAPS_AGAINST: u32 = 15;
 const MAX_LAPS: usize = 40;
+const BURN_IN_MEMORY: f64 = 0.8;
+const MAX_BURN_IN: Duration = Duration::from_hours(30 * 24);
 
 #[derive(Debug, Clone, Default, PartialEq, Args)]
 pub(super) struct AcceptOptions {
@@ -30,9 +37,52 @@ pub(super) struct AcceptOptions {
     /// Suite accept: test one node and one link at a time, for guests that share hosts
     #[arg(long)]
     pub(super) in_turns: bool,
+    /// Suite accept: a TOML file of limits that every node and link has to meet, such as min_hpl_gflops = 2000
+    #[arg(long, value_name = "FILE")]
+    limits: Option<PathBuf>,
+    /// Suite accept: also run HPL on each node; --for, a limit on HPL or a stored run with HPL implies it
+    #[arg(long)]
+    hpl: bool,
+    /// Suite accept: end with a burn-in of this length, such as 90s, 1h or 2d
+    #[arg(long = "for", value_name = "DURATION", value_parser = parse_duration, conflicts_with = "in_turns")]
+    duration: Option<Duration>,
+    /// Suite accept: how much of the free memory the burn-in tests (default: 80%)
+    #[arg(long, value_name = "PERCENT", value_parser = parse_percent, requires = "duration")]
+    memory: Option<f64>,
+}
+
+fn parse_duration(text: &str) -> Result<Duration, String> {
+    let signed = text.parse().and_then(|span: Span| span.to_duration(SpanRelativeTo::days_are_24_hours()));
+    let duration = signed.ok().and_then(|it| Duration::try_from(it).ok());
+    duration
+        .filter(|it| (Duration::from_secs(1)..=MAX_BURN_IN).contains(it))
+        .ok_or_else(|| "expected 1s to 30d, with a unit: 90s, 10m, 1h30m, 2d".to_owned())
+}
+
+/// What a run is compared with. Only rank 0 has it.
+#[derive(Debug, Default)]
+pub(super) struct References {
+    pub(super) stored: Option<Document>,
+    pub(super) limits: Option<Limits>,
+}
+
+/// HPL on each node, with the size and the parameters of another item of the suite.
+pub(super) fn hpl_item(other: &Item) -> Item {
+    Item { entry: registry::find(NODE_HPL).expect("a registered kernel"), ..other.clone() }
 }
 
 impl AcceptOptions {
+    pub(super) fn burn_in(&self) -> Option<Plan> {
+        Some(Plan { duration: self.duration?, memory: self.memory.unwrap_or(BURN_IN_MEMORY) })
+    }
+
+    pub(super) fn needs_hpl(&self, References { stored, limits }: &References) -> bool {
+        self.hpl
+            || self.duration.is_some()
+            || limits.is_some_and(|it| it.min_hpl_gflops.is_some())
+            || stored.as_ref().is_some_and(accept::has_hpl)
+    }
+
     pub(super) fn tolerance(&self) -> f64 {
         self.tolerance.unwrap_or(accept::TOLERANCE)
     }
@@ -67,11 +117,19 @@ impl AcceptOptions {
         }
     }
 
-    /// Reads the file of `--against`.
+    /// Reads the files of `--against` and `--limits`.
     ///
     /// # Errors
-    /// It is unreadable, or not from this suite.
-    pub(super) fn stored(&self) -> Result<Option<Document>> {
+    /// One is unreadable or invalid.
+    pub(super) fn references(&self) -> Result<References> {
+        let limits = self.limits.as_deref().map(Limits::read).transpose();
+        Ok(References {
+            limits: limits.map_err(|error| Error::Usage(error.to_string()))?,
+            stored: self.stored()?,
+        })
+    }
+
+    fn stored(&self) -> Result<Option<Document>> {
         let Some(path) = &self.against else { return Ok(None) };
         let stored = Document::read(path)?;
         match accept::is_reference(&stored) {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use mpi::Threading;
 
-use super::accept::AcceptOptions;
+use super::accept::{AcceptOptions, References, hpl_item};
 use super::args::RunOptions;
 use super::report::{self, Report};
 use super::suites::{Chosen, Screen, Selection};
@@ -126,29 +126,33 @@ pub(super) fn without_mpi(body: impl FnOnce() -> Result<Exit>) -> Result<Exit> {
 pub(super) fn run_on(world: &Team, selection: &Selection, options: &RunOptions) -> Result<Exit> {
     world.agree(check_paths(world, options, selection.hpcc_output()))?;
     let accept = selection.accept.as_ref();
-    let stored = world.on_root(|| accept.map_or(Ok(None), AcceptOptions::stored))?;
+    let references = world.on_root(|| accept.map_or(Ok(References::default()), AcceptOptions::references))?;
     let timeout = selection.timeout(options.timeout);
     warn_of_shared_cpus(world);
-    let Chosen { items, hpl, .. } = choose(selection, options, world)?;
+    let Chosen { mut items, hpl, .. } = choose(selection, options, world)?;
+    if accept.is_some_and(|suite| world.any(suite.needs_hpl(&references))) {
+        items.push(hpl_item(&items[0]));
+    }
     let auto_bytes = setup::auto_bytes(driver::free_bytes_per_rank(world)?);
     let hpcc = selection.hpcc_output().map(|output| (output, hpl));
     let mut report = Report::new(world, &items, options, auto_bytes, hpcc);
     let screen = selection.screen();
     let show = |text: &str| report::show(options, screen, text);
-    let finished = driver::run(
+    let settings = Options {
+        variants: options.variant.clone().or_else(|| accept.map(|_| vec![Variant::Star, Variant::Mpi])),
+        star: accept.map_or(Star::All, AcceptOptions::star),
+        repeat: options.repeat_rule(accept.map_or(1, AcceptOptions::laps)),
+        until_clear: accept.filter(|_| options.repeat.is_none()).map(AcceptOptions::until_clear),
+        warmup: options.warmup,
+        seed: options.seed,
+        timeout,
+        scratch_dir: options.dir.clone(),
+        auto_bytes,
+    };
+    let mut finished = driver::run(
         world,
         &items,
-        &Options {
-            variants: options.variant.clone().or_else(|| accept.map(|_| vec![Variant::Star, Variant::Mpi])),
-            star: accept.map_or(Star::All, AcceptOptions::star),
-            repeat: options.repeat_rule(accept.map_or(1, AcceptOptions::laps)),
-            until_clear: accept.filter(|_| options.repeat.is_none()).map(AcceptOptions::until_clear),
-            warmup: options.warmup,
-            seed: options.seed,
-            timeout,
-            scratch_dir: options.dir.clone(),
-            auto_bytes,
-        },
+        &settings,
         |outcome| {
             if screen == Screen::Figures || !outcome.verified {
                 show(&print::outcome(outcome));
@@ -157,10 +161,22 @@ pub(super) fn run_on(world: &Team, selection: &Selection, options: &RunOptions) 
         },
         |words| say::warn(&words),
     )?;
+    if let Some(plan) = accept.and_then(AcceptOptions::burn_in).filter(|_| finished.exit != Exit::Usage) {
+        if world.is_root() {
+            report.conclude(&finished, accept, &references);
+            report.before_burn_in();
+        }
+        let nodes = driver::burn_in::run(world, &hpl_item(&items[0]), &settings, plan);
+        report.add_burn_in(&nodes.unwrap_or_else(|error| {
+            finished.errors.push(format!("the burn-in cannot begin: {error}"));
+            finished.exit = Exit::Environment;
+            Vec::new()
+        }));
+    }
     watchdog::phase("the report", timeout);
     let mut rejected = false;
     if world.is_root() {
-        rejected = !report.conclude(&finished, accept, stored.as_ref());
+        rejected = !report.conclude(&finished, accept, &references);
         show(&report.closing(screen));
     }
     world.agree(report.finish(world, &finished))?;

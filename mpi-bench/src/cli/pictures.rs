@@ -29,6 +29,11 @@ impl ChartOptions {
         self.html.as_deref().map_or(Ok(()), output::check)
     }
 
+    /// The outputs that can be written more than once.
+    pub(super) fn only_files(&self) -> Self {
+        Self { svg: self.svg.clone(), html: self.html.clone().filter(|path| output::is_file(path)) }
+    }
+
     /// Writes the requested outputs.
     pub(super) fn write(
         &self,

@@ -6,9 +6,11 @@ use std::path::Path;
 
 use serde_json::json;
 
-use super::accept::AcceptOptions;
+use super::accept::{AcceptOptions, References};
 use super::args::RunOptions;
 use super::suites::{Screen, Selection};
+use crate::accept::Limits;
+use crate::burn_in::{self, BurnIn};
 use crate::document::Document;
 use crate::driver::{Finished, Item};
 use crate::error::{Exit, Result};
@@ -72,9 +74,33 @@ impl<'a> Report<'a> {
     /// Adds an outcome and rewrites the JSON. Write errors are left for `finish` to report.
     pub(super) fn add(&mut self, outcome: &Outcome) {
         self.document.results.extend(outcome.rows.iter().cloned());
+        self.save();
+    }
+
+    fn save(&self) {
         if let Some(path) = self.options.json.as_ref().filter(|path| output::is_file(path)) {
             let _ = self.document.write(path);
         }
+    }
+
+    /// Says what has failed so far, and writes the files that are to remain if a node crashes. Write errors are left for `finish`.
+    pub(super) fn before_burn_in(&mut self) {
+        let Some(verdict) = &mut self.document.acceptance else { return };
+        if let Some(first) = verdict.findings.first() {
+            say::warn(&format!("this run will fail, whatever the burn-in finds: {}", first.text));
+        }
+        verdict.passed = false;
+        verdict.findings.push(Finding::general("burn-in", "the burn-in has not finished".to_owned()));
+        self.save();
+        let _ = self
+            .options
+            .pictures
+            .only_files()
+            .write(|| charts::of_document(&self.document), || page::of_run(&self.document));
+    }
+
+    pub(super) fn add_burn_in(&mut self, nodes: &[BurnIn]) {
+        self.document.meta.insert(burn_in::KEY.to_owned(), json!(nodes));
     }
 
     /// Adds the spreads and, given its options, the verdict of suite accept. Returns false if that is "fail".
@@ -82,7 +108,7 @@ impl<'a> Report<'a> {
         &mut self,
         finished: &Finished,
         suite: Option<&AcceptOptions>,
-        stored: Option<&Document>,
+        References { stored, limits }: &References,
     ) -> bool {
         self.document.spreads.clone_from(&finished.spreads);
         let Some(suite) = suite.filter(|_| finished.exit != Exit::Usage) else { return true };
@@ -92,7 +118,8 @@ impl<'a> Report<'a> {
             failures.extend(finished.errors.iter().map(|text| Finding::general(KERNEL, text.clone())));
         }
         self.document.meta.insert(accept::IN_TURNS.to_owned(), suite.in_turns.into());
-        let verdict = accept::judge_with(&self.document, stored, suite.tolerance(), failures);
+        self.document.meta.extend(limits.map(|limits| (Limits::KEY.to_owned(), json!(limits))));
+        let verdict = accept::judge_with(&self.document, stored.as_ref(), suite.tolerance(), failures);
         self.document.acceptance.insert(verdict).passed
     }
 

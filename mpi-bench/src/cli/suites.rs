@@ -14,6 +14,7 @@ use crate::kernels::hpcc::input::{self, HpccInput, HplInput, HplTest};
 use crate::kernels::micro::{PATIENCE, PATIENCE_S};
 use crate::registry;
 use crate::setup::{ParamMap, Size, param_text};
+use crate::spread::NODE_HPL;
 use crate::team::Team;
 
 /// HPCC's default input file.
@@ -113,7 +114,9 @@ pub(super) fn of(
         _ => Screen::Figures,
     };
     if suite != Suite::Accept && accept != AcceptOptions::default() {
-        return Err(Error::Usage("--against, --tolerance and --in-turns are for suite accept".to_owned()));
+        return Err(Error::Usage(
+            "--against, --limits, --tolerance, --hpl, --for and --in-turns are for suite accept".to_owned(),
+        ));
     }
     if verbose && !matches!(suite, Suite::Quick | Suite::Accept) {
         return Err(Error::Usage(
@@ -147,7 +150,7 @@ impl Selection {
 
     /// The time limit of a phase. An HPL that fills the memory of a cluster takes hours, so by default there is none for it.
     pub(super) fn timeout(&self, given: Option<Timeout>) -> Option<Duration> {
-        let has_hpl = self.entries.iter().any(|entry| entry.spec.name == "hpl");
+        let has_hpl = self.entries.iter().any(|entry| ["hpl", NODE_HPL].contains(&entry.spec.name));
         let may_take_hours = has_hpl && self.default_size != Size::Quick;
         given.map_or((!may_take_hours).then_some(DEFAULT_TIMEOUT), |given| given.0)
     }

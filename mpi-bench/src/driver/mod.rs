@@ -1,6 +1,7 @@
 //! Runs kernels in their variants, repeats laps, combines the ranks' results and withholds unverified ones. It knows no
 //! specific kernel and prints only progress.
 
+pub(crate) mod burn_in;
 mod laps;
 mod progress;
 mod repeat;

@@ -114,10 +114,74 @@ fn options_of_the_suite_are_checked_before_it_runs() {
     for (args, said) in [
         (["accept", "--against=old.json"], "--against old.json: not a finished run of suite accept"),
         (["accept", "--tolerance=0"], "--tolerance"),
+        (["accept", "--limits=old.json"], "old.json:1:1: "),
+        (["accept", "--for=60"], "with a unit"),
         (["quick", "--in-turns"], "are for suite accept"),
     ] {
         let output =
             Command::new(PROGRAM).arg("suite").args(args).current_dir(dir.path()).output().expect("starts");
         assert!(output.status.code() == Some(2) && text(&output).contains(said), "{}", text(&output));
     }
+}
+
+#[test]
+fn a_limit_on_hpl_fails_equal_nodes_that_each_solve_a_system_of_their_own() {
+    let dir = tempfile::tempdir().expect("tempdir");
+    fs::write(dir.path().join("limits.toml"), "min_hpl_gflops = 1e6\nmin_dgemm_gflops = 1e-6")
+        .expect("written");
+    let Some(mut command) = mpirun_on_nodes("HPL on each node", (2, 2), "") else { return };
+    command.args(["suite", "accept", "--repeat=1", "--limits=limits.toml", "--json=a.json", "--html=a.html"]);
+    let output = command.args(SMALL).current_dir(dir.path()).output().expect("starts");
+    let shown = text(&output);
+    let missed: Vec<&str> = shown.lines().filter(|it| it.contains("the limit")).map(|it| &it[..7]).collect();
+    assert_eq!((output.status.code(), missed), (Some(1), vec!["n0: HPL", "n1: HPL"]), "{shown}");
+    let document = read(&dir.path().join("a.json"));
+    let hpl = &document["spreads"].as_array().and_then(|all| all.last()).expect("spreads")["params"];
+    assert!(hpl["p"] == 1 && hpl["q"] == 2, "{hpl}");
+    assert_eq!(fs::read_to_string(dir.path().join("a.html")).expect("a page").matches(">limit<").count(), 2);
+}
+
+/// The nodes share 600 MB. On n1 another process keeps overwriting a word in the middle of the pattern, which it knows by its size; n2
+/// computes wrongly.
+const DECAYING: &str = r#"mount --bind meminfo /proc/meminfo
+if [ $node = 2 ]; then export TRIMTAB_BENCH_CORRUPT=1; fi
+if [ $node = 1 ]; then
+    (set +e; while [ -e /proc/$$/exe ]; do
+        grep ' rw-p .* 0 *$' /proc/$$/maps | while IFS='- ' read from to rest; do
+            [ $((0x$to - 0x$from)) -gt 140000000 ] && printf decayed. | dd of=/proc/$$/mem bs=8 seek=$(((0x$from + 0x$to) / 16)) conv=notrunc
+        done
+    done) >/dev/null 2>&1 &
+fi"#;
+
+#[test]
+fn a_burn_in_finds_changed_memory_and_wrong_results_while_the_healthy_node_goes_on() {
+    let dir = tempfile::tempdir().expect("tempdir");
+    fs::write(dir.path().join("meminfo"), "MemTotal: 900000 kB\nMemAvailable: 600000 kB\n").expect("written");
+    let Some(output) = accept(3, DECAYING, dir.path(), &["--for=4s", "--repeat=1", "--json=a.json"]) else {
+        return;
+    };
+    let shown = text(&output);
+    assert_eq!(output.status.code(), Some(1), "{shown}");
+    for (node, fault) in [("n1: burn-in", "rank 1: memory has changed"), ("n2: burn-in", "did not verify")] {
+        assert!(shown.lines().any(|line| line.starts_with(node) && line.contains(fault)), "{shown}");
+    }
+    let document = read(&dir.path().join("a.json"));
+    let nodes = &document["meta"]["burn_in"];
+    assert!(nodes[0]["fault"].is_null() && nodes[0]["seconds"].as_f64() >= Some(4.0), "{nodes}");
+    assert!(nodes[0]["gflops"].as_f64() > Some(0.0) && nodes[1]["gflops"].is_null(), "{nodes}");
+    assert_eq!(nodes[0]["bytes"], 160_000 << 10);
+}
+
+#[test]
+fn a_node_that_crashes_in_its_burn_in_leaves_a_failure_in_the_files() {
+    let dir = tempfile::tempdir().expect("tempdir");
+    let crash = "if [ $node = 1 ]; then
+        (while [ -e /proc/$$/exe ]; do [ -s a.html ] && kill -KILL $$; sleep 0.1; done) >/dev/null 2>&1 &
+    fi";
+    let args =
+        ["--for=1m", "--memory=0.1%", "--repeat=1", "--tolerance=99%", "--json=a.json", "--html=a.html"];
+    let Some(output) = accept(2, crash, dir.path(), &args) else { return };
+    assert!(!output.status.success(), "{}", text(&output));
+    assert_eq!(read(&dir.path().join("a.json"))["acceptance"]["passed"], false);
+    assert!(fs::read_to_string(dir.path().join("a.html")).expect("a page").contains("has not finished"));
 }

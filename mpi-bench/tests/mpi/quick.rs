@@ -28,7 +28,12 @@ fn suite_quick_runs_every_kernel_and_verifies_all() {
     let mut command = mpirun(2);
     command.args(["suite", "quick", "--dir", &at, "--timeout", "120", "--json"]).arg(&json);
     // A debug build takes half a minute over these; the matrix product has its usual size.
-    command.args(["--param=hpl.n=500", "--param=log_size=16", "--param=units=1000"]);
+    command.args([
+        "--param=hpl.n=500",
+        "--param=hpl-node.n=500",
+        "--param=log_size=16",
+        "--param=units=1000",
+    ]);
     let output = command.output().expect("the launcher starts");
     assert_eq!(output.status.code(), Some(0), "{}", text(&output));
     screen(&output);

@@ -14,6 +14,7 @@ mod random_access;
 pub mod report;
 mod stream;
 
+pub(super) use hpl::Hpl;
 pub use hpl::text as hpl_text;
 pub use stream::program as stream_program;
 
@@ -23,7 +24,7 @@ use crate::entry::{Entry, entry};
 #[must_use]
 pub fn entries() -> Vec<Entry> {
     vec![
-        entry::<hpl::Hpl>(),
+        entry::<Hpl>(),
         entry::<dgemm::Dgemm>(),
         entry::<stream::Stream<false>>(),
         entry::<stream::Stream<true>>(),

@@ -5,6 +5,7 @@ mod cpu;
 mod detour;
 mod memory_latency;
 mod net_matrix;
+mod node_hpl;
 mod per_rank;
 mod quantum;
 
@@ -19,6 +20,7 @@ pub fn entries() -> Vec<Entry> {
         entry::<quantum::FixedQuantum>(),
         entry::<detour::Detour>(),
         entry::<cpu::Cpu>(),
+        entry::<node_hpl::NodeHpl>(),
         entry::<memory_latency::MemoryLatency>(),
         entry::<net_matrix::NetMatrix>(),
     ]

@@ -28,7 +28,7 @@ use solve::{Algorithm, Buffers, back_substitute, buffer_words, factorise};
 const DEFAULT_NB: usize = 192;
 
 /// The HPL kernel.
-pub(super) struct Hpl {
+pub(in crate::kernels) struct Hpl {
     n: usize,
     nb: usize,
     grid: Grid,

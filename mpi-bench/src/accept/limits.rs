@@ -1,0 +1,100 @@
+//! The file of `--limits`. A result file keeps a copy as `meta.limits`.
+
+use std::fs::File;
+use std::io::Read as _;
+use std::path::Path;
+
+use serde::{Deserialize, Deserializer, Serialize, de};
+use trimtab_cli::toml_file::{self, FileError};
+
+use crate::document::Document;
+
+const MAX_KIB: u64 = 64;
+
+/// What every node and link has to meet.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Limits {
+    pub(crate) min_nodes: Option<usize>,
+    #[serde(deserialize_with = "positive")]
+    pub(crate) min_memory_gib: Option<f64>,
+    #[serde(deserialize_with = "positive")]
+    pub(crate) min_dgemm_gflops: Option<f64>,
+    #[serde(deserialize_with = "positive")]
+    pub(crate) min_hpl_gflops: Option<f64>,
+    #[serde(deserialize_with = "positive")]
+    pub(crate) min_triad_gbytes_s: Option<f64>,
+    #[serde(deserialize_with = "positive")]
+    pub(crate) min_link_gbytes_s: Option<f64>,
+    #[serde(deserialize_with = "positive")]
+    pub(crate) max_link_latency_us: Option<f64>,
+    pub(crate) max_corrected_errors: Option<u64>,
+    pub(crate) max_throttle_events: Option<u64>,
+}
+
+fn positive<'de, D: Deserializer<'de>>(from: D) -> Result<Option<f64>, D::Error> {
+    match Option::<f64>::deserialize(from)? {
+        Some(value) if !value.is_finite() || value <= 0.0 => {
+            Err(de::Error::custom("must be a number above 0"))
+        }
+        value => Ok(value),
+    }
+}
+
+impl Limits {
+    /// The key in `meta`.
+    pub(crate) const KEY: &str = "limits";
+
+    /// Those that a run was given.
+    pub(super) fn of(run: &Document) -> Self {
+        run.meta.get(Self::KEY).and_then(|it| Self::deserialize(it).ok()).unwrap_or_default()
+    }
+
+    pub(crate) fn read(path: &Path) -> Result<Self, FileError> {
+        let mut text = String::new();
+        let read = File::open(path).and_then(|file| file.take(MAX_KIB << 10).read_to_string(&mut text));
+        if read.map_err(|error| FileError::file(path, error.to_string()))? as u64 == MAX_KIB << 10 {
+            return Err(FileError::file(path, format!("must be smaller than {MAX_KIB} KiB")));
+        }
+        Self::parse(path, &text)
+    }
+
+    fn parse(path: &Path, text: &str) -> Result<Self, FileError> {
+        let limits: Self = toml_file::parse(path, text)?;
+        if limits == Self::default() { Err(FileError::file(path, "sets no limit")) } else { Ok(limits) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn a_limit_that_would_check_nothing_is_refused_with_its_place() {
+        for (text, said) in [
+            ("min_nodes = 2\nmin_hpl = 3", "f:2:1: min_hpl: "),
+            ("min_hpl_gflops = nan", "f:1:18: min_hpl_gflops: must be a number above 0"),
+            ("max_link_latency_us = inf", "f:1:23: max_link_latency_us: must be"),
+            ("min_memory_gib = -1", "f:1:18: min_memory_gib: must be"),
+            ("# min_nodes = 2", "f: sets no limit"),
+        ] {
+            let error = Limits::parse(Path::new("f"), text).unwrap_err().to_string();
+            assert!(error.starts_with(said), "{error}");
+        }
+        assert!(Limits::read(Path::new("/dev/zero")).unwrap_err().to_string().contains("64 KiB"));
+    }
+
+    proptest! {
+        /// The verdict reads the copy.
+        #[test]
+        fn what_is_accepted_survives_in_the_result_file(
+            text in "((min_nodes|min_hpl_gflops|max_throttle_events) = ([0-9]{1,20}|[-0-9.e_]{1,6}|nan|inf|.{0,4})\r?\n){1,2}"
+        ) {
+            if let Ok(limits) = Limits::parse(Path::new("f"), &text) {
+                prop_assert_eq!(Limits::deserialize(serde_json::json!(limits)).unwrap(), limits);
+            }
+        }
+    }
+}

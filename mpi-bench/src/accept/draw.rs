@@ -8,7 +8,6 @@ use trimtab_stats::chart::{Axis, Bar, Chart, Group, Line, Mark, Panel, Plot, Ton
 use super::figures::{Figure, KINDS};
 use super::{Limits, judge};
 use crate::burn_in::BurnIn;
-use crate::charts::slug;
 use crate::document::Document;
 use crate::heat_map;
 use crate::verdict::Verdict;
@@ -28,7 +27,7 @@ pub fn charts(run: &Document) -> Vec<Chart> {
 }
 
 fn file_name(figure: &Figure<'_>) -> String {
-    format!("accept-{}", slug(figure.kind.what))
+    format!("accept-{}", figure.kind.what.to_lowercase().replace(' ', "-"))
 }
 
 /// The series of a bar.

@@ -80,7 +80,13 @@ pub(crate) fn work(site: &mut Site, life: Life, ticket: Ticket, call: Call) {
         Call::Inventory(guest, conditions, _) => {
             host.domain(guest).map_or(Done::Failed("it has ended".to_owned()), |it| {
                 let (name, setting) = (it.guest.name.clone(), conditions.disks);
-                Done::Inventory(Box::new(Inventory { guest, name, setting, ..Inventory::default() }))
+                Done::Inventory(Box::new(Inventory {
+                    guest,
+                    name,
+                    setting,
+                    has_old_qemu: host.has_old_qemu,
+                    ..Inventory::default()
+                }))
             })
         }
         Call::CheckUnchanged(_) => Done::Ok,
@@ -116,7 +122,15 @@ fn act(site: &mut Site, host: usize, guest: GuestId, act: Act) -> Result<u64, St
         Act::Resume => libvirt::set_activity(site, host, guest, Activity::Running),
         Act::Pause => libvirt::set_activity(site, host, guest, Activity::PausedByUser),
         Act::Destroy => return Ok(libvirt::destroy(site, host, guest)),
-        Act::Abort => migration::abort(site, host, guest)?,
+        Act::Downtime(ms) => {
+            let job = migration::unfinished(site, host, guest)?;
+            job.precopy.iter_mut().for_each(|it| it.downtime_s = f64::from(ms) / 1000.0);
+        }
+        Act::PauseForCopy => {
+            migration::unfinished(site, host, guest)?;
+            libvirt::set_activity(site, host, guest, Activity::PausedByMigration);
+        }
+        Act::Abort => migration::unfinished(site, host, guest)?.failure = Some("canceled by client"),
     }
     Ok(0)
 }

@@ -35,6 +35,8 @@ pub struct Guest {
     pub disks_mib: u64,
     /// It writes to those disks as fast as they are copied.
     pub outruns_copy: bool,
+    /// The rate at which it changes its memory while it runs unthrottled.
+    pub dirty_mib_per_s: f64,
     /// qemu throttles it by this many percent during a migration, which then never ends.
     pub throttle_percent: u64,
 }
@@ -58,6 +60,7 @@ impl Guest {
             disks: Vec::new(),
             disks_mib: 0,
             outruns_copy: false,
+            dirty_mib_per_s: 0.0,
             throttle_percent: 0,
         }
     }

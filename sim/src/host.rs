@@ -71,6 +71,10 @@ pub struct Host {
     pub qemu_start_ms: u64,
     /// The rate at which it sends a guest.
     pub mib_per_s: f64,
+    /// The speed that its port reports.
+    pub link_mbit_per_s: Option<f64>,
+    /// It has qemu 7.2 instead of 10.0.
+    pub has_old_qemu: bool,
     /// The longest that a call waits until libvirt works on it.
     pub call_ms: u64,
     /// Knobs cannot be put back.
@@ -118,6 +122,8 @@ impl Host {
             check_ms: 0,
             qemu_start_ms: 300,
             mib_per_s: 1_100.0,
+            link_mbit_per_s: None,
+            has_old_qemu: false,
             call_ms: 4,
             knobs_are_stuck: false,
             misses_marks: false,

@@ -18,6 +18,7 @@ mod link;
 mod machine;
 mod migration;
 mod network;
+mod precopy;
 mod seeds;
 mod site;
 mod state;

@@ -2,6 +2,7 @@
 //! target to finish, and ends its copy only on a yes. Without an answer it lets its copy run again.
 
 use crate::agenda::{Life, What};
+use crate::precopy::Precopy;
 use crate::state::{Break, Migration, Phase, Site, next_number};
 use crate::{invariants, libvirt};
 use rand::RngExt;
@@ -15,6 +16,8 @@ const KEEPALIVE_MS: u64 = 30_000;
 const STEP_MS: u64 = 250;
 /// Even a small guest takes this long to copy.
 const MIN_COPY_S: f64 = 1.0;
+/// What the core that sends one stream of a busy guest manages: 14 Gbit/s.
+const STREAM_MIB_PER_S: f64 = 1_650.0;
 
 /// Starts a job. `call` is Trimtab's; without one, somebody migrates by hand.
 pub(crate) fn begin(
@@ -31,6 +34,14 @@ pub(crate) fn begin(
         invariants::before_migrating(site, from, domain);
     }
     let disks_mib = call.map_or(0, |(.., it)| it.passage.copied_mib());
+    let limits = call.map(|(.., it)| it.limits).unwrap_or_default();
+    let precopy = (domain.guest.dirty_mib_per_s > 0.0).then(|| {
+        Precopy::new(
+            domain.guest.memory_mib as f64,
+            limits.first_throttle_percent(),
+            !site.hosts[from].has_old_qemu,
+        )
+    });
     let migration = Migration {
         guest,
         from,
@@ -42,6 +53,8 @@ pub(crate) fn begin(
         incoming: None,
         total_mib: (domain.guest.memory_mib + disks_mib) as f64,
         sent_mib: 0.0,
+        precopy,
+        streams: limits.streams.max(1),
         is_outrun: disks_mib > 0
             && domain.guest.outruns_copy
             && call.is_none_or(|(.., it)| !it.synchronous_writes),
@@ -62,24 +75,24 @@ pub(crate) fn progress(site: &Site, host: usize, guest: GuestId) -> Option<Progr
         return Some(Progress { elapsed_ms, ..Progress::default() });
     }
     let [sent, total] = [it.sent_mib, it.total_mib].map(|mib| (mib as u64) << 20);
+    let (precopy, guest) = (it.precopy.as_ref(), site.hosts[host].domain(guest));
     Some(Progress {
         elapsed_ms,
         total: Some(total),
         copied: Some(sent),
-        remaining: Some(total.saturating_sub(sent)),
-        throttle_percent: site.hosts[host].domain(guest).map(|it| it.guest.throttle_percent),
+        remaining: Some(precopy.map_or(total.saturating_sub(sent), |it| (it.left_mib as u64) << 20)),
+        syncs: precopy.map(|it| it.syncs),
+        throttle_percent: precopy.map(|it| it.throttle_percent).or(guest.map(|it| it.guest.throttle_percent)),
         disks: it.is_outrun.then_some((sent, total + sent)),
     })
 }
 
-/// Aborts a job, unless it is too late for that.
-pub(crate) fn abort(site: &mut Site, host: usize, guest: GuestId) -> Result<(), String> {
-    let may_abort = |it: &&mut Migration| {
+/// A job, unless it is too late to change its course.
+pub(crate) fn unfinished(site: &mut Site, host: usize, guest: GuestId) -> Result<&mut Migration, String> {
+    let is_open = |it: &&mut Migration| {
         it.is_job_on(host, guest) && matches!(it.phase, Phase::Starting | Phase::Copying)
     };
-    site.migrations.values_mut().find(may_abort).ok_or("no job is active")?.failure =
-        Some("canceled by client");
-    Ok(())
+    site.migrations.values_mut().find(is_open).ok_or_else(|| "no job is active".to_owned())
 }
 
 /// Takes the next step of a job.
@@ -165,9 +178,22 @@ fn copy(site: &mut Site, it: &mut Migration) -> Option<u64> {
     if !has_incoming(site, it) {
         return fail(site, it, other("the target has closed the connection"));
     }
-    it.sent_mib += site.hosts[it.from].mib_per_s.min(it.total_mib / MIN_COPY_S) * STEP_MS as f64 / 1000.0;
-    let guest = site.hosts[it.from].domain(it.guest)?.guest.clone();
-    if it.sent_mib < it.total_mib || it.is_outrun || guest.throttle_percent > 0 {
+    let (host, step_s) = (&site.hosts[it.from], STEP_MS as f64 / 1000.0);
+    let domain = host.domain(it.guest)?;
+    let (guest, rate) = (&domain.guest, host.mib_per_s.min(it.total_mib / MIN_COPY_S));
+    let is_sent = if let Some(precopy) = &mut it.precopy {
+        let rate = rate.min(f64::from(it.streams) * STREAM_MIB_PER_S);
+        it.sent_mib += rate * step_s;
+        precopy.advance(
+            step_s,
+            rate,
+            if domain.activity == Activity::Running { guest.dirty_mib_per_s } else { 0.0 },
+        )
+    } else {
+        it.sent_mib += rate * step_s;
+        it.sent_mib >= it.total_mib
+    };
+    if !is_sent || it.is_outrun || guest.throttle_percent > 0 {
         return Some(STEP_MS);
     }
     libvirt::set_activity(site, it.from, it.guest, Activity::PausedByMigration);
@@ -211,7 +237,9 @@ fn finish(site: &mut Site, it: &Migration) -> bool {
 
 /// The source gives up, and lets its copy run again.
 fn fail(site: &mut Site, it: &mut Migration, why: Setback) -> Option<u64> {
-    if matches!(it.phase, Phase::Finishing | Phase::Finished(_)) {
+    let is_paused =
+        site.hosts[it.from].domain(it.guest).is_some_and(|it| it.activity == Activity::PausedByMigration);
+    if matches!(it.phase, Phase::Finishing | Phase::Finished(_)) || it.phase == Phase::Copying && is_paused {
         libvirt::set_activity(site, it.from, it.guest, Activity::Running);
     }
     it.phase = Phase::Abandoned(it.phase == Phase::Finishing);

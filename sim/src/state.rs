@@ -3,6 +3,7 @@
 use crate::agenda::{Agenda, Life};
 use crate::host::Host;
 use crate::network::Network;
+use crate::precopy::Precopy;
 use crate::seeds::Trace;
 use rand::rngs::StdRng;
 use std::collections::{BTreeMap, BTreeSet};
@@ -89,6 +90,9 @@ pub(crate) struct Migration {
     pub(crate) incoming: Option<u32>,
     pub(crate) total_mib: f64,
     pub(crate) sent_mib: f64,
+    /// `None` for a guest that does not change its memory.
+    pub(crate) precopy: Option<Precopy>,
+    pub(crate) streams: u32,
     /// The guest's writes keep its disks from ever being in step.
     pub(crate) is_outrun: bool,
     /// When the two libvirtd last heard each other.

@@ -183,6 +183,7 @@ fn measure(host: &mut Host, now: MonoNs) -> Option<Interval> {
         busy_cores: wanted * share,
         memory_pressure: Some(host.memory_pressure),
         memory_kib: Some((total_mib << 10, total_mib.saturating_sub(used_mib) << 10)),
+        link_mbit_per_s: host.link_mbit_per_s,
         guests,
         ..Interval::default()
     })

@@ -6,10 +6,10 @@ typedef unsigned short u16;
 typedef unsigned u32;
 
 /* The first byte of the ROM says what to do. */
-enum { IDLE, WRITE, FLOOD, CHURN };
+enum { IDLE, WRITE, FLOOD, CHURN, SWEEP };
 #define WORK (*(volatile u8 *)0xffff0000)
 
-enum { MAX_DISKS = 4, WORDS = 1024, SECTORS = 8, TICKS_PER_S = 100, CHURNED_PAGES = 1024 };
+enum { MAX_DISKS = 4, WORDS = 1024, SECTORS = 8, TICKS_PER_S = 100, CHURNED_PAGES = 1024, SWEPT_PAGES = 2816, PAGES_PER_STEP = 25 };
 #define IDT ((volatile u32 *)0x1000)
 #define BUFFER ((volatile u32 *)0x100000)
 #define REQUEST ((volatile u32 *)0x101000)
@@ -124,6 +124,15 @@ static void write(struct disk *disks, u32 count, u32 step) {
     if (!transfer(it, block, 1) || !is_whole) say('X');
 }
 
+/* Changes the next pages, each of which must still hold what the last round has written. */
+static void sweep(u32 step) {
+    for (u32 n = step * PAGES_PER_STEP; n < (step + 1) * PAGES_PER_STEP; n++) {
+        volatile u32 *page = CHURNED + n % SWEPT_PAGES * WORDS;
+        if (*page != n / SWEPT_PAGES) say('X');
+        *page = n / SWEPT_PAGES + 1;
+    }
+}
+
 void run(void) {
     struct disk disks[MAX_DISKS];
     say('B');
@@ -133,6 +142,8 @@ void run(void) {
     for (u32 step = 0;; step++) {
         if (WORK == CHURN)
             for (u32 page = 0; page < CHURNED_PAGES; page++) CHURNED[page * WORDS] = step + 1;
+        else if (WORK == SWEEP)
+            sweep(step);
         else
             write(disks, count, step);
         say('.');

@@ -7,13 +7,15 @@ use crate::libvirt::disks;
 use crate::libvirt::lookups::{Listed, Lookups};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use trimtab_policy::cluster::migration::Disks;
 use trimtab_policy::cluster::safety::{Disk, Inventory, Role, Source, Tie};
 use trimtab_policy::units::GuestId;
 
 /// A guest tells no sizes while another query has its monitor, so it is asked this often, with this pause.
 const SIZE_TRIES: (u32, Duration) = (8, Duration::from_millis(150));
+/// See [`Inventory::has_old_qemu`].
+const PARALLEL_QEMU: u64 = 10_000_000;
 
 impl<L: Lookups> Inspector<L> {
     /// Everything that a running guest has. Also returns what its XML said, for [`Self::is_unchanged`].
@@ -25,6 +27,7 @@ impl<L: Lookups> Inspector<L> {
         let (libvirt, qemu) = self.libvirt.versions().await.map_err(explain)?;
         let cpu = domain.has_host_cpu.then(host_cpu);
         let mut it = Inventory { guest, setting: conditions.disks, libvirt, cpu, ..domain.inventory.clone() };
+        it.has_old_qemu = qemu < PARALLEL_QEMU || !self.runs_installed_qemu(&domain);
         it.ties.extend(self.bookkeeping(guest).await?);
         it.ties.extend(self.poisoned(&domain, qemu).await);
         if conditions.is_rdma && !domain.has_hard_limit {
@@ -105,15 +108,21 @@ impl<L: Lookups> Inspector<L> {
         Ok(ties)
     }
 
-    async fn poisoned(&self, domain: &Domain, qemu: u64) -> Option<Tie> {
+    fn started(&self, domain: &Domain) -> Option<SystemTime> {
         let pid_file = self.pid_dir.join(format!("{}.pid", domain.inventory.name));
-        let started = std::fs::metadata(pid_file).and_then(|file| file.modified()).ok();
-        let kib = self.poison.lock().await.threatens(Path::new("/"), started)?;
-        // libvirt tells the version that is installed. A guest that is older than the program runs an earlier one.
+        std::fs::metadata(pid_file).and_then(|file| file.modified()).ok()
+    }
+
+    /// libvirt tells the version that is installed. A guest that is older than the program runs an earlier one.
+    fn runs_installed_qemu(&self, domain: &Domain) -> bool {
         let program = domain.emulator.as_ref().and_then(|path| std::fs::metadata(path).ok());
         let installed = program.map(|file| UNIX_EPOCH + Duration::from_secs(file.ctime().unsigned_abs()));
-        let is_safe =
-            domain.is_kvm && qemu >= SAFE_QEMU && installed.zip(started).is_some_and(|(a, b)| a < b);
+        installed.zip(self.started(domain)).is_some_and(|(a, b)| a < b)
+    }
+
+    async fn poisoned(&self, domain: &Domain, qemu: u64) -> Option<Tie> {
+        let kib = self.poison.lock().await.threatens(Path::new("/"), self.started(domain))?;
+        let is_safe = domain.is_kvm && qemu >= SAFE_QEMU && self.runs_installed_qemu(domain);
         let why = format!(
             "{kib} KiB of this host's memory are poisoned, and its qemu would crash if it had to copy them: shut it down instead"
         );

@@ -357,7 +357,8 @@ impl Hypervisor for FakeHypervisor {
             Act::Pause => guest.activity = Activity::PausedByUser,
             Act::Autostart => guest.autostart = true,
             Act::Abort => (guest.copying, guest.job) = (Duration::ZERO, false),
-            Act::Destroy => {}
+            Act::PauseForCopy => guest.activity = Activity::PausedByMigration,
+            Act::Destroy | Act::Downtime(_) => {}
         };
         self.edit(id, change);
         if act == Act::Destroy {

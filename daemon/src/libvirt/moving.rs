@@ -52,6 +52,7 @@ const UNSAFE: u32 = 512;
 const ABORT_ON_IO_ERROR: u32 = 4096;
 const AUTO_CONVERGE: u32 = 8192;
 const ENCRYPTED: u32 = 1 << 16;
+const PARALLEL: u32 = 1 << 17;
 const SYNCHRONOUS_WRITES: u32 = 1 << 18;
 
 /// `VIR_DOMAIN_XML_SECURE | VIR_DOMAIN_XML_MIGRATABLE`. The target gets only the XML passed to it (`qemuMigrationSrcBeginXML` in
@@ -70,14 +71,16 @@ fn parameters<'a>(
 ) -> Vec<(&'static str, Variant<'a>)> {
     let network = Some(migration.migrate_uri.as_str()).filter(|uri| !uri.is_empty());
     let throttle = migration.limits.first_throttle_percent().map(u32::cast_signed);
+    let streams = Some(migration.limits.streams.cast_signed()).filter(|streams| *streams > 1);
     let all = [
         ("destination_xml", live.map(Variant::from)),
         ("persistent_xml", defined.map(Variant::from)),
         ("migrate_uri", network.map(Variant::from)),
         ("bandwidth", migration.limits.bandwidth_mib_per_s.map(|rate| u64::from(rate).into())),
         ("auto_converge.initial", throttle.map(Variant::from)),
+        ("parallel.connections", streams.map(Variant::from)),
     ];
-    // Without a list, libvirt copies every writable disk, and so a shared one onto itmigration.
+    // Without a list, libvirt copies every writable disk, and so a shared one onto itself.
     let copies = migration.passage.copies.iter();
     let sparse =
         copies.clone().filter(|copy| copy.keeps_holes).map(|copy| ("migrate_disks_detect_zeroes", copy));
@@ -95,7 +98,15 @@ fn flags(migration: &Migration) -> u32 {
     let definition = if migration.persistent { PERSIST_DEST | UNDEFINE_SOURCE } else { 0 };
     let throttle = migration.limits.first_throttle_percent().map_or(0, |_| AUTO_CONVERGE);
     let encrypted = if migration.encrypted { ENCRYPTED } else { 0 };
-    LIVE | PEER_TO_PEER | START_PAUSED | ABORT_ON_IO_ERROR | throttle | disks | definition | encrypted
+    let parallel = if migration.limits.streams > 1 { PARALLEL } else { 0 };
+    LIVE | PEER_TO_PEER
+        | START_PAUSED
+        | ABORT_ON_IO_ERROR
+        | throttle
+        | disks
+        | definition
+        | encrypted
+        | parallel
 }
 
 /// See `Hypervisor::domain_status`.
@@ -132,6 +143,7 @@ pub(super) async fn domain_status(
             total: job_stat("data_total"),
             copied: job_stat("data_processed"),
             remaining: job_stat("data_remaining"),
+            syncs: job_stat("memory_iteration"),
             throttle_percent: job_stat("auto_converge_throttle"),
             disks: job_stat("disk_processed")
                 .zip(job_stat("disk_total"))
@@ -224,7 +236,8 @@ pub(super) async fn act(link: &Arc<Link>, path: String, act: Act) -> Result<(), 
     let call = match act {
         Act::Mark(_) => "SetMetadata",
         Act::Resume => "Resume",
-        Act::Pause => "Suspend",
+        Act::Pause | Act::PauseForCopy => "Suspend",
+        Act::Downtime(_) => "MigrateSetMaxDowntime",
         Act::Destroy => "Destroy",
         Act::Autostart => "Autostart",
         Act::Abort => "AbortJob",
@@ -242,9 +255,23 @@ pub(super) async fn act(link: &Arc<Link>, path: String, act: Act) -> Result<(), 
             Act::Destroy => domain.destroy(0).await,
             Act::Autostart => domain.set_autostart(true).await,
             Act::Abort => domain.abort_job().await,
+            Act::Downtime(ms) => domain.migrate_set_max_downtime(ms.into(), 0).await,
+            Act::PauseForCopy => {
+                domain.suspend().await?;
+                // If the job has just failed, the pause counts as a user's, and nobody would end it (`qemuDomainSuspend`).
+                match domain.get_state(0).await? {
+                    (PAUSED, PAUSED_BY_USER) => domain.resume().await,
+                    _ => Ok(()),
+                }
+            }
         }
     };
-    link.call(call, Subject::Host, link.config.write_timeout, work).await
+    let result = link.call(call, Subject::Host, link.config.write_timeout, work).await;
+    // Nobody waits for these.
+    if let (Err(error), Act::Downtime(_) | Act::PauseForCopy) = (&result, act) {
+        tracing::warn!("a move could not be hastened: {error}");
+    }
+    result
 }
 
 /// See `Hypervisor::may_act`. `path` names no guest, which is fine because the bus checks its policy first.

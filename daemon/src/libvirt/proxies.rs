@@ -101,6 +101,7 @@ pub(crate) trait Domain {
     fn get_state(&self, flags: u32) -> zbus::Result<(i32, i32)>;
     #[zbus(name = "MigrateToURI3")]
     fn migrate_to_uri3(&self, uri: &str, parameters: Parameters<'_>, flags: u32) -> zbus::Result<()>;
+    fn migrate_set_max_downtime(&self, ms: u64, flags: u32) -> zbus::Result<()>;
     fn resume(&self) -> zbus::Result<()>;
     fn suspend(&self) -> zbus::Result<()>;
     fn destroy(&self, flags: u32) -> zbus::Result<()>;

@@ -21,6 +21,9 @@ pub struct Constraints {
     /// The guest has a named CPU model, so it may migrate to different hardware if libvirt there accepts it. Not sent to peers.
     #[serde(skip)]
     pub has_named_cpu: bool,
+    /// Its qemu is too old for parallel streams. Not sent to peers.
+    #[serde(skip)]
+    pub has_old_qemu: bool,
     /// Host CPU models (a summary's `cpu_model`) on which libvirt has refused to run the guest. Not sent to peers.
     #[serde(skip)]
     pub incompatible_cpus: BTreeSet<u32>,

@@ -41,6 +41,15 @@ config_section! {
         max_throttle_s: u32 = Limits::default().throttle_s, range 1..=86_400;
         /// The rate at which a move sends memory, and each copied disk, at most. With 0, it takes what the link gives.
         bandwidth_mib_per_s: u32 = 0, range 0..=1_000_000;
+        /// The longest that qemu may stop a guest at the end of a move. It begins with 300 ms, and doubles while the move
+        /// makes little progress.
+        max_downtime_ms: u32 = Limits::default().downtime_ms, range 300..=10_000;
+        /// The last resort of an evacuation: a guest whose move would be given up is paused until it is copied, if that
+        /// takes no longer than this. With 0, no guest is paused.
+        max_pause_s: u32 = Limits::default().pause_s, range 0..=86_400;
+        /// The number of connections that carry a guest's memory. With 0, a guest gets one for every 4 GiB and at most 8,
+        /// or just one if its qemu is older than 10.0.
+        streams: u32 = Limits::default().streams, range 0..=64;
     }
 }
 
@@ -57,6 +66,10 @@ impl ClusterSection {
             throttle_percent: self.max_throttle_percent,
             throttle_s: self.max_throttle_s,
             bandwidth_mib_per_s: Some(self.bandwidth_mib_per_s).filter(|rate| *rate > 0),
+            downtime_ms: self.max_downtime_ms,
+            pause_s: self.max_pause_s,
+            // qemu has parallel streams only on sockets.
+            streams: if self.conditions().is_rdma { 1 } else { self.streams },
         }
     }
 }

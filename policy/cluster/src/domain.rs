@@ -79,6 +79,10 @@ pub enum Act {
     Autostart,
     /// Abort the migration job.
     Abort,
+    /// Let the migration job stop the domain for up to this many milliseconds.
+    Downtime(u32),
+    /// Suspend the domain for the rest of its migration job. libvirt resumes it if the job fails.
+    PauseForCopy,
 }
 
 /// The settings that decide what a move needs of a guest.

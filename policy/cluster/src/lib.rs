@@ -6,6 +6,7 @@ pub mod board;
 pub mod command;
 pub mod config;
 pub mod controller;
+mod convergence;
 pub mod domain;
 mod guest;
 pub mod health;

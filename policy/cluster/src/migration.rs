@@ -2,10 +2,13 @@
 //!
 //! The model is pre-copy: dirtied pages are sent again until the rest fits into one short pause, and qemu increasingly throttles
 //! a guest that dirties memory faster than the link can carry it. Copied disks are sent once, before the memory.
+//! What Trimtab does meanwhile is decided by the code that steers real moves (`convergence`).
 //! Past migrations calibrate link speed and fixed overhead.
 
 pub use super::state::MOVED;
 
+use crate::convergence::{Pilot, Remedy};
+use crate::transfer::{Limits, Overrun, Progress};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
@@ -22,14 +25,14 @@ pub fn expand_uri(template: &str, host: &str) -> String {
 const LINK_MIB_PER_S: f64 = 1_100.0;
 /// Assumed dirty rate per busy core; between a web server (10) and a stencil code (1,000).
 const DIRTY_MIB_PER_CORE_S: f64 = 100.0;
-/// qemu's default downtime limit.
-const DOWNTIME_LIMIT_S: f64 = 0.3;
-/// Pre-copy rounds before qemu starts to throttle the guest.
-const UNTHROTTLED_ROUNDS: u32 = 2;
-/// The share of its speed that qemu leaves a guest at the least (`max-cpu-throttle` is 99).
-const MIN_SPEED: f64 = 0.01;
-/// The rounds charged to a guest that never converges.
-const MAX_ROUNDS: u32 = 64;
+/// What one stream carries at most, since one core has to send it.
+const STREAM_MIB_PER_S: f64 = 1_500.0;
+/// A link counts as slower than its ports once past moves have taken this many times as long as on 10 Gbit/s.
+const SLOW_FACTOR: f64 = 1.25;
+/// qemu's `cpu-throttle-increment` and `max-cpu-throttle`.
+const THROTTLE_PERCENT: (u32, u32) = (10, 99);
+/// A guest that has not converged after this many passes is taken to run into its deadline.
+const MAX_PASSES: u64 = 100;
 /// Cores that a migration keeps busy, summed over both hosts.
 const BUSY_CORES: f64 = 2.0;
 /// Assumed fixed overhead of a migration, until one has been measured.
@@ -64,28 +67,97 @@ pub struct Estimate {
 impl Estimate {
     /// The uncalibrated estimate for a guest with this much memory, this much data on disks to copy, and this many busy cores.
     pub fn predict(memory_mib: u64, disks_mib: u64, cores: f64) -> Self {
-        let (memory, unthrottled) = (memory_mib as f64, cores * DIRTY_MIB_PER_CORE_S);
-        let (mut left, mut seconds, mut dirty_rate) =
-            (memory, disks_mib as f64 / LINK_MIB_PER_S, unthrottled);
-        for number in 0..MAX_ROUNDS {
-            if left <= DOWNTIME_LIMIT_S * LINK_MIB_PER_S {
-                break;
-            }
-            let round = left / LINK_MIB_PER_S;
-            seconds += round;
-            left = (round * dirty_rate).min(memory);
-            if number >= UNTHROTTLED_ROUNDS {
-                dirty_rate = (dirty_rate * 0.8).max(unthrottled * MIN_SPEED);
-            }
-        }
-        // qemu never pauses a guest for more.
-        let downtime_s = (left / LINK_MIB_PER_S).min(DOWNTIME_LIMIT_S);
-        Self { seconds: seconds + downtime_s, downtime_s }
+        Route::default().forecast(memory_mib, disks_mib, cores, 1).0
     }
 
     /// CPU time that the guests of both hosts lose, in core-seconds.
     pub fn cost(&self, cores: f64) -> f64 {
         self.seconds * BUSY_CORES + self.downtime_s * cores
+    }
+}
+
+/// How a migration is predicted to end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Finish {
+    Live,
+    Paused,
+    GivenUp(Overrun),
+}
+
+/// What a host knows about its moves before it has made any.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Route {
+    /// The speed of its port; 10 Gbit/s are assumed if it is unknown.
+    pub link_mbit_per_s: Option<f64>,
+    /// What a move may cost.
+    pub limits: Limits,
+}
+
+impl Route {
+    /// Small guests use one stream, so past moves can show that a link is slow, but not how fast it is.
+    pub(crate) fn calibrated(self, past: &Calibration) -> Self {
+        let measured = (past.factor > SLOW_FACTOR).then(|| 10_000.0 / past.factor);
+        Self { link_mbit_per_s: measured.or(self.link_mbit_per_s), ..self }
+    }
+
+    pub(crate) fn mib_per_s(&self, streams: u32) -> f64 {
+        let link = self.link_mbit_per_s.filter(|mbit| *mbit > 0.0).map_or(1.0, |mbit| mbit / 10_000.0)
+            * LINK_MIB_PER_S;
+        let allowed = self.limits.bandwidth_mib_per_s.map_or(link, f64::from);
+        link.min(allowed).min(f64::from(streams) * STREAM_MIB_PER_S)
+    }
+
+    /// Plays a migration pass by pass. The time of one that is given up is that of its passes so far.
+    pub(crate) fn forecast(
+        &self,
+        memory_mib: u64,
+        disks_mib: u64,
+        cores: f64,
+        streams: u32,
+    ) -> (Estimate, Finish) {
+        let (rate, size_mib) = (self.mib_per_s(streams), memory_mib.saturating_add(disks_mib));
+        let bytes = |seconds: f64| Some((seconds * rate * f64::from(1 << 20)) as u64);
+        let mut pilot = Pilot::new(self.limits, size_mib);
+        // Amounts of data are kept as the seconds that they take on the link.
+        let memory_s = memory_mib as f64 / rate;
+        let (mut at_s, mut left_s, mut busy_passes) = (disks_mib as f64 / rate, memory_s, 0);
+        let downtime_s = f64::from(self.limits.downtime_ms) / 1000.0;
+        let given_up = |seconds, overrun| (Estimate { seconds, downtime_s }, Finish::GivenUp(overrun));
+        for pass in 1..=MAX_PASSES {
+            if left_s * 1000.0 <= pilot.downtime_ms.into() {
+                return (Estimate { seconds: at_s + left_s, downtime_s: left_s }, Finish::Live);
+            }
+            let throttle = self.throttle_percent(busy_passes);
+            for (now_s, rest_s) in [(at_s, left_s), (at_s + left_s, 0.0)] {
+                let (syncs, throttle_percent) = (Some(pass), Some(throttle.into()));
+                let progress = Progress {
+                    copied: bytes(now_s),
+                    remaining: bytes(rest_s),
+                    syncs,
+                    throttle_percent,
+                    ..Progress::default()
+                };
+                match pilot.observe(now_s, &progress) {
+                    Some(Remedy::Pause(downtime_s)) => {
+                        return (Estimate { seconds: now_s + downtime_s, downtime_s }, Finish::Paused);
+                    }
+                    Some(Remedy::GiveUp(overrun)) => return given_up(now_s, overrun),
+                    Some(Remedy::Downtime(_)) | None => {}
+                }
+            }
+            let dirty_rate = cores * DIRTY_MIB_PER_CORE_S * f64::from(100 - throttle) / 100.0;
+            let dirty_s = (left_s * dirty_rate / rate).min(memory_s);
+            busy_passes += u32::from(dirty_s > left_s / 2.0);
+            (at_s, left_s) = (at_s + left_s, dirty_s);
+        }
+        given_up(at_s, Overrun::Deadline(self.limits.deadline_s(size_mib) as u64))
+    }
+
+    /// qemu takes a step after every second pass in which the guest has changed more than half of what was sent
+    /// (`migration_trigger_throttle` in migration/ram.c).
+    fn throttle_percent(&self, busy_passes: u32) -> u32 {
+        let steps = self.limits.first_throttle_percent().zip((busy_passes / 2).checked_sub(1));
+        steps.map_or(0, |(first, more)| (first + more * THROTTLE_PERCENT.0).min(THROTTLE_PERCENT.1))
     }
 }
 
@@ -214,7 +286,7 @@ mod tests {
         assert_eq!((idle.seconds, idle.downtime_s), (10.0, 0.0));
         let busy = Estimate::predict(11_000, 0, 4.0);
         assert!(busy.seconds > 13.0 && busy.seconds < 20.0, "{busy:?}");
-        assert!(busy.downtime_s > 0.0 && busy.downtime_s <= DOWNTIME_LIMIT_S, "{busy:?}");
+        assert!(busy.downtime_s > 0.0 && busy.downtime_s <= 0.3, "{busy:?}");
     }
 
     #[test]
@@ -226,14 +298,24 @@ mod tests {
 
     #[test]
     fn throttling_ends_at_99_percent() {
-        let copy = Estimate::predict(11_000, 0, 1_200.0);
-        assert!(copy.seconds > 10.0 * f64::from(MAX_ROUNDS), "{copy:?}");
+        assert_eq!(
+            [1, 2, 3, 4, 90].map(|passes| Route::default().throttle_percent(passes)),
+            [0, 20, 20, 30, 99]
+        );
     }
 
     #[test]
-    fn a_guest_that_writes_faster_than_the_link_carries_still_gets_there() {
-        let copy = Estimate::predict(64 << 10, 0, 64.0);
-        assert!(copy.seconds.is_finite() && copy.seconds > 500.0, "{copy:?}");
-        assert!(copy.downtime_s <= DOWNTIME_LIMIT_S);
+    fn a_guest_that_writes_faster_than_the_link_carries_needs_a_pause_or_more_streams() {
+        let forecast = |mbit, pause_s, streams| {
+            let limits = Limits { pause_s, ..Limits::default() };
+            Route { link_mbit_per_s: Some(mbit), limits }.forecast(66_000, 0, 64.0, streams)
+        };
+        let given_up = Finish::GivenUp(Overrun::ThrottleTime(150));
+        assert_eq!(
+            [forecast(1e4, 0, 8).1, forecast(1e5, 0, 1).1, forecast(1e5, 0, 8).1],
+            [given_up, given_up, Finish::Live]
+        );
+        let (copy, finish) = forecast(1e4, 100, 1);
+        assert_eq!((finish, copy.downtime_s.floor()), (Finish::Paused, 60.0));
     }
 }

@@ -1,6 +1,7 @@
 //! Turns snapshots of the local host into a summary for peers and a guest list for the planner.
 
 use super::load::{Load, Mean};
+use super::migration::Route;
 use super::plan::{Constraints, Guest, Hold};
 use super::room::{Cpu, MAX_WAIT_SHARE, Memory};
 use super::summary::{Admission, Summary};
@@ -53,6 +54,8 @@ pub struct HostSnapshot {
     pub overcommit_percent: u16,
     /// See [`Summary::copy_mib_per_s`].
     pub copy_mib_per_s: Option<u16>,
+    /// The link and the limits of migrations from this host.
+    pub route: Route,
 }
 
 /// A local guest at one tick.
@@ -191,6 +194,7 @@ impl LocalHost {
             version: Version::own(),
             inspects: true,
             copy_mib_per_s: self.snapshot.copy_mib_per_s,
+            route: self.snapshot.route,
             memory_wait: self.memory_wait(),
             normal_pages_mib: self.snapshot.normal_pages_mib,
             labels: guests.iter().flat_map(|guest| guest.rules.labels()).collect(),

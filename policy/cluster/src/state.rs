@@ -17,6 +17,8 @@ pub enum Stage {
     Asking,
     /// Transferring memory, with the remaining MiB if known.
     Copying(Option<u64>),
+    /// Transferring the memory of a guest that has been paused for about this many seconds in all.
+    Paused(u64),
     /// Waiting for libvirt to end a transfer that has been aborted.
     Aborting,
     /// Agreeing with the other host on which instance runs.
@@ -32,6 +34,7 @@ impl fmt::Display for Stage {
             Self::Asking => f.write_str("asking for room"),
             Self::Copying(None) => f.write_str("copying"),
             Self::Copying(Some(mib)) => write!(f, "copying, {mib} MiB left"),
+            Self::Paused(seconds) => write!(f, "copying, paused for about {seconds} s"),
             Self::Aborting => f.write_str("giving up"),
             Self::Settling => f.write_str("handing over"),
             Self::InDoubt => f.write_str(IN_DOUBT),
@@ -78,10 +81,12 @@ impl fmt::Display for MoveState {
 
 impl From<&str> for MoveState {
     fn from(text: &str) -> Self {
-        use Stage::{Aborting, Asking, Copying, InDoubt, Preparing, Settling};
-        let mib = text.split(' ').nth(1).and_then(|word| word.parse().ok());
+        use Stage::{Aborting, Asking, Copying, InDoubt, Paused, Preparing, Settling};
+        let number = text.split(' ').find_map(|word| word.parse().ok());
         let why = text.split_once(": ").map_or("", |(_, why)| why);
-        let open = [Preparing, Asking, Copying(mib), Aborting, Settling, InDoubt].map(Self::Open);
+        let open =
+            [Preparing, Asking, Copying(number), Paused(number.unwrap_or(0)), Aborting, Settling, InDoubt]
+                .map(Self::Open);
         let ended = [Self::Moved, Self::Stayed(why.to_owned()), Self::DidNotCome, Self::ShutDown];
         shown_as(text, open.into_iter().chain(ended)).unwrap_or_else(|| Self::Unknown(text.to_owned()))
     }
@@ -204,6 +209,7 @@ mod tests {
             (MoveState::Open(Stage::Asking), "asking for room"),
             (MoveState::Open(Stage::Copying(None)), "copying"),
             (MoveState::Open(Stage::Copying(Some(120))), "copying, 120 MiB left"),
+            (MoveState::Open(Stage::Paused(40)), "copying, paused for about 40 s"),
             (MoveState::Open(Stage::Aborting), "giving up"),
             (MoveState::Open(Stage::Settling), "handing over"),
             (MoveState::Open(Stage::InDoubt), "in doubt"),

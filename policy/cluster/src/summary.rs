@@ -3,7 +3,7 @@
 //! It names no guests; affinity constraints appear only as hashed labels.
 
 use super::guest::Guest;
-use super::migration::Calibration;
+use super::migration::{Calibration, Route};
 use super::peer::HostId;
 use super::room::{Cpu, MAX_WAIT_SHARE, Memory};
 use super::state::shown_as;
@@ -107,6 +107,9 @@ pub struct Summary {
     /// Timing of migrations to this host, filled in from the local history.
     #[serde(skip)]
     pub calibration: Calibration,
+    /// The link and the limits of migrations to this host, filled in by the local one.
+    #[serde(skip)]
+    pub route: Route,
     /// Why the local host sends no guests there for now, worded to follow the host's name.
     #[serde(skip)]
     pub unavailable: Option<String>,
@@ -242,6 +245,7 @@ mod tests {
             normal_pages_mib: None,
             memory_wait: 0.0,
             calibration: Calibration::default(),
+            route: Route::default(),
             unavailable: None,
         }
     }

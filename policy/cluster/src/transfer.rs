@@ -11,6 +11,9 @@ const MIN_SIZE_MIB: u64 = 2 << 10;
 /// A transfer that has begun and then sends nothing for this long is given up.
 const STALL_S: f64 = 40.0;
 
+/// Unless the admin says otherwise, a guest gets one stream for this much memory, and at most this many.
+const STREAMS: (u64, u64) = (4 << 10, 8);
+
 /// The copy of the disks is compared with the guest's writes over periods of at least this length.
 const LAP_S: f64 = 10.0;
 /// A guest outruns the copy if it changes this share of what is sent, and does so in this many periods in a row.
@@ -27,6 +30,12 @@ pub struct Limits {
     pub throttle_s: u32,
     /// The rate at which memory, and each copied disk, is sent at most.
     pub bandwidth_mib_per_s: Option<u32>,
+    /// The longest that qemu may stop the guest at the end.
+    pub downtime_ms: u32,
+    /// The longest that the guest may be paused if it cannot leave otherwise; with 0 it is not paused.
+    pub pause_s: u32,
+    /// The connections that carry its memory; with 0 their number follows from its size.
+    pub streams: u32,
 }
 
 impl Default for Limits {
@@ -34,7 +43,15 @@ impl Default for Limits {
     /// Nova allows 800 s for each GiB (nova/conf/libvirt.py). Both leave the bandwidth unlimited, and throttling off. Trimtab
     /// throttles, because the guests that have to leave a host are often its busiest.
     fn default() -> Self {
-        Self { deadline_s_per_gib: 150, throttle_percent: 80, throttle_s: 150, bandwidth_mib_per_s: None }
+        Self {
+            deadline_s_per_gib: 150,
+            throttle_percent: 80,
+            throttle_s: 150,
+            bandwidth_mib_per_s: None,
+            downtime_ms: 1_000,
+            pause_s: 0,
+            streams: 0,
+        }
     }
 }
 
@@ -43,6 +60,21 @@ impl Limits {
     pub fn deadline_s(&self, size_mib: u64) -> f64 {
         let one_pass = self.bandwidth_mib_per_s.map_or(0.0, |rate| size_mib as f64 / f64::from(rate.max(1)));
         f64::from(self.deadline_s_per_gib) * size_mib.max(MIN_SIZE_MIB) as f64 / 1024.0 + one_pass
+    }
+
+    /// The number of connections for a guest. See [`crate::safety::Inventory::has_old_qemu`].
+    pub fn streams(&self, memory_mib: u64, has_old_qemu: bool) -> u32 {
+        match self.streams {
+            0 if has_old_qemu => 1,
+            0 => (memory_mib / STREAMS.0).clamp(1, STREAMS.1) as u32,
+            streams => streams,
+        }
+    }
+
+    /// The limits of one move. Only an evacuation pauses a guest.
+    #[must_use]
+    pub fn of_move(self, is_evacuation: bool) -> Self {
+        if is_evacuation { self } else { Self { pause_s: 0, ..self } }
     }
 
     /// qemu's first step of throttling; `None` if the guest must not be throttled.
@@ -62,6 +94,8 @@ pub struct Progress {
     pub copied: Option<u64>,
     /// Bytes left in the current pass.
     pub remaining: Option<u64>,
+    /// How often qemu has looked for changed pages: 1 in the first pass.
+    pub syncs: Option<u64>,
     /// The share of the guest's running time that qemu takes from it.
     pub throttle_percent: Option<u64>,
     /// Bytes of disks that have been sent, and that there are to send in all. The latter grows when the guest writes. `None` once
@@ -80,6 +114,8 @@ pub enum Overrun {
     Throttle(u32),
     /// Throttling has taken this many seconds from the guest.
     ThrottleTime(u32),
+    /// The guest has been paused for this many seconds.
+    Pause(u32),
 }
 
 impl fmt::Display for Overrun {
@@ -87,12 +123,13 @@ impl fmt::Display for Overrun {
         const BUSY: &str = "it changes its memory faster than the link carries it";
         match self {
             Self::Deadline(s) => write!(f, "not over by its deadline of {s} s (cluster.deadline_s_per_gib)"),
+            Self::Pause(s) => write!(f, "not copied after a pause of {s} s (cluster.max_pause_s)"),
             Self::Stall => write!(f, "the copy got no further for {STALL_S} s"),
             Self::Throttle(percent) => {
                 write!(f, "{BUSY}, even when throttled by {percent} % (cluster.max_throttle_percent)")
             }
             Self::ThrottleTime(s) => {
-                write!(f, "{BUSY}, and throttling has cost it {s} s (cluster.max_throttle_s)")
+                write!(f, "{BUSY}, even when throttling costs it {s} s (cluster.max_throttle_s)")
             }
         }
     }
@@ -121,6 +158,16 @@ impl Watch {
         self.sent.is_some()
     }
 
+    pub(crate) fn has_stalled(&self, at_s: f64) -> bool {
+        self.sent.is_some_and(|(_, since_s)| at_s - since_s > STALL_S)
+    }
+
+    /// Whether the deadline or the time for throttling will have passed after `more_s` further seconds.
+    pub(crate) fn runs_out(&self, at_s: f64, more_s: f64, progress: &Progress) -> bool {
+        let lost_s = more_s * progress.throttle_percent.unwrap_or(0) as f64 / 100.0;
+        at_s + more_s > self.deadline_s || self.throttled_s + lost_s > self.limits.throttle_s.into()
+    }
+
     /// Takes the statistics at `at_s` seconds into the migration, and says whether to give up.
     pub fn observe(&mut self, at_s: f64, progress: &Progress) -> Option<Overrun> {
         if let Some(copied) = progress.copied.filter(|now| *now > self.sent.map_or(0, |(most, _)| most)) {
@@ -135,7 +182,7 @@ impl Watch {
             Some(Overrun::Throttle(self.limits.throttle_percent))
         } else if self.throttled_s > self.limits.throttle_s.into() {
             Some(Overrun::ThrottleTime(self.limits.throttle_s))
-        } else if self.sent.is_some_and(|(_, since_s)| at_s - since_s > STALL_S) {
+        } else if self.has_stalled(at_s) {
             Some(Overrun::Stall)
         } else {
             (at_s > self.deadline_s).then_some(Overrun::Deadline(self.deadline_s as u64))

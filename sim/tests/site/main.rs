@@ -4,6 +4,7 @@
 extern crate trimtab_sim;
 
 mod balance;
+mod busy;
 mod common;
 mod evacuation;
 mod handover;

@@ -42,6 +42,11 @@ pub(super) fn interval(rates: &Rates, host: &Host) -> Interval {
         has_huge_pages: rates.host.huge_kib > 0,
         cpu_groups: host.cpu_groups,
         copy_mib_per_s: copy_limit_bps(host).map(|bps| (bps / f64::from(1 << 20)) as u16),
+        link_mbit_per_s: host
+            .links
+            .values()
+            .filter_map(|link| Some(link.rate_bps? / 125_000.0))
+            .reduce(f64::min),
         guests: rates.guests.iter().map(load).collect(),
     }
 }

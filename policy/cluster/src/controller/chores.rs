@@ -44,7 +44,11 @@ impl Chore {
 
 /// What a chore has found out.
 pub(super) enum Finding {
-    Verdicts(GuestId, Verdicts),
+    Verdicts {
+        guest: GuestId,
+        verdicts: Verdicts,
+        has_old_qemu: bool,
+    },
     Leftovers(Vec<String>),
     /// The source of a move has asked about a guest that waits here, paused.
     Waiting(GuestId, Mark),
@@ -72,7 +76,11 @@ impl Chores {
     ) -> Option<Finding> {
         let io = &mut cx.io(Owner::Chore(number));
         let finding = match self.running.get_mut(&number)? {
-            Chore::Check(check) => Some(Finding::Verdicts(check.guest, check.resume(done, io)?)),
+            Chore::Check(check) => Some(Finding::Verdicts {
+                guest: check.guest,
+                verdicts: check.resume(done, io)?,
+                has_old_qemu: check.inventory.has_old_qemu,
+            }),
             Chore::Remind(reminder) => {
                 reminder.resume(done, io)?;
                 None

@@ -114,6 +114,8 @@ pub struct Interval {
     pub cpu_groups: CpuGroups,
     /// The rate that a move may use beside the jobs of this host, if they need its link.
     pub copy_mib_per_s: Option<u16>,
+    /// The speed of the slowest link that guests use, if any is known.
+    pub link_mbit_per_s: Option<f64>,
     /// The guests that were measured.
     pub guests: Vec<GuestLoad>,
 }

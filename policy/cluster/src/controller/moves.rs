@@ -22,6 +22,9 @@ use crate::wire::Message;
 use std::collections::BTreeMap;
 use trimtab_base::units::{GuestId, MonoNs, UnixMs};
 
+/// A move that has stopped its guest for longer says nothing about ordinary ones.
+const USUAL_DOWNTIME_S: f64 = 5.0;
+
 /// A move that is over.
 pub(super) struct Ended {
     pub(super) mark: Mark,
@@ -332,9 +335,10 @@ impl Moves {
     }
 }
 
-/// The target and measurements of a successful outgoing move; `None` for any other, or if a restart delayed it.
+/// The target and measurements of a successful outgoing move; `None` for any other, or if a restart or a pause delayed it.
 fn completed(it: &MoveView) -> Option<(HostId, CompletedMove)> {
-    let seconds = it.seconds.filter(|_| it.state == MoveState::Moved && it.memory_mib > 0)?;
+    let is_usual = it.memory_mib > 0 && it.downtime_s.is_none_or(|seconds| seconds <= USUAL_DOWNTIME_S);
+    let seconds = it.seconds.filter(|_| it.state == MoveState::Moved && is_usual)?;
     let mark: Mark = it.mark.parse().ok()?;
     let MoveView { memory_mib, disks_mib, cores, downtime_s, .. } = *it;
     Some((mark.to, CompletedMove { memory_mib, disks_mib, cores, seconds, downtime_s }))

@@ -131,7 +131,7 @@ impl Scheduler {
         // A move yields to the jobs on both hosts, unless it has a network of its own or the admin waits for it.
         let yields = settings.migrate_uri.is_empty() && !cx.is_evacuating;
         let ends = [node.summary(), node.summary_of(to)?].into_iter().filter(|_| yields);
-        let mut limits = settings.limits();
+        let mut limits = settings.limits().of_move(cx.is_evacuating);
         let beside_jobs = ends.filter_map(|it| it.copy_mib_per_s).map(|rate| u32::from(rate.max(1)));
         limits.bandwidth_mib_per_s = beside_jobs.chain(limits.bandwidth_mib_per_s).min();
         let migration = Migration {
@@ -202,10 +202,10 @@ impl Scheduler {
                 }
             }
             Owner::Chore(number) => match self.chores.resume(number, done, &self.moves, cx) {
-                Some(Finding::Verdicts(guest, verdicts)) => {
+                Some(Finding::Verdicts { guest, verdicts, has_old_qemu }) => {
                     let is_awaited =
                         may_move(cx) && self.unchecked_move(cx).is_some_and(|(it, _)| it == guest);
-                    self.book.end_check(guest, verdicts, is_awaited, cx);
+                    self.book.end_check(guest, verdicts, has_old_qemu, is_awaited, cx);
                     if self.unchecked_move(cx).is_some() {
                         self.start_checks(cx);
                     }

@@ -6,7 +6,7 @@ use super::facts::{Facts, GuestFacts, Interval};
 use super::moves::Moves;
 use super::verdicts::Book;
 use crate::config::ClusterMode;
-use crate::migration::Disks;
+use crate::migration::{Disks, Route};
 use crate::own::{GuestSnapshot, HostSnapshot};
 use crate::plan::Constraints;
 use crate::room::Memory;
@@ -68,6 +68,7 @@ impl Totals {
                     || is_unsafe_to_migrate(it),
                 manager: it.rules.manager.filter(|_| !settings.move_managed),
                 has_named_cpu: it.has_named_cpu,
+                has_old_qemu: book.has_old_qemu(it.id),
                 incompatible_cpus: back_offs.incompatible_cpus(it.id),
                 obstacles,
                 ..it.rules.clone()
@@ -88,7 +89,10 @@ impl Totals {
         let known = interval.memory_kib.filter(|_| guests.len() == facts.guests.len());
         let known =
             known.map(|(total, available)| (total >> 10, (available >> 10).saturating_sub(RESERVE_MIB)));
+        // A network for moves alone is none of the guests' links.
+        let link_mbit_per_s = interval.link_mbit_per_s.filter(|_| settings.migrate_uri.is_empty());
         HostSnapshot {
+            route: Route { link_mbit_per_s, limits: settings.limits() },
             cores: (facts.cpus > 0).then_some(facts.cpus as f64),
             others_s: self.others_s,
             memory: known.map(|it| memory(it, &guests, settings.memory_factor, interval.has_huge_pages)),

@@ -40,6 +40,7 @@ struct Checked {
     at: Option<MonoNs>,
     /// Why no host could take it.
     tie: Option<String>,
+    has_old_qemu: bool,
     /// For each host: from when it may be asked again, and the MiB of disks to copy or the reason against it.
     hosts: BTreeMap<HostId, (MonoNs, Result<u64, String>)>,
 }
@@ -87,6 +88,10 @@ impl Book {
             Obstacles { everywhere: it.tie.clone(), at: it.hosts.iter().filter_map(named).collect() },
             mib.unwrap_or(0),
         )
+    }
+
+    pub(super) fn has_old_qemu(&self, guest: GuestId) -> bool {
+        self.guests.get(&guest).is_some_and(|it| it.has_old_qemu)
     }
 
     /// Whether a guest may go to a host; `None` if that has not been checked.
@@ -150,13 +155,14 @@ impl Book {
         &mut self,
         guest: GuestId,
         verdicts: Verdicts,
+        has_old_qemu: bool,
         is_awaited: bool,
         cx: &Context<'_>,
     ) {
         let (now, node) = (cx.facts.now, cx.node());
         let before = self.for_planner(guest, node).0;
         let it = self.guests.entry(guest).or_default();
-        (it.at, it.tie) = (Some(now), verdicts.as_ref().err().cloned());
+        (it.at, it.tie, it.has_old_qemu) = (Some(now), verdicts.as_ref().err().cloned(), has_old_qemu);
         it.hosts.extend(verdicts.into_iter().flatten().map(|(host, verdict)| (host, (now, verdict))));
         it.hosts.retain(|host, _| node.is_some_and(|node| node.summary_of(*host).is_some()));
         // Reasons have figures that change all the time. They wait for the next plan.

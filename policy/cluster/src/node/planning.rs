@@ -67,7 +67,14 @@ impl Planner {
     pub(super) fn tick(&mut self, gossip: &mut Gossip, now: MonoNs) {
         if now >= self.next_plan {
             self.next_plan = later(now, PLAN_EVERY_S);
-            let plan = self.plan(gossip, now).with_obstacles(&self.own.guests());
+            let guests = self.own.guests();
+            let calibrations = self.history.values().map(History::calibration);
+            let calibration = calibrations.min_by(|a, b| a.factor.total_cmp(&b.factor)).unwrap_or_default();
+            let best = Summary { calibration, route: self.summary.route, ..Summary::default() };
+            let mut plan = self.plan(gossip, now).with_obstacles(&guests);
+            if !self.summary.is_evacuating() {
+                plan.warn_of_evacuation(&guests, &best);
+            }
             gossip.events.push_back(Event::Plan(plan));
         }
     }
@@ -303,9 +310,10 @@ impl Planner {
 
     /// The planner's input: this host first, then the possible targets with their calibrations, then the unavailable peers.
     pub(super) fn hosts(&self, gossip: &Gossip, now: MonoNs, own: Summary) -> Vec<(HostId, Summary)> {
+        let route = own.route;
         let known = |(host, summary): (&HostId, &Summary)| {
             let calibration = self.history.get(host).map_or_else(Calibration::default, History::calibration);
-            (*host, Summary { calibration, ..summary.clone() })
+            (*host, Summary { calibration, route, ..summary.clone() })
         };
         let others = self.targets(gossip, now).map(known);
         let mut hosts: Vec<_> = std::iter::once((gossip.peers.own().host, own)).chain(others).collect();

@@ -8,6 +8,7 @@ mod host;
 pub mod names;
 mod new_guest;
 mod obstacles;
+mod outlook;
 mod own;
 mod purpose;
 mod refusal;
@@ -107,7 +108,7 @@ fn check_for(host: &Summary, guest: &Guest, purpose: Purpose) -> Result<(), Stri
 
 /// The move of an evacuee to the host that has made room for it.
 pub fn evacuation_move(from: &Summary, to: &Summary, guest: &Guest) -> Move {
-    Move::new(guest, &from.name, to, format!("{} is being evacuated", from.name), None)
+    Move::new(guest, from, to, format!("{} is being evacuated", from.name), None)
 }
 
 /// The guests of `hosts[own]` that the plan could not place, each with the hosts that could take it if they were empty (most free

@@ -241,7 +241,7 @@ impl Planner<'_> {
             self.hosts[target.host].add_guest(guest);
             self.hosts[self.own].remove_guest(guest);
             self.remaining.retain(|other| other.name != guest.name);
-            let (from, to) = (&self.hosts[self.own].name, &self.hosts[target.host]);
+            let (from, to) = (&self.hosts[self.own], &self.hosts[target.host]);
             self.moves.push(Move::new(guest, from, to, why.clone(), Some(gain_each)));
         }
         let carry = |guests: &[&Guest], label: &Label| {

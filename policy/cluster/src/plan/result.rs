@@ -1,5 +1,6 @@
 //! What the planner returns: the moves, and a reason for every guest that stays.
 
+use super::outlook;
 use crate::guest::Guest;
 use crate::summary::Summary;
 use serde::Serialize;
@@ -24,11 +25,18 @@ pub struct Move {
 }
 
 impl Move {
-    pub(super) fn new(guest: &Guest, from: &str, to: &Summary, why: String, gain_cores: Option<f64>) -> Self {
-        let copy = to.calibration.predict(guest.copied_mib(), guest.disks_mib, guest.cores);
+    pub(super) fn new(
+        guest: &Guest,
+        from: &Summary,
+        to: &Summary,
+        mut why: String,
+        gain_cores: Option<f64>,
+    ) -> Self {
+        let (copy, warning) = outlook::of(guest, to, from.is_evacuating());
+        why.extend(warning.map(|warning| format!("; {} will probably {warning}", guest.name)));
         Self {
             guest: guest.name.clone(),
-            from: Some(from.to_owned()),
+            from: Some(from.name.clone()),
             to: to.name.clone(),
             why,
             gain_cores,
@@ -63,6 +71,17 @@ impl MovePlan {
     pub fn nothing(guests: &[Guest], why: &str) -> Self {
         let rejected = guests.iter().map(|guest| Rejected { guest: guest.name.clone(), why: why.to_owned() });
         Self { moves: Vec::new(), rejected: rejected.collect(), why: Some(why.to_owned()) }
+    }
+
+    /// Says of the guests that stay what an evacuation to this host would do to them, if that is more than a short stop.
+    pub(crate) fn warn_of_evacuation(&mut self, guests: &[Guest], to: &Summary) {
+        for guest in guests.iter().filter(|guest| !guest.rules.is_fixed()) {
+            if let (_, Some(warning)) = outlook::of(guest, to, true)
+                && let Some(it) = self.rejected.iter_mut().find(|it| it.guest == guest.name)
+            {
+                it.why += &format!("; in an evacuation it would probably {warning}");
+            }
+        }
     }
 
     /// Postpones all moves until a peer has made room for the guest `sought`.

@@ -35,6 +35,10 @@ pub struct Inventory {
     pub needs: BTreeMap<Need, Presence>,
     /// What no other host can give it.
     pub ties: Vec<Tie>,
+    /// It may run on a qemu before 10.0, whose parallel streams are not trusted: before 9.0 the failure of one could crash the
+    /// guest, and before 10.0 they did not end TLS properly. Not sent.
+    #[serde(skip)]
+    pub has_old_qemu: bool,
 }
 
 impl Inventory {

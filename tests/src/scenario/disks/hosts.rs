@@ -233,7 +233,7 @@ impl Hosts {
     }
 
     /// How often a guest has printed this letter, on both hosts together.
-    fn printed(&self, guest: &str, letter: char) -> usize {
+    pub fn printed(&self, guest: &str, letter: char) -> usize {
         let console =
             |host| std::fs::read_to_string(self.host(host).dir().join(format!("run/guests/{guest}.console")));
         [0, 1].into_iter().map(|host| console(host).unwrap_or_default().matches(letter).count()).sum()

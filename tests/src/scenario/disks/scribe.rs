@@ -24,6 +24,8 @@ pub enum Work {
     Flood = 2,
     /// Changes 4 MiB of memory a hundred times a second.
     Churn = 3,
+    /// Goes round 11 MiB of memory at 82 Mbit/s, and checks each page before it changes it.
+    Sweep = 4,
 }
 
 impl Work {
@@ -38,7 +40,7 @@ pub(super) fn build(host: &Host) -> Result<()> {
     std::fs::write(&source, SOURCE).map_err(Error::io("write scribe.c"))?;
     host.exec(&["sh", "-c", COMPILE, "sh", &source.to_string_lossy()])?;
     let code = std::fs::read(source.with_extension("c.bin")).map_err(Error::io("read the ROM"))?;
-    for work in [Work::Idle, Work::Write, Work::Flood, Work::Churn] {
+    for work in [Work::Idle, Work::Write, Work::Flood, Work::Churn, Work::Sweep] {
         let rom = [&[work as u8; 16][..], &code].concat();
         std::fs::write(work.rom(host.work()), rom).map_err(Error::io("write a ROM"))?;
     }

@@ -83,6 +83,71 @@ fn live_a_guest_that_never_converges_is_given_up_at_each_limit() {
     });
 }
 
+/// Starts a guest that changes its memory ten times as fast as the link carries it.
+fn start_sweeping(hosts: &Hosts, settings: &str) {
+    hosts.configure("shared", settings).unwrap();
+    hosts.host(1).slow(hosts.host(0), 8, 50).unwrap();
+    hosts.start(0, &Scribe::new("busy", Work::Sweep, "")).unwrap();
+}
+
+/// Whether qemu's parameters for migration have this text.
+fn qemu_has(hosts: &Hosts, text: &str) -> bool {
+    hosts.host(0).virsh(&["qemu-monitor-command busy query-migrate-parameters"]).unwrap().contains(text)
+}
+
+/// Asserts that the guest has started once, and has found all its pages as it left them.
+fn has_its_memory(hosts: &Hosts) {
+    (0..12).for_each(|_| hosts.goes_on("busy").unwrap());
+    promise_eq!(['B', 'X'].map(|letter| hosts.printed("busy", letter)), [1, 0]);
+}
+
+#[test]
+fn live_a_guest_that_never_converges_leaves_in_the_pause_that_was_announced() {
+    with_hosts("shared", |hosts| {
+        start_sweeping(hosts, "max_pause_s = 60\nmax_throttle_s = 30");
+        leave(hosts, 0, &["busy"]);
+        let it = hosts.last_move(0).unwrap().unwrap();
+        let (announced, paused) = (it.expected_downtime_s.unwrap(), it.downtime_s.unwrap());
+        println!("announced {announced:.1} s, paused {paused:.1} s");
+        assert!(hosts.ctl(0, &["notes"]).unwrap().contains(&format!("is paused for about {announced:.0} s")));
+        assert!(announced > 5.0 && (paused / announced - 1.0).abs() <= 0.3, "{it:?}");
+        has_its_memory(hosts);
+    });
+}
+
+#[test]
+fn live_a_paused_guest_runs_again_when_its_link_dies() {
+    with_hosts("shared", |hosts| {
+        start_sweeping(hosts, "max_pause_s = 20\nmax_throttle_s = 3");
+        evacuate_until(hosts, "the pause", || hosts.running(0).unwrap().is_empty());
+        let since = Instant::now();
+        hosts.host(1).cut().unwrap();
+        hosts.goes_on("busy").unwrap();
+        println!("paused for {:?}", since.elapsed());
+        assert!(since.elapsed() < Duration::from_secs(25));
+        hosts.host(1).mend().unwrap();
+        hosts.ctl(0, &["uncordon"]).unwrap();
+        has_its_memory(hosts);
+    });
+}
+
+#[test]
+fn live_parallel_streams_and_a_longer_downtime_reach_qemu_and_are_taken_back() {
+    with_hosts("shared", |hosts| {
+        start_sweeping(hosts, "streams = 3\nmax_downtime_ms = 500");
+        let has_grown =
+            || hosts.host(0).virsh(&["migrate-getmaxdowntime busy"]).is_ok_and(|ms| ms.trim() == "500");
+        evacuate_until(hosts, "a longer downtime", has_grown);
+        assert!(qemu_has(hosts, "\"multifd-channels\":3"));
+        hosts.ctl(0, &["moves", "--cancel"]).unwrap();
+        runs_at_full_speed(hosts, "busy");
+        assert!(qemu_has(hosts, "\"downtime-limit\":300"));
+        hosts.host(1).slow(hosts.host(0), 1_000, 50).unwrap();
+        leave(hosts, 0, &["busy"]);
+        has_its_memory(hosts);
+    });
+}
+
 #[test]
 fn live_a_throttled_move_is_stopped_on_either_host_and_by_uncordon() {
     with_hosts("shared", |hosts| {

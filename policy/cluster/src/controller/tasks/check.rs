@@ -23,7 +23,7 @@ pub type Verdicts = Result<Vec<(HostId, Result<u64, String>)>, String>;
 pub(crate) struct Check {
     pub(crate) guest: GuestId,
     unasked: std::vec::IntoIter<Candidate>,
-    inventory: Box<Inventory>,
+    pub(crate) inventory: Box<Inventory>,
     /// `None` until the inventory has been taken.
     inquiry: Option<Inquiry>,
     verdicts: Vec<(HostId, Result<u64, String>)>,

@@ -174,7 +174,12 @@ impl Handover {
             let at_s = progress.elapsed_ms.unwrap_or(0) as f64 / 1000.0;
             let overrun =
                 self.orphan.as_mut().unwrap_or(&mut Watch::new(it.limits, 0)).observe(at_s, progress);
-            if let Some(outcome) = it.signals.stop.map(Outcome::from).or(overrun.map(Outcome::from)) {
+            // Nothing says for how long it has been paused already.
+            let paused = (it.limits.pause_s > 0 && self.own.state == State::Held)
+                .then(|| Outcome::GivenUp("given up: trimtabd was restarted while it was paused".to_owned()));
+            if let Some(outcome) =
+                it.signals.stop.map(Outcome::from).or(paused).or(overrun.map(Outcome::from))
+            {
                 self.aborted.get_or_insert(outcome);
                 return self.call(Step::AbortingOrphan, Call::Act(it.guest, Act::Abort), io);
             }

@@ -70,6 +70,8 @@ impl Preparation {
             Step::TakingInventory => {
                 self.inventory = done.inventory().map_err(Outcome::failed)?;
                 safety::judge_alone(&self.inventory).map_err(Outcome::Unsafe)?;
+                let limits = &mut spec.migration.limits;
+                limits.streams = limits.streams(spec.needs.guest.memory_mib, self.inventory.has_old_qemu);
                 match spec.target_inspects {
                     true => Step::Reminding(Reminder::start(Some(to), 1, io)),
                     false => depart(safety::judge(&self.inventory, None), spec, io)?,

@@ -6,11 +6,14 @@ use super::open::{MoveSpec, OpenMove};
 use crate::controller::call::{Call, Done};
 use crate::controller::contact::Asker;
 use crate::controller::context::Io;
+use crate::controller::event::Effect;
+use crate::controller::outbox::Owner;
 use crate::controller::outcome::{Outcome, Setback};
+use crate::convergence::{Pilot, Remedy};
 use crate::domain::{Act, Activity, DomainStatus, Migration};
 use crate::promise::Question;
 use crate::state::Stage;
-use crate::transfer::{Race, Watch};
+use crate::transfer::Race;
 use crate::wire::Message;
 use trimtab_base::units::MonoNs;
 
@@ -18,6 +21,8 @@ use trimtab_base::units::MonoNs;
 const PROGRESS_INTERVAL_MS: u64 = 500;
 /// How often the target's promise, which lasts 10 s, is renewed while it starts qemu.
 const RENEWAL_INTERVAL_S: f64 = 4.0;
+/// How long libvirt may take to pause a guest.
+const PAUSING_S: f64 = 5.0;
 
 const OUTRUNS: &str = "writes to its disks faster than the link carries it";
 
@@ -34,7 +39,7 @@ pub(super) struct Transfer {
     /// When the first attempt began.
     began: MonoNs,
     renewed: MonoNs,
-    watch: Watch,
+    pilot: Pilot,
     /// `None` if the guest's writes wait for the target.
     race: Option<Race>,
     abort: Option<Abort>,
@@ -62,9 +67,9 @@ impl Transfer {
             is_rdma: spec.conditions.is_rdma,
         });
         let size_mib = spec.needs.guest.memory_mib.saturating_add(spec.migration.passage.copied_mib());
-        let (watch, race) =
-            (Watch::new(spec.migration.limits, size_mib), (!synchronous_writes).then(Race::default));
-        let mut transfer = Self { began, renewed: began, watch, race, abort: None, is_pausing: false };
+        let (pilot, race) =
+            (Pilot::new(spec.migration.limits, size_mib), (!synchronous_writes).then(Race::default));
+        let mut transfer = Self { began, renewed: began, pilot, race, abort: None, is_pausing: false };
         transfer.go_on(it, io);
         transfer
     }
@@ -123,10 +128,18 @@ impl Transfer {
         if found.as_ref().is_some_and(|found| found.activity == Activity::PausedByUser) {
             return Some(Abort::For(Outcome::failed("given up: it was paused")));
         }
+        let is_running = found.as_ref().is_some_and(|found| found.activity == Activity::Running);
         let progress = found.map(|found| found.progress).unwrap_or_default();
         let at_s = io.now.secs_since(self.began);
-        if let Some(overrun) = self.watch.observe(at_s, &progress) {
-            return Some(Abort::For(overrun.into()));
+        match self.pilot.observe(at_s, &progress) {
+            Some(Remedy::GiveUp(overrun)) => return Some(Abort::For(overrun.into())),
+            Some(Remedy::Downtime(ms)) => io.out.call(Owner::Nobody, Call::Act(it.guest, Act::Downtime(ms))),
+            Some(Remedy::Pause(seconds)) => pause_guest(seconds, it, io),
+            None => {}
+        }
+        if let Some(since_s) = self.pilot.paused_s {
+            return (is_running && at_s - since_s > PAUSING_S)
+                .then(|| Abort::For(Outcome::failed("given up: it could not be paused")));
         }
         if self.race.as_mut().is_some_and(|race| race.is_lost(at_s, &progress)) {
             return Some(Abort::Outrun);
@@ -134,7 +147,7 @@ impl Transfer {
         // libvirt reports 0 remaining until the first pass has started.
         let left = progress.remaining.filter(|bytes| *bytes > 0).map(|bytes| bytes >> 20);
         it.enter(Stage::Copying(left), io);
-        if !self.watch.has_begun() && io.now.secs_since(self.renewed) > RENEWAL_INTERVAL_S {
+        if !self.pilot.watch.has_begun() && io.now.secs_since(self.renewed) > RENEWAL_INTERVAL_S {
             self.renewed = io.now;
             let question = Message::Ask(Question::Reserve(spec.mark.id, spec.needs.clone()));
             // The answer changes nothing: qemu is already being started there.
@@ -168,8 +181,25 @@ impl Transfer {
                 }
             },
         };
-        Some(Err(outcome))
+        Some(Err(match outcome {
+            // A quick retry would pause the guest again and again.
+            Outcome::Stayed(why) if self.pilot.paused_s.is_some() => Outcome::GivenUp(why.to_string()),
+            outcome => outcome,
+        }))
     }
+}
+
+/// Announces the last resort, and takes it.
+fn pause_guest(seconds: f64, it: &mut OpenMove, io: &mut Io<'_>) {
+    let (name, id, whole_s) = (&it.view.guest, it.mark.id, seconds.round() as u64);
+    let text = format!(
+        "{name} cannot leave while it runs, and is paused for about {whole_s} s (cluster.max_pause_s, move {id})"
+    );
+    io.out.push(Effect::Note(Some(it.guest), text));
+    (it.paused_at, it.view.expected_downtime_s) = (Some(io.now), Some(seconds));
+    it.enter(Stage::Paused(whole_s), io);
+    // Not the task's own call: the end of the transfer would withdraw that half-way.
+    io.out.call(Owner::Nobody, Call::Act(it.guest, Act::PauseForCopy));
 }
 
 /// Synchronous writes slow a guest, and stop it while the link is down. So they are for a guest that has to leave and could not otherwise.

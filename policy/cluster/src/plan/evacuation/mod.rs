@@ -60,7 +60,7 @@ fn expand_step(
         }
     };
     let moved = going.into_iter().map(|(guest, from)| {
-        Move::new(guest, &hosts[from].summary.name, &hosts[to].summary, why(from), Some(gain))
+        Move::new(guest, &hosts[from].summary, &hosts[to].summary, why(from), Some(gain))
     });
     moved.collect()
 }

@@ -24,6 +24,7 @@ use tokio::task::AbortHandle;
 use trimtab_policy::cluster::controller::{Call, Done, Ticket};
 use trimtab_policy::cluster::promise::MoveId;
 use trimtab_policy::cluster::safety::Inventory;
+use trimtab_policy::rules::Rules;
 use trimtab_policy::units::GuestId;
 
 /// Starts calls, and reports their results as [`MoveEvent::Done`].
@@ -44,6 +45,11 @@ impl<H: Hypervisor> Mover<H> {
         let (certificates, departing) = Default::default();
         let caller = Caller { hypervisor, inspector, target, certificates, departing, events };
         Self { caller: Arc::new(caller), running: BTreeMap::new() }
+    }
+
+    /// See [`Inspector::set_rules`].
+    pub fn set_rules(&self, rules: Rules) {
+        self.caller.inspector.set_rules(rules);
     }
 
     /// Starts a call.

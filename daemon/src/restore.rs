@@ -8,7 +8,7 @@ use crate::actuators::Actuator;
 use crate::cli::{Cli, RestoreScope};
 use crate::config::Config;
 use crate::control_loop::legacy::Legacy;
-use crate::libvirt::{GuestRef, Hypervisor, LibvirtDbus, LibvirtEvent};
+use crate::libvirt::{GuestRef, Hypervisor, LibvirtDbus, LibvirtEvent, remains};
 use crate::run::Clock;
 use crate::sensors::cpu_groups;
 use crate::setup::{Registry, libvirt_config, store_options, unfinished_work, with_cli_overrides};
@@ -61,6 +61,9 @@ pub async fn restore(
     let journal = store_options(&config, &address).map(|options| Store::load(&options)).unwrap_or_default();
     let (legacy, _) = unfinished_work(&journal);
     let left = restore_all(&actuator, &*libvirt, scope, registry.families, &legacy).await?;
+    if scope == RestoreScope::All {
+        remains::list(&*libvirt, None).await.iter().for_each(|line| tracing::warn!("{line}"));
+    }
     ensure!(left.is_empty(), "not back yet, try again later: {}", left.join("; "));
     Ok(())
 }

@@ -13,7 +13,7 @@ use crate::control_loop::guests::{GuestMetadata, GuestQuery};
 use crate::control_loop::{ControlLoop, Work};
 use crate::handle::{Reply, Request, RequestError};
 use crate::journal;
-use crate::libvirt::{GuestRef, GuestStats, Hypervisor, LibvirtError, LibvirtEvent};
+use crate::libvirt::{GuestRef, GuestStats, Hypervisor, LibvirtError, LibvirtEvent, remains};
 use crate::machine::{Machine, MachineEvent};
 use crate::moves::{MoveEvent, Mover};
 use crate::{systemd, turns};
@@ -25,6 +25,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::time::{Interval, MissedTickBehavior};
+use trimtab_client::records::states::UNSAVED;
 use trimtab_policy::decision::{Decision, Effect, Turn};
 use trimtab_policy::knob::{Knob, KnobValue};
 use trimtab_policy::units::{GuestId, MonoNs, UnixMs};
@@ -180,7 +181,7 @@ pub async fn run<H: Hypervisor>(mut control: ControlLoop, mut parts: Parts<H>) -
             Event::Move(event) => control.on_move(now, wall, event),
             Event::Machine(event) => control.on_machine(now, wall, event),
             Event::ToRevert(decision, reply) => control.on_revert(now, wall, decision, reply),
-            Event::Request(request) => control.on_request(now, wall, request),
+            Event::Request(request) => control.on_request(now, wall, naming_remains(request, &parts)),
             Event::Hangup => vec![Work::Reload(tokio::sync::oneshot::channel().0)],
             Event::Stop => return stop(control, parts, &clock, events, inbox).await,
         };
@@ -196,6 +197,21 @@ pub async fn run<H: Hypervisor>(mut control: ControlLoop, mut parts: Parts<H>) -
             start(item, &mut parts, &events);
         }
     }
+}
+
+/// Adds to the answer of a restore what it could not remove.
+fn naming_remains<H: Hypervisor>(request: Request, parts: &Parts<H>) -> Request {
+    let Request::Restore(guest, client) = request else { return request };
+    let (libvirt, (reply, restored)) = (parts.hypervisor.clone(), tokio::sync::oneshot::channel());
+    let request = Request::Restore(guest, reply);
+    tokio::spawn(async move {
+        let Ok(mut answer) = restored.await else { return };
+        if let Ok(lines) = &mut answer {
+            lines.extend(remains::list(&*libvirt, guest).await);
+        }
+        drop(client.send(answer));
+    });
+    request
 }
 
 async fn next<H: Hypervisor>(
@@ -337,7 +353,7 @@ pub async fn save_members(dir: PathBuf, mut states: mpsc::UnboundedReceiver<Save
             tracing::error!("{error}");
         }
         if let Some((reply, text)) = done {
-            let until = |error| format!("done, but only until trimtabd is started again: {error}");
+            let until = |error| format!("{UNSAVED}: {error}");
             drop(reply.send(saved.map(|()| text).map_err(|error| RequestError::Failed(until(error)))));
         }
     }
@@ -381,6 +397,7 @@ fn reload<H: Hypervisor>(
     let answer = match (parts.reload)() {
         Ok(config) => {
             tracing::info!("configuration read again");
+            parts.moves.mover.set_rules(config.rules.clone());
             for item in control.reconfigure(clock.now(), Clock::wall(), config) {
                 start(item, parts, events);
             }

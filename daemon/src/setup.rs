@@ -102,6 +102,7 @@ pub async fn run_daemon(cli: Cli, config: Config, registry: Registry) -> anyhow:
 
     let directories = directories(&config, &bus)?;
     let inspector = Inspector::new(hypervisor.clone(), &directories.state, pid_dir.clone());
+    inspector.set_rules(config.rules.clone());
     let options = loop_options(&config, pid_dir);
     let cluster = load_cluster(&config, &directories.state, &sensors, &loaded);
     let control = ControlLoop::new(engine, sensors, options, newest, config.to_toml(), legacy, view);

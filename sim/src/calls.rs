@@ -1,6 +1,7 @@
 //! What libvirt and the host's files answer to the controller's calls.
 
 use crate::agenda::{Life, What};
+use crate::host::Host;
 use crate::state::Site;
 use crate::{libvirt, migration};
 use trimtab_policy::cluster::controller::{Call, Done, Event, Setback, Ticket};
@@ -77,22 +78,17 @@ pub(crate) fn work(site: &mut Site, life: Life, ticket: Ticket, call: Call) {
             ms += takes_ms;
             Done::Ok
         }),
-        Call::Inventory(guest, conditions, _) => {
-            host.domain(guest).map_or(Done::Failed("it has ended".to_owned()), |it| {
-                let (name, setting) = (it.guest.name.clone(), conditions.disks);
-                Done::Inventory(Box::new(Inventory {
-                    guest,
-                    name,
-                    setting,
-                    has_old_qemu: host.has_old_qemu,
-                    ..Inventory::default()
-                }))
-            })
-        }
+        Call::Inventory(guest, conditions, _) => inventory(host, guest, conditions.disks),
         Call::CheckUnchanged(_) => Done::Ok,
         Call::Leftovers => Done::Leftovers(host.disk.leftovers.clone()),
     };
     site.agenda.tell(ms, life, Event::Done(ticket, done));
+}
+
+fn inventory(host: &Host, guest: GuestId, setting: Disks) -> Done {
+    let Some(domain) = host.domain(guest) else { return Done::Failed("it has ended".to_owned()) };
+    let (name, has_old_qemu) = (domain.guest.name.clone(), host.has_old_qemu);
+    Done::Inventory(Box::new(Inventory { guest, name, setting, has_old_qemu, ..Inventory::default() }))
 }
 
 fn status(site: &Site, host: usize, guest: GuestId) -> Option<DomainStatus> {

@@ -16,6 +16,9 @@ use super::{
 use serde::Deserialize;
 use serde::de::value::{Error, StrDeserializer};
 
+/// How the error begins when a change of the membership is in force, but could not be written.
+pub const UNSAVED: &str = "done, but only until trimtabd is started again";
+
 /// The variant of this name.
 fn variant<'a, T: Deserialize<'a>>(name: &'a str) -> Option<T> {
     T::deserialize(StrDeserializer::<Error>::new(name)).ok()

@@ -95,7 +95,13 @@ impl MemberFiles for Member {
             derive_identity(&mut member, &other, name, &here.addresses);
         }
         // Frame counters restart at every boot. If a boot number were reused, peers would drop frames as replays.
-        member.save(dir)?;
+        match member.save(dir) {
+            // The clock will give the next start a higher number, and a host whose disk is full must still be emptied.
+            Err(error) if boot == now => {
+                tracing::warn!("changes to this host's membership may be lost: {error}");
+            }
+            saved => saved?,
+        }
         Ok(Some(member))
     }
 

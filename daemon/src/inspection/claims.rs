@@ -11,6 +11,8 @@ use trimtab_policy::units::GuestId;
 pub(super) struct Claims {
     /// The guests whose definition, or one of whose images, names each path.
     by_path: BTreeMap<String, BTreeSet<GuestId>>,
+    /// Why not all images could be read, such as a share that hangs.
+    pub(super) unread: Option<String>,
 }
 
 impl Claims {
@@ -23,9 +25,13 @@ impl Claims {
             .collect()
     }
 
-    /// All paths.
-    pub(super) fn all(&self) -> BTreeSet<String> {
-        self.by_path.keys().cloned().collect()
+    pub(super) fn has(&self, path: &str) -> bool {
+        self.by_path.contains_key(path)
+    }
+
+    /// All paths, if all are known.
+    pub(super) fn all(&self) -> Result<BTreeSet<String>> {
+        self.unread.clone().map_or_else(|| Ok(self.by_path.keys().cloned().collect()), Err)
     }
 }
 
@@ -47,9 +53,13 @@ impl<L: Lookups> Inspector<L> {
                     .last()
                     .map(|it| &it.source)
                     .filter(|it| matches!(it, Source::File(_) | Source::Volume(..)));
-                let Some(last) = last else { continue };
+                // Each further image on a share that hangs would cost another time-out.
+                let Some(last) = last.filter(|_| claims.unread.is_none()) else { continue };
                 let Some(path) = self.path(last).await? else { continue };
-                paths.extend(self.backing_files(&path).await?.into_iter().flatten());
+                match self.backing_files(&path).await {
+                    Ok(files) => paths.extend(files.into_iter().flatten()),
+                    Err(why) => claims.unread = Some(why),
+                }
             }
             for path in paths {
                 claims.by_path.entry(path).or_default().insert(guest);

@@ -2,12 +2,16 @@
 
 pub use trimtab_client::metadata::NODE_NAMESPACE;
 
+use super::display;
 use super::elements::unjudged;
 use crate::libvirt::lookups::Definitions;
 use crate::libvirt::{child, metadata};
 use roxmltree::{Document, Node};
 use std::collections::BTreeSet;
-use trimtab_policy::cluster::safety::{Disk, Inventory, Layer, Need, Presence, Role, Sight, Source, Tie};
+use trimtab_client::metadata::NAMED_BY_USER;
+use trimtab_policy::cluster::safety::{
+    Disk, Inventory, Layer, Medium, Need, Presence, Role, Sight, Source, Tie,
+};
 
 /// Where libvirt keeps the state of emulated TPMs (`swtpmStorageDir` in src/qemu/qemu_conf.c).
 const TPM_DIR: &str = "/var/lib/libvirt/swtpm";
@@ -27,6 +31,8 @@ pub struct Domain {
     pub emulator: Option<String>,
     /// Its memory has a `hard_limit`.
     pub has_hard_limit: bool,
+    /// It is a node of a virtual cluster, whose user has chosen its name.
+    pub is_named_by_user: bool,
 }
 
 impl Domain {
@@ -36,7 +42,8 @@ impl Domain {
     /// The XML is malformed.
     pub fn parse(xml: &Definitions) -> Result<Self, roxmltree::Error> {
         let current = Document::parse(&xml.current)?;
-        let domain = current.root_element();
+        let stored = xml.stored.as_deref().map(Document::parse).transpose()?;
+        let (domain, stored) = (current.root_element(), stored.as_ref().map(Document::root_element));
         let text = |path: &[&str]| Some(find(domain, path)?.text()?.to_owned());
         let in_metadata = |namespace: &str| {
             children(child(domain, "metadata")).find(|it| it.tag_name().namespace() == Some(namespace))
@@ -46,14 +53,15 @@ impl Domain {
             guest: text(&["uuid"]).and_then(|uuid| uuid.parse().ok()).unwrap_or_default(),
             name: text(&["name"]).unwrap_or_default(),
             allowed: allowed.filter_map(|it| Some(it.text()?.trim().to_owned())).collect(),
+            listeners: display::listeners(domain, stored),
             ..Inventory::default()
         };
         let mut reader =
             Reader { inventory, is_node: in_metadata(NODE_NAMESPACE).is_some(), is_stored: false };
         reader.read(domain);
-        if let Some(stored) = &xml.stored {
+        if let Some(stored) = stored {
             reader.is_stored = true;
-            reader.read(Document::parse(stored)?.root_element());
+            reader.read(stored);
         }
         Ok(Self {
             inventory: reader.inventory,
@@ -62,6 +70,7 @@ impl Domain {
             is_kvm: domain.attribute("type") == Some("kvm"),
             emulator: text(&["devices", "emulator"]),
             has_hard_limit: find(domain, &["memtune", "hard_limit"]).is_some(),
+            is_named_by_user: in_metadata(NODE_NAMESPACE).is_some_and(|it| it.has_attribute(NAMED_BY_USER)),
         })
     }
 
@@ -244,6 +253,16 @@ impl Reader {
         }
     }
 
+    /// An image that is in several drives or in both definitions may be left behind only if each of them allows it.
+    fn medium(&mut self, node: Node<'_, '_>, image: &Source) {
+        let first =
+            Medium { is_removable: true, is_optional: true, is_only_stored: self.is_stored, digest: None };
+        let medium = self.inventory.media.entry(image.clone()).or_insert(first);
+        medium.is_removable &= node.attribute("device") == Some("cdrom");
+        // With 'requisite', libvirt would move the guest too, but not start it there again.
+        medium.is_optional &= attribute(node, "source", "startupPolicy") == Some("optional");
+    }
+
     fn disk(&mut self, node: Node<'_, '_>) {
         let name = attribute(node, "target", "dev").unwrap_or_default().to_owned();
         let images = std::iter::successors(Some(node), |image| child(*image, "backingStore"));
@@ -253,6 +272,11 @@ impl Reader {
             chain.extend(source(image).into_iter().chain(data).map(layer));
         }
         let has = |name: &str| node.descendants().any(|it| it.has_tag_name(name));
+        if let Some(top) = chain.first()
+            && (has("readonly") && !self.is_node || self.inventory.media.contains_key(&top.source))
+        {
+            self.medium(node, &top.source);
+        }
         let is_known = |it: &Disk| it.chain.first() == chain.first();
         if chain.is_empty()
             || self.is_node && has("readonly")

@@ -22,17 +22,22 @@ const MAX_BACKING_NAME: usize = 1023;
 /// A lock for each path that is being looked at.
 static TURNS: Mutex<Vec<(String, Weak<tokio::sync::Mutex<()>>)>> = Mutex::new(Vec::new());
 
-/// Runs `look` on a path, unless its file system does not answer.
-async fn patiently<T: Send + 'static>(path: &str, look: fn(&Path) -> T) -> Result<T, String> {
+/// Runs `look` on a path, unless its file system does not answer. It waits for earlier looks at that path of the same patience.
+pub(super) async fn patiently<T: Send + 'static>(
+    patience: Duration,
+    path: &str,
+    look: fn(&Path) -> T,
+) -> Result<T, String> {
     let turn = {
+        let key = format!("{patience:?} {path}");
         let mut turns = TURNS.lock().unwrap_or_else(PoisonError::into_inner);
         turns.retain(|(_, turn)| turn.strong_count() > 0);
         let turn = turns
             .iter()
-            .find(|(other, _)| other == path)
+            .find(|(other, _)| *other == key)
             .and_then(|(_, turn)| turn.upgrade())
             .unwrap_or_default();
-        turns.push((path.to_owned(), Arc::downgrade(&turn)));
+        turns.push((key, Arc::downgrade(&turn)));
         turn
     };
     let (owned, (done, result)) = (PathBuf::from(path), tokio::sync::oneshot::channel());
@@ -42,13 +47,13 @@ async fn patiently<T: Send + 'static>(path: &str, look: fn(&Path) -> T) -> Resul
         std::thread::Builder::new().spawn(move || drop((done.send(look(&owned)), turn))).ok()?;
         result.await.ok()
     };
-    let found = tokio::time::timeout(PATIENCE, work).await.ok().flatten();
+    let found = tokio::time::timeout(patience, work).await.ok().flatten();
     found.ok_or_else(|| format!("the file system of {path} does not answer"))
 }
 
 /// What is at a path, and on which file system.
 pub(super) async fn look(path: &str) -> Result<(Mount, Found), String> {
-    patiently(path, |path| {
+    patiently(PATIENCE, path, |path| {
         // NFS asks the server only when a file is opened (close-to-open in nfs(5)), or when it is told to.
         let fresh = rustix::fs::AtFlags::STATX_FORCE_SYNC;
         let _ = rustix::fs::statx(rustix::fs::CWD, path, fresh, rustix::fs::StatxFlags::BASIC_STATS);
@@ -67,7 +72,7 @@ pub(super) async fn look(path: &str) -> Result<(Mount, Found), String> {
     .await
 }
 
-fn stamp(file: &fs::Metadata) -> Stamp {
+pub(super) fn stamp(file: &fs::Metadata) -> Stamp {
     let born = file.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
     Stamp {
         inode: Some((file.dev(), file.ino())),
@@ -106,7 +111,8 @@ fn on_this_kernel(number: &str) -> String {
 
 /// Whether this host serves a file to others.
 pub(super) async fn is_exported(path: &str) -> Result<bool, String> {
-    patiently(path, |path| disks::is_exported(fs::canonicalize(path).as_deref().unwrap_or(path))).await
+    patiently(PATIENCE, path, |path| disks::is_exported(fs::canonicalize(path).as_deref().unwrap_or(path)))
+        .await
 }
 
 /// Whether a directory is known to hold no XML file.
@@ -121,7 +127,7 @@ pub(super) fn has_no_xml(dir: &Path) -> bool {
 
 /// The size of a directory's file system and the space that is free on it, if the daemon may look.
 pub(super) async fn space(dir: &str) -> Result<Option<(u64, u64)>, String> {
-    patiently(dir, |dir| {
+    patiently(PATIENCE, dir, |dir| {
         let it = rustix::fs::statvfs(dir).ok().filter(|_| !is_private(dir))?;
         Some((it.f_blocks.saturating_mul(it.f_frsize), it.f_bavail.saturating_mul(it.f_frsize)))
     })
@@ -130,7 +136,7 @@ pub(super) async fn space(dir: &str) -> Result<Option<(u64, u64)>, String> {
 
 /// The backing file that an image names, if any; `None` if the daemon may not read the image.
 pub(super) async fn backing(path: &str) -> Result<Option<Option<String>>, String> {
-    patiently(path, |path| {
+    patiently(PATIENCE, path, |path| {
         let (file, mut header) = (File::open(path).ok()?, [0; 20]);
         file.read_exact_at(&mut header, 0).ok()?;
         let offset = u64::from_be_bytes(header[8..16].try_into().ok()?);

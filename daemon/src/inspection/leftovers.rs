@@ -113,7 +113,7 @@ impl<L: Lookups> Inspector<L> {
         if ledger.files.is_empty() {
             return Ok(lines);
         }
-        let (claimed, mut spent) = (self.claims().await?.all(), Vec::new());
+        let (claimed, mut spent) = (self.claims().await?.all()?, Vec::new());
         for entry in &ledger.files {
             // A file that a guest uses again must not be called old.
             let (mount, found) = self.look(&entry.copy.path).await?;

@@ -5,6 +5,8 @@
 //! source says that the guest has stayed.
 
 mod claims;
+mod digest;
+mod display;
 pub mod domain;
 mod elements;
 mod files;
@@ -27,8 +29,9 @@ use ledger::Ledger;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 use trimtab_policy::cluster::safety::{Found, Mount, Need, Pool, Presence, Sight, Source, Stamp};
+use trimtab_policy::rules::Rules;
 use trimtab_policy::units::GuestId;
 
 /// What went wrong, as shown to the admin.
@@ -45,6 +48,7 @@ pub struct Inspector<L> {
     /// Held while files are chosen, created or deleted.
     ledger: Mutex<Ledger>,
     poison: Mutex<poison::Poison>,
+    rules: watch::Sender<Rules>,
 }
 
 /// Says what helps if the bus has refused a call.
@@ -64,7 +68,24 @@ fn explain(error: LibvirtError) -> String {
 impl<L: Lookups> Inspector<L> {
     /// Continues from what an earlier daemon has recorded in `state_dir`.
     pub fn new(libvirt: Arc<L>, state_dir: &Path, pid_dir: PathBuf) -> Self {
-        Self { libvirt, pid_dir, ledger: Mutex::new(Ledger::read(state_dir)), poison: Mutex::default() }
+        Self {
+            libvirt,
+            pid_dir,
+            ledger: Mutex::new(Ledger::read(state_dir)),
+            poison: Mutex::default(),
+            rules: watch::Sender::default(),
+        }
+    }
+
+    /// Replaces the admin's rules, whose `allow` counts like a guest's own.
+    pub fn set_rules(&self, rules: Rules) {
+        self.rules.send_replace(rules);
+    }
+
+    /// The checksum of an image, if it is a local file that can be read.
+    async fn digest(&self, image: &Source, sight: &Sight) -> Result<Option<[u8; 32]>> {
+        let Some(path) = self.path(image).await?.filter(|_| sight.is_local()) else { return Ok(None) };
+        Ok(digest::of(&path).await)
     }
 
     /// What a guest's XML says; `None` if this host has no such guest.

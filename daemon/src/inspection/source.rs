@@ -10,6 +10,7 @@ use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use trimtab_policy::cluster::migration::Disks;
 use trimtab_policy::cluster::safety::{Disk, Inventory, Role, Source, Tie};
+use trimtab_policy::rules;
 use trimtab_policy::units::GuestId;
 
 /// A guest tells no sizes while another query has its monitor, so it is asked this often, with this pause.
@@ -28,6 +29,7 @@ impl<L: Lookups> Inspector<L> {
         let cpu = domain.has_host_cpu.then(host_cpu);
         let mut it = Inventory { guest, setting: conditions.disks, libvirt, cpu, ..domain.inventory.clone() };
         it.has_old_qemu = qemu < PARALLEL_QEMU || !self.runs_installed_qemu(&domain);
+        it.allowed.extend(self.allowed_by_rules(&domain));
         it.ties.extend(self.bookkeeping(guest).await?);
         it.ties.extend(self.poisoned(&domain, qemu).await);
         if conditions.is_rdma && !domain.has_hard_limit {
@@ -42,6 +44,13 @@ impl<L: Lookups> Inspector<L> {
         {
             layer.sight = self.sight(&layer.source).await?;
         }
+        // An image in another format may name a backing file.
+        for image in it.disks.iter().filter(|disk| disk.format == "raw").filter_map(|disk| disk.chain.first())
+        {
+            if let Some(medium) = it.media.get_mut(&image.source) {
+                medium.digest = self.digest(&image.source, &image.sight).await?;
+            }
+        }
         it.needs = self.presences(&it.needs).await?;
         if conditions.disks == Disks::Copied {
             self.measure(&mut it).await?;
@@ -54,6 +63,16 @@ impl<L: Lookups> Inspector<L> {
             it.ties.push(Tie { token: None, why });
         }
         Ok((it, domain))
+    }
+
+    /// One guest's sda is a CD, and the next one's is its root disk. So no rule vouches for a disk that is written.
+    fn allowed_by_rules(&self, domain: &Domain) -> Vec<String> {
+        let (rules, Inventory { name, disks, .. }) = (self.rules.borrow(), &domain.inventory);
+        let name = rules::name_to_match(name, domain.is_named_by_user);
+        let is_written =
+            |name: &str| disks.iter().any(|disk| disk.name == name && disk.role != Role::ReadOnly);
+        let tokens = rules.values().filter(|rule| rule.guests.matches(name)).flat_map(|rule| &rule.allow);
+        tokens.filter(|token| !token.strip_prefix("disk:").is_some_and(is_written)).cloned().collect()
     }
 
     /// Rules out what this host alone can tell to be unsafe, in terms that an older target heeds too. That one would create

@@ -1,14 +1,16 @@
 //! The target's part: reports what this host has for another's guest, and creates and deletes the files for its copies.
 
+use super::claims::Claims;
 use super::ledger::{Entry, Ledger, State};
-use super::{Inspector, Result, explain, files, host_cpu, pool_of};
+use super::{Inspector, Result, display, explain, files, host_cpu, pool_of};
 use crate::libvirt::LibvirtError;
 use crate::libvirt::lookups::{Listed, Lookups};
 use std::collections::{BTreeMap, BTreeSet};
 use trimtab_policy::cluster::migration::Disks;
 use trimtab_policy::cluster::promise::MoveId;
 use trimtab_policy::cluster::safety::{
-    self, DiskCopy, Findings, Found, Inventory, OldCopy, Passage, Pool, Sight, Source, Twin, file_names,
+    self, DiskCopy, Findings, Found, Inventory, OldCopy, Passage, Pool, Sight, Source, Stamp, Twin,
+    file_names,
 };
 
 /// How many vacant names are found for each disk. Other disks, and the definitions of other guests, may take some.
@@ -51,8 +53,14 @@ impl<L: Lookups> Inspector<L> {
         if passage.copies.is_empty() && passage.nvram.is_none() {
             return Ok(passage);
         }
-        found.claimed = self.claims().await?.of_others(guest.guest);
+        let claims = self.claims().await?;
+        found.claimed = claims.of_others(guest.guest);
         passage = safety::judge(guest, Some(&found))?;
+        // An image that cannot be read may name any ordinary path as its backing file, but none with this move's number.
+        for copy in passage.copies.iter_mut().filter(|_| claims.unread.is_some()) {
+            let dir = copy.path.rsplit_once('/').map_or("", |(dir, _)| dir);
+            copy.path = format!("{dir}/{}-{}-{id}.{}", guest.guest, copy.disk, copy.format);
+        }
         if let Some((pool, why)) = passage.copies.iter().find_map(|copy| unread.get_key_value(&copy.pool)) {
             return Err(format!("storage pool {pool} cannot be read there: {why}"));
         }
@@ -116,7 +124,7 @@ impl<L: Lookups> Inspector<L> {
         if self.libvirt.list(Listed::Active).await.map_err(explain)?.contains(&first.guest) {
             return Err("the guest is still active there".to_owned());
         }
-        let (claimed, mut lines) = (self.claims().await?.all(), Vec::new());
+        let (claims, mut lines) = (self.claims().await?, Vec::new());
         for entry in entries {
             let path = entry.copy.path.clone();
             let (mount, found) = self.look(&path).await?;
@@ -131,11 +139,7 @@ impl<L: Lookups> Inspector<L> {
                 (Some(_), State::Reused(_)) => {
                     ledger.put(Entry { stamp: ours, state: State::Spoilt, ..entry });
                 }
-                (Some(stamp), _)
-                    if !self
-                        .is_among(&path, stamp, &(&claimed | &self.bases_beside(&path).await?))
-                        .await? =>
-                {
+                (Some(stamp), _) if !self.is_in_use(&path, stamp, id, &claims).await? => {
                     self.libvirt.delete_volume(&path).await.map_err(explain)?;
                     ledger.files.retain(|it| it.copy.path != path);
                     lines.push(format!(
@@ -152,6 +156,16 @@ impl<L: Lookups> Inspector<L> {
             ledger.save().await?;
         }
         Ok(lines)
+    }
+
+    /// Whether a guest or an image has come to rest on a file that was made for this move.
+    async fn is_in_use(&self, path: &str, stamp: Stamp, id: MoveId, claims: &Claims) -> Result<bool> {
+        let bases = self.bases_beside(path).await?;
+        // It was made while the share hung already. Kept, such files would fill the pool, one for each attempt.
+        if claims.unread.is_some() && path.contains(&id.to_string()) {
+            return Ok(claims.has(path) || bases.contains(path));
+        }
+        self.is_among(path, stamp, &(&claims.all()? | &bases)).await
     }
 
     /// The backing files of the volumes in the pool that holds a path.
@@ -187,10 +201,17 @@ impl<L: Lookups> Inspector<L> {
             cpu: guest.cpu.as_ref().map(|_| host_cpu()).unwrap_or_default(),
             needs: self.presences(&guest.needs).await?,
             twin: self.twin(guest).await?,
+            unavailable: display::unavailable(&guest.listeners),
             ..Findings::default()
         };
         for layer in guest.layers() {
-            found.sights.insert(layer.source.clone(), self.sight(&layer.source).await?);
+            let sight = self.sight(&layer.source).await?;
+            if guest.media.get(&layer.source).is_some_and(|it| it.digest.is_some()) {
+                found
+                    .digests
+                    .extend(self.digest(&layer.source, &sight).await?.map(|it| (layer.source.clone(), it)));
+            }
+            found.sights.insert(layer.source.clone(), sight);
         }
         for layer in guest.nvram.iter().chain(&guest.tpm) {
             if matches!(found.sights.get(&layer.source), Some(Sight::Path(mount, Found::Nothing)) if mount.is_local())
@@ -238,7 +259,8 @@ impl<L: Lookups> Inspector<L> {
     }
 
     async fn twin(&self, guest: &Inventory) -> Result<Option<Twin>> {
-        if self.libvirt.named(&guest.name).await.map_err(explain)?.is_some_and(|other| other != guest.guest) {
+        let named = self.libvirt.named(&guest.name).await.map_err(explain)?;
+        if named.is_some_and(|other| other != guest.guest) {
             return Ok(Some(Twin::Name));
         }
         for (which, twin) in [(Listed::Active, Twin::Active), (Listed::Saved, Twin::Saved)] {
@@ -246,7 +268,8 @@ impl<L: Lookups> Inspector<L> {
                 return Ok(Some(twin));
             }
         }
-        Ok(None)
+        let is_defined = self.libvirt.list(Listed::All).await.map_err(explain)?.contains(&guest.guest);
+        Ok((is_defined && named.is_none()).then_some(Twin::Renamed))
     }
 }
 

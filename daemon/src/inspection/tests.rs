@@ -9,6 +9,8 @@ use trimtab_policy::cluster::migration::Disks;
 use trimtab_policy::cluster::peer::HostId;
 use trimtab_policy::cluster::promise::MoveId;
 use trimtab_policy::cluster::safety::{Inventory, Passage, Role, judge_alone};
+use trimtab_policy::knob::Name;
+use trimtab_policy::rules::Rule;
 
 const G: GuestId = GuestId([7; 16]);
 const OTHER: GuestId = GuestId([8; 16]);
@@ -275,4 +277,20 @@ async fn what_libvirt_keeps_beside_the_xml_counts_and_so_does_a_late_change() {
     let (guest, _) = host.daemon().inventory(G, Conditions { is_rdma: true, ..COPIED }).await.unwrap();
     let why = judge_alone(&guest).unwrap_err();
     assert!(["checkpoints", "hard_limit", "network default"].iter().all(|word| why.contains(word)), "{why}");
+}
+
+#[tokio::test]
+async fn a_rule_vouches_for_no_disk_that_is_written() {
+    let host = Host::new();
+    let rule = |guests: &str, allow: &str| Rule {
+        guests: guests.parse().unwrap(),
+        allow: allow.split(' ').map(Into::into).collect(),
+        ..Rule::default()
+    };
+    let rules = [("a", rule("*", "eject disk:vda disk:sda")), ("b", rule("other", "cpu"))];
+    host.define(G, disk(&host.path("a.raw")));
+    host.libvirt.add(G, FakeGuest::new("g", 1, 1));
+    let daemon = host.daemon();
+    daemon.set_rules(rules.map(|(name, rule)| (Name::new(name), rule)).into());
+    assert_eq!(Vec::from_iter(daemon.inventory(G, COPIED).await.unwrap().0.allowed), ["disk:sda", "eject"]);
 }

@@ -24,6 +24,7 @@ mod names;
 mod pids;
 mod proxies;
 mod relocate;
+pub(crate) mod remains;
 mod stats;
 
 pub use client::LibvirtDbus;

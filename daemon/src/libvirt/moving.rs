@@ -10,7 +10,7 @@ pub use trimtab_policy::cluster::domain::{Act, Activity, DomainStatus, Migration
 use super::limits::Subject;
 use super::link::{Link, connect_proxy, domain_proxy, guest_of};
 use super::proxies::{AFFECT_LIVE, LIST_ACTIVE, METADATA_ELEMENT, Parameters};
-use super::relocate::relocated;
+use super::relocate::{changed, relocated};
 use super::{LibvirtError, errors, metadata, online_cpus, stats};
 use std::path::Path;
 use std::sync::Arc;
@@ -215,11 +215,7 @@ fn xml_for_target(xml: &str, online: &CpuSet, [here, there]: [CpuGroups; 2]) -> 
         let same = priority::translated(shares, here, there).filter(|same| *same != shares)?;
         Some(format!("<shares>{same}</shares>"))
     };
-    let changes: Vec<_> =
-        tuning.children().filter_map(|node| Some((node.range(), replacement(node)?))).collect();
-    let mut rest = xml.to_owned();
-    changes.iter().rev().for_each(|(place, text)| rest.replace_range(place.clone(), text));
-    (!changes.is_empty()).then_some(rest)
+    changed(xml, tuning.children().filter_map(|node| Some((node.range(), replacement(node)?))).collect())
 }
 
 /// Whether libvirt refused a migration because the target's CPU cannot run the guest's CPU model.

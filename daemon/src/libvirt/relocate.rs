@@ -16,16 +16,14 @@ pub(super) fn relocated(xml: &str, passage: &Passage) -> Option<String> {
     let mut changes: Vec<(Range<usize>, String)> = Vec::new();
     for disk in child(domain, "devices")?.children().filter(|node| node.has_tag_name("disk")) {
         let Some(source) = child(disk, "source") else { continue };
-        let has = |name: &str, value: &str| source.attribute(name) == Some(value);
-        let change = passage.copies.iter().find_map(|copy| match &copy.from {
-            Source::File(path) if has("file", path) => Some(("file", copy.path.as_str())),
-            Source::Volume(pool, name) if has("pool", pool) && has("volume", name) => {
-                Some(("volume", copy.path.rsplit('/').next()?))
-            }
-            _ => None,
+        if passage.ejected.iter().any(|cd| names(source, cd)) {
+            changes.extend(make_optional(source));
+        }
+        let Some(copy) = passage.copies.iter().find(|copy| names(source, &copy.from)) else { continue };
+        changes.extend(match copy.from {
+            Source::Volume(..) => set(source, "volume", copy.path.rsplit('/').next()?),
+            _ => set(source, "file", &copy.path),
         });
-        let Some((name, value)) = change else { continue };
-        changes.extend(set(source, name, value));
         changes.extend(
             child(disk, "backingStore").filter(Node::has_children).map(|it| (it.range(), String::new())),
         );
@@ -43,10 +41,34 @@ pub(super) fn relocated(xml: &str, passage: &Passage) -> Option<String> {
             ),
         }
     }
+    changed(xml, changes)
+}
+
+/// Replaces parts of a text; `None` if there are none to replace.
+pub(super) fn changed(xml: &str, mut changes: Vec<(Range<usize>, String)>) -> Option<String> {
     changes.sort_by_key(|(place, _)| place.start);
     let mut rest = xml.to_owned();
     changes.iter().rev().for_each(|(place, text)| rest.replace_range(place.clone(), text));
     (!changes.is_empty()).then_some(rest)
+}
+
+/// Whether a `<source>` element names this image.
+fn names(source: Node<'_, '_>, image: &Source) -> bool {
+    let has = |name: &str, value: &str| source.attribute(name) == Some(value);
+    match image {
+        Source::File(path) => has("file", path),
+        Source::Volume(pool, name) => has("pool", pool) && has("volume", name),
+        _ => false,
+    }
+}
+
+/// The change after which libvirt ejects a CD whose file is missing, instead of refusing the guest.
+fn make_optional(source: Node<'_, '_>) -> Option<(Range<usize>, String)> {
+    let end = source.attributes().next()?.range().end;
+    match source.attribute("startupPolicy") {
+        Some(_) => set(source, "startupPolicy", "optional"),
+        None => Some((end..end, " startupPolicy='optional'".to_owned())),
+    }
 }
 
 /// The change that gives an element's attribute another value.

@@ -300,7 +300,7 @@ fn people_get_a_table() {
     let output = plan(&dir.join("cpu-but-no-memory.toml"), &[]);
     let want = "\
 MOVE  FROM  TO  GAIN cores  COPY s  STOP ms  BECAUSE
-a2    a     c          2.0      24      208  a is short of CPU: 10.0 cores wanted of 8
+a2    a     c          2.0      24      260  a is short of CPU: 10.0 cores wanted of 8
 
 STAY    BECAUSE
 b1, c1  its host is not short of CPU

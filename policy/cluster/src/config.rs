@@ -44,8 +44,8 @@ config_section! {
         /// The longest that qemu may stop a guest at the end of a move. It begins with 300 ms, and doubles while the move
         /// makes little progress.
         max_downtime_ms: u32 = Limits::default().downtime_ms, range 300..=10_000;
-        /// The last resort of an evacuation: a guest whose move would be given up is paused until it is copied, if that
-        /// takes no longer than this. With 0, no guest is paused.
+        /// The last resort of an evacuation: a guest whose move would be given up is paused until it is copied, for at most
+        /// this long. The last 35 s are kept for breaking the move off. With 0, no guest is paused; nor is one whose disks are copied.
         max_pause_s: u32 = Limits::default().pause_s, range 0..=86_400;
         /// The number of connections that carry a guest's memory. With 0, a guest gets one for every 4 GiB and at most 8,
         /// or just one if its qemu is older than 10.0.

@@ -12,8 +12,16 @@ const RATE_PERIOD_S: f64 = 5.0;
 const HANDOVER_S: f64 = 0.5;
 /// Predicted times may be too short by this factor. A pause that has to be broken off has stopped its guest for nothing.
 const MARGIN: f64 = 1.2;
+/// After an abort, libvirt resumes the guest only once the target has answered, or has been silent for 30 s (`keepalive_interval`
+/// and `keepalive_count` in qemu.conf). So a pause is broken off this long before its limit.
+const ABORT_S: f64 = 35.0;
 /// A guest that must not be throttled does not converge if this many passes in a row each leave this share of what they began with.
 const STUCK: (u32, f64) = (3, 0.9);
+
+/// The least `cluster.max_pause_s` under which a guest is paused for a copy of this length.
+pub(crate) fn needed_limit_s(copy_s: f64) -> f64 {
+    MARGIN * (copy_s + HANDOVER_S) + ABORT_S
+}
 
 /// What has to be done about a running migration.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -60,8 +68,14 @@ impl Pilot {
     pub(crate) fn observe(&mut self, at_s: f64, progress: &Progress) -> Option<Remedy> {
         let overrun = self.watch.observe(at_s, progress);
         if let Some(since_s) = self.paused_s {
-            let most_s = self.limits.pause_s;
-            let late = (at_s - since_s > most_s.into()).then_some(Overrun::Pause(most_s));
+            let (most_s, paused_s) = (self.limits.pause_s, at_s - since_s);
+            // A link that has become far too slow is not waited for.
+            let rest_s = progress
+                .remaining
+                .zip(progress.copied)
+                .map_or(0.0, |(left, copied)| left as f64 / self.rate(at_s, copied));
+            let is_late = paused_s + ABORT_S > most_s.into() || rest_s > 2.0 * f64::from(most_s);
+            let late = is_late.then_some(Overrun::Pause(most_s));
             return late.or(self.watch.has_stalled(at_s).then_some(Overrun::Stall)).map(Remedy::GiveUp);
         }
         let (Some(number), Some(left), Some(copied)) = (progress.syncs, progress.remaining, progress.copied)
@@ -71,7 +85,8 @@ impl Pilot {
         let (rate, left_bytes, before) = (self.rate(at_s, copied), left as f64, self.sync);
         if number <= before.number {
             // The guest has changed at most as much again as this pass began with.
-            let pause = self.fitting_pause_s((left_bytes + before.left_bytes) / rate);
+            let most_bytes = progress.total.map_or(f64::INFINITY, |bytes| bytes as f64);
+            let pause = self.fitting_pause_s((left_bytes + before.left_bytes).min(most_bytes) / rate);
             return self.last_resort(
                 at_s,
                 pause.filter(|_| overrun.is_some_and(|it| it != Overrun::Stall)),
@@ -107,8 +122,8 @@ impl Pilot {
 
     /// The pause for a copy of this length, if the admin allows one so long. The first pass also counts memory that was never used.
     fn fitting_pause_s(&self, copy_s: f64) -> Option<f64> {
-        Some(copy_s + HANDOVER_S)
-            .filter(|seconds| self.sync.number > 1 && MARGIN * seconds <= self.limits.pause_s.into())
+        (self.sync.number > 1 && needed_limit_s(copy_s) <= self.limits.pause_s.into())
+            .then_some(copy_s + HANDOVER_S)
     }
 
     fn last_resort(&mut self, at_s: f64, pause_s: Option<f64>, overrun: Option<Overrun>) -> Option<Remedy> {
@@ -143,7 +158,7 @@ mod tests {
     #[test]
     fn the_downtime_grows_to_its_limit_and_nobody_is_paused_for_longer_than_allowed() {
         use Remedy::{Downtime, GiveUp};
-        for pause_s in [0, 12] {
+        for pause_s in [0, 47] {
             assert_eq!(
                 remedies(Limits { pause_s, ..Limits::default() }, 10),
                 [(20, Downtime(600)), (30, Downtime(1_000)), (90, GiveUp(Overrun::Throttle(80)))]
@@ -153,14 +168,14 @@ mod tests {
 
     #[test]
     fn a_pause_comes_last_and_ends_at_its_limit() {
-        let allowed = Limits { pause_s: 20, ..Limits::default() };
+        let allowed = Limits { pause_s: 55, ..Limits::default() };
         for (limits, step, second) in [
             (allowed, 10, 90),
             (Limits { throttle_s: 12, ..allowed }, 10, 50),
             (Limits { throttle_percent: 0, ..allowed }, 0, 60),
             (allowed, 0, 290),
         ] {
-            let expected = [(second, Remedy::Pause(10.5)), (second + 21, Remedy::GiveUp(Overrun::Pause(20)))];
+            let expected = [(second, Remedy::Pause(10.5)), (second + 21, Remedy::GiveUp(Overrun::Pause(55)))];
             assert_eq!(remedies(limits, step)[2..], expected, "{limits:?}");
         }
     }

@@ -8,6 +8,7 @@
 pub use super::state::MOVED;
 
 use crate::convergence::{Pilot, Remedy};
+use crate::guest::Guest;
 use crate::transfer::{Limits, Overrun, Progress};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
@@ -31,8 +32,11 @@ const STREAM_MIB_PER_S: f64 = 1_500.0;
 const SLOW_FACTOR: f64 = 1.25;
 /// qemu's `cpu-throttle-increment` and `max-cpu-throttle`.
 const THROTTLE_PERCENT: (u32, u32) = (10, 99);
-/// A guest that has not converged after this many passes is taken to run into its deadline.
-const MAX_PASSES: u64 = 100;
+/// From 9.2 on, auto-converge looks for changed pages this often after the first pass: at every second tick of its timer
+/// (`cpu_throttle_dirty_sync_timer_tick`). Before, qemu did so only at the end of a pass.
+const SYNC_PERIOD_S: f64 = 10.0;
+/// A guest that has not converged after this many looks is taken to run into its deadline.
+const MAX_SYNCS: u64 = 3_000;
 /// Cores that a migration keeps busy, summed over both hosts.
 const BUSY_CORES: f64 = 2.0;
 /// Assumed fixed overhead of a migration, until one has been measured.
@@ -67,7 +71,7 @@ pub struct Estimate {
 impl Estimate {
     /// The uncalibrated estimate for a guest with this much memory, this much data on disks to copy, and this many busy cores.
     pub fn predict(memory_mib: u64, disks_mib: u64, cores: f64) -> Self {
-        Route::default().forecast(memory_mib, disks_mib, cores, 1).0
+        Route::default().forecast(&Guest { disks_mib, ..Guest::new("", cores, memory_mib) }).0
     }
 
     /// CPU time that the guests of both hosts lose, in core-seconds.
@@ -100,37 +104,36 @@ impl Route {
         Self { link_mbit_per_s: measured.or(self.link_mbit_per_s), ..self }
     }
 
-    pub(crate) fn mib_per_s(&self, streams: u32) -> f64 {
+    pub(crate) fn mib_per_s(&self, guest: &Guest) -> f64 {
+        let streams = self.limits.streams(guest.memory_mib, guest.rules.has_old_qemu);
         let link = self.link_mbit_per_s.filter(|mbit| *mbit > 0.0).map_or(1.0, |mbit| mbit / 10_000.0)
             * LINK_MIB_PER_S;
         let allowed = self.limits.bandwidth_mib_per_s.map_or(link, f64::from);
         link.min(allowed).min(f64::from(streams) * STREAM_MIB_PER_S)
     }
 
-    /// Plays a migration pass by pass. The time of one that is given up is that of its passes so far.
-    pub(crate) fn forecast(
-        &self,
-        memory_mib: u64,
-        disks_mib: u64,
-        cores: f64,
-        streams: u32,
-    ) -> (Estimate, Finish) {
-        let (rate, size_mib) = (self.mib_per_s(streams), memory_mib.saturating_add(disks_mib));
+    /// Plays a migration from each of qemu's looks for changed pages to the next, until it ends or is given up.
+    pub(crate) fn forecast(&self, guest: &Guest) -> (Estimate, Finish) {
+        let (memory_mib, disks_mib) = (guest.copied_mib(), guest.disks_mib);
+        let has_timer = !guest.rules.has_old_qemu && self.limits.throttle_percent > 0;
+        let (rate, size_mib) = (self.mib_per_s(guest), memory_mib.saturating_add(disks_mib));
         let bytes = |seconds: f64| Some((seconds * rate * f64::from(1 << 20)) as u64);
         let mut pilot = Pilot::new(self.limits, size_mib);
         // Amounts of data are kept as the seconds that they take on the link.
         let memory_s = memory_mib as f64 / rate;
-        let (mut at_s, mut left_s, mut busy_passes) = (disks_mib as f64 / rate, memory_s, 0);
+        let (mut at_s, mut left_s, mut busy_periods) = (disks_mib as f64 / rate, memory_s, 0);
         let downtime_s = f64::from(self.limits.downtime_ms) / 1000.0;
         let given_up = |seconds, overrun| (Estimate { seconds, downtime_s }, Finish::GivenUp(overrun));
-        for pass in 1..=MAX_PASSES {
+        for sync in 1..=MAX_SYNCS {
             if left_s * 1000.0 <= pilot.downtime_ms.into() {
                 return (Estimate { seconds: at_s + left_s, downtime_s: left_s }, Finish::Live);
             }
-            let throttle = self.throttle_percent(busy_passes);
-            for (now_s, rest_s) in [(at_s, left_s), (at_s + left_s, 0.0)] {
-                let (syncs, throttle_percent) = (Some(pass), Some(throttle.into()));
+            let throttle = self.throttle_percent(busy_periods);
+            let period_s = if has_timer && sync > 1 { left_s.min(SYNC_PERIOD_S) } else { left_s };
+            for (now_s, rest_s) in [(at_s, left_s), (at_s + period_s, left_s - period_s)] {
+                let (syncs, throttle_percent) = (Some(sync), Some(throttle.into()));
                 let progress = Progress {
+                    total: bytes(memory_s),
                     copied: bytes(now_s),
                     remaining: bytes(rest_s),
                     syncs,
@@ -145,18 +148,20 @@ impl Route {
                     Some(Remedy::Downtime(_)) | None => {}
                 }
             }
-            let dirty_rate = cores * DIRTY_MIB_PER_CORE_S * f64::from(100 - throttle) / 100.0;
-            let dirty_s = (left_s * dirty_rate / rate).min(memory_s);
-            busy_passes += u32::from(dirty_s > left_s / 2.0);
-            (at_s, left_s) = (at_s + left_s, dirty_s);
+            let dirty_rate = guest.cores * DIRTY_MIB_PER_CORE_S * f64::from(100 - throttle) / 100.0;
+            // Only the pages that have been sent can become dirty.
+            let dirty_s =
+                (period_s * dirty_rate / memory_mib as f64).min(1.0) * (memory_s - left_s + period_s);
+            busy_periods += u32::from(dirty_s > period_s / 2.0);
+            (at_s, left_s) = (at_s + period_s, left_s - period_s + dirty_s);
         }
         given_up(at_s, Overrun::Deadline(self.limits.deadline_s(size_mib) as u64))
     }
 
-    /// qemu takes a step after every second pass in which the guest has changed more than half of what was sent
+    /// qemu takes a step after every second period in which the guest has changed more than half of what was sent
     /// (`migration_trigger_throttle` in migration/ram.c).
-    fn throttle_percent(&self, busy_passes: u32) -> u32 {
-        let steps = self.limits.first_throttle_percent().zip((busy_passes / 2).checked_sub(1));
+    fn throttle_percent(&self, busy_periods: u32) -> u32 {
+        let steps = self.limits.first_throttle_percent().zip((busy_periods / 2).checked_sub(1));
         steps.map_or(0, |(first, more)| (first + more * THROTTLE_PERCENT.0).min(THROTTLE_PERCENT.1))
     }
 }
@@ -307,15 +312,17 @@ mod tests {
     #[test]
     fn a_guest_that_writes_faster_than_the_link_carries_needs_a_pause_or_more_streams() {
         let forecast = |mbit, pause_s, streams| {
-            let limits = Limits { pause_s, ..Limits::default() };
-            Route { link_mbit_per_s: Some(mbit), limits }.forecast(66_000, 0, 64.0, streams)
+            let limits = Limits { pause_s, streams, ..Limits::default() };
+            let mut guest = Guest::new("g", 64.0, 66_000);
+            guest.rules.has_old_qemu = true;
+            Route { link_mbit_per_s: Some(mbit), limits }.forecast(&guest)
         };
         let given_up = Finish::GivenUp(Overrun::ThrottleTime(150));
         assert_eq!(
             [forecast(1e4, 0, 8).1, forecast(1e5, 0, 1).1, forecast(1e5, 0, 8).1],
             [given_up, given_up, Finish::Live]
         );
-        let (copy, finish) = forecast(1e4, 100, 1);
+        let (copy, finish) = forecast(1e4, 120, 1);
         assert_eq!((finish, copy.downtime_s.floor()), (Finish::Paused, 60.0));
     }
 }

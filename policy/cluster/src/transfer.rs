@@ -71,10 +71,11 @@ impl Limits {
         }
     }
 
-    /// The limits of one move. Only an evacuation pauses a guest.
+    /// The limits of one move. Only an evacuation pauses a guest, and not while it copies disks: libvirt cannot abort that on a dead
+    /// link, so the pause would have no limit.
     #[must_use]
-    pub fn of_move(self, is_evacuation: bool) -> Self {
-        if is_evacuation { self } else { Self { pause_s: 0, ..self } }
+    pub fn of_move(self, is_evacuation: bool, copies_disks: bool) -> Self {
+        if is_evacuation && !copies_disks { self } else { Self { pause_s: 0, ..self } }
     }
 
     /// qemu's first step of throttling; `None` if the guest must not be throttled.
@@ -114,7 +115,7 @@ pub enum Overrun {
     Throttle(u32),
     /// Throttling has taken this many seconds from the guest.
     ThrottleTime(u32),
-    /// The guest has been paused for this many seconds.
+    /// The guest would be paused for more than this many seconds.
     Pause(u32),
 }
 
@@ -123,7 +124,9 @@ impl fmt::Display for Overrun {
         const BUSY: &str = "it changes its memory faster than the link carries it";
         match self {
             Self::Deadline(s) => write!(f, "not over by its deadline of {s} s (cluster.deadline_s_per_gib)"),
-            Self::Pause(s) => write!(f, "not copied after a pause of {s} s (cluster.max_pause_s)"),
+            Self::Pause(s) => {
+                write!(f, "it could not be copied within a pause of {s} s (cluster.max_pause_s)")
+            }
             Self::Stall => write!(f, "the copy got no further for {STALL_S} s"),
             Self::Throttle(percent) => {
                 write!(f, "{BUSY}, even when throttled by {percent} % (cluster.max_throttle_percent)")

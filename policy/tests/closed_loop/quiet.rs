@@ -1,8 +1,9 @@
 //! Hosts with nothing to fix, and guests that are off limits.
 
 use super::world::host::Load;
-use super::world::{PLACEMENT, Priorities, World};
+use super::world::{PLACEMENT, PRIORITY, Priorities, World};
 use trimtab_policy::decision::Mode;
+use trimtab_policy::engine::Command;
 use trimtab_policy::sample::GuestMeta;
 
 #[test]
@@ -44,6 +45,22 @@ fn excluded_guests_and_families_are_never_turned() {
     w.seconds(120);
     assert_eq!(w.engine.not_tuned(a).as_deref(), Some("placement: excluded by its metadata"));
     w.assert_clean();
+}
+
+#[test]
+fn guests_of_a_manager_are_pinned_only_while_the_admin_asks_for_it() {
+    let (mut w, ..) = World::neighbours(2048, Mode::Enforce, 1);
+    for guest in w.host.guests.values_mut() {
+        let mut meta = GuestMeta { excluded_knobs: [PRIORITY].into(), ..GuestMeta::clone(&guest.meta) };
+        meta.rules.manager = Some("OpenStack Nova");
+        guest.meta = meta.into();
+    }
+    for pin_managed in [false, true, false] {
+        w.config.placement.pin_managed = pin_managed;
+        w.command(Command::Reconfigure(Box::new(w.config.clone())));
+        w.seconds(45);
+        assert_eq!(w.at_originals(), !pin_managed, "{}\n{}", w.differences(), w.story());
+    }
 }
 
 #[test]

@@ -115,6 +115,24 @@ fn add(there: &mut Findings, path: &str, here: Sight, other: Sight) -> Layer {
 }
 
 #[test]
+fn only_a_local_cd_that_is_missing_on_local_storage_is_ejected() {
+    let ejects = |here, other, is_removable| {
+        let (mut guest, mut there) = pair();
+        let image = add(&mut there, "/cd", here, other);
+        guest
+            .media
+            .insert(image.source.clone(), Medium { is_removable, is_optional: true, ..Medium::default() });
+        guest.disks.push(Disk { role: Role::ReadOnly, ..disk("sda", vec![image]) });
+        judge(&guest, Some(&there)).ok().map(|passage| passage.ejected.len())
+    };
+    assert_eq!([ejects(local("a"), nothing(), true), ejects(nfs("a"), nfs("b"), true)], [Some(1), Some(0)]);
+    assert_eq!(ejects(local("a"), nothing(), false), None);
+    for (here, other) in [(nfs("a"), nothing()), (local("a"), cached_nothing()), (local("a"), local("b"))] {
+        assert_eq!(ejects(here, other, true), None);
+    }
+}
+
+#[test]
 fn a_guest_stays_with_its_reason() {
     let cases: [(Change, &str); 13] = [
         (|g, _| g.setting = Disks::AssumeShared, "cluster.disks = \"copied\""),

@@ -393,6 +393,15 @@ impl Host {
         (guest.hands_off_until > self.now).then(|| "rests after a command".to_owned())
     }
 
+    /// The guest's manager, if this family's knobs would get in the way of its migrations.
+    pub(crate) fn manager_against(&self, guest: &Guest, family: FamilyName) -> Option<&'static str> {
+        guest
+            .meta
+            .rules
+            .manager
+            .filter(|_| family.as_str() == "placement" && !self.config.placement.pin_managed)
+    }
+
     /// The reasons of [`Self::why_blocked`] that do not pass by themselves: the admin or another tuner has the last word.
     pub(crate) fn why_forbidden(&self, guest: &Guest, family: FamilyName) -> Option<String> {
         let excluded = "excluded by its metadata";
@@ -401,6 +410,9 @@ impl Host {
         }
         if guest.meta.excluded_knobs.contains(&family) {
             return Some(excluded.to_owned());
+        }
+        if let Some(manager) = self.manager_against(guest, family) {
+            return Some(format!("belongs to {manager} (policy.placement.pin_managed)"));
         }
         let taken_over = guest.knobs.overrides.get(&family).map(|it| &it.why);
         self.disabled.get(&family).or(taken_over).or_else(|| guest.from_rules.denied.get(&family)).cloned()

@@ -33,7 +33,11 @@ impl Rule {
             let known: Vec<String> = known().map(|name| name.to_string()).collect();
             bad("exclude", format!("'{family}' is not a knob family: {}", known.join(", ")));
         }
+        if !self.allow.is_empty() && (!self.when.is_empty() || self.hours.is_some()) {
+            bad("allow", "applies always, so it needs a rule without 'when' and 'hours'".to_owned());
+        }
         let does = [
+            !self.allow.is_empty(),
             self.weight.is_some(),
             self.cpu_max.is_some(),
             self.disk_mb_per_s.is_some(),
@@ -50,7 +54,7 @@ impl Rule {
             found.push(Problem { key: None, text: "does not say which guests it is for".to_owned() });
         } else if !does.contains(&true) && self.exclude.is_empty() {
             let text = "does nothing: want weight, cpu_max, disk_mb_per_s, disk_iops, memory_min_mib, \
-                independent, job or exclude";
+                independent, job, exclude or allow";
             found.push(Problem { key: None, text: text.to_owned() });
         }
         found
@@ -80,7 +84,13 @@ mod tests {
         assert_eq!(
             text(Rule { guests, ..Rule::default() }),
             ["-: does nothing: want weight, cpu_max, disk_mb_per_s, disk_iops, memory_min_mib, \
-                independent, job or exclude"]
+                independent, job, exclude or allow"]
+        );
+        let allowing = Rule { weight: None, allow: vec!["eject".to_owned()], ..good.clone() };
+        assert_eq!(text(allowing.clone()), [""; 0]);
+        assert!(
+            text(Rule { hours: "20:00-06:00".parse().ok(), ..allowing })[0]
+                .starts_with("allow: applies always")
         );
         let bad = Rule { cpu_max: Some(f64::NAN), for_s: 0, exclude: vec![Name::new("dsik")], ..good };
         let found = text(bad);

@@ -8,6 +8,7 @@ use rand::{RngExt, SeedableRng};
 use trimtab_policy::cluster::config::ClusterMode;
 use trimtab_policy::cluster::controller::Request;
 use trimtab_policy::cluster::domain::Activity;
+use trimtab_policy::cluster::migration::Disks;
 use trimtab_policy::cluster::state::MoveState;
 use trimtab_policy::units::GuestId;
 use trimtab_sim::{Guest, Site};
@@ -31,7 +32,7 @@ fn hosts(seed: u64, gbit: f64, max_pause_s: u32, guest: Guest) -> (Site, GuestId
 /// A guest that changes its memory ten times as fast as the link carries it, and has just been paused for half a minute.
 fn paused(seed: u64) -> (Site, GuestId) {
     let guest = Guest { dirty_mib_per_s: 10.0 * TEN_GBIT, ..Guest::new("g", 112.0, 32 << 10) };
-    let (mut site, id) = hosts(seed, 10.0, 60, guest);
+    let (mut site, id) = hosts(seed, 10.0, 80, guest);
     site.hosts[SOURCE].settings.cluster.max_throttle_s = 20;
     site.warm_up();
     begin_move(&mut site);
@@ -60,12 +61,22 @@ faults! {
             3 => site.destroy_guest(TARGET, id).unwrap(),
             _ => {}
         }
-        assert!(site.step_until(61_500 - site.now().ms_since(since), |site| site.place_of(id) == Some(SOURCE)));
+        assert!(site.step_until(80_000 - site.now().ms_since(since), |site| site.place_of(id) == Some(SOURCE)));
         site.network.mend();
         end_of_move(&mut site, SETTLED_MS);
         site.run_for(200_000);
         assert_eq!(site.hosts[SOURCE].tally.migrations, 1, "it is not paused again and again");
     };
+}
+
+#[test]
+fn a_guest_whose_disks_are_copied_is_not_paused() {
+    let guest = Guest { dirty_mib_per_s: 10.0 * TEN_GBIT, disks_mib: 5, ..Guest::new("g", 8.0, 16 << 10) };
+    let (mut site, _) = hosts(1, 10.0, 600, guest);
+    site.hosts.iter_mut().for_each(|host| host.settings.cluster.disks = Disks::Copied);
+    site.warm_up();
+    begin_move(&mut site);
+    assert!(end_of_move(&mut site, DAY_MS).to_string().contains("max_throttle"));
 }
 
 #[test]

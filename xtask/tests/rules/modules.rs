@@ -134,13 +134,14 @@ fn a_forbidden_view_is_found() {
 /// Knob families that only a few files may name: their own, the fake libvirt, the translation of shares between cgroup versions, and the
 /// advice.
 const FAMILIES: [&str; 2] = ["placement", "priority"];
-const NAME_FAMILIES: [&str; 6] = [
+const NAME_FAMILIES: [&str; 7] = [
     "policy/tuner/src/advice/",
     "policy/tuner/src/family/",
     "daemon/src/libvirt/knobs/",
     "daemon/src/libvirt/fake.rs",
     "daemon/src/libvirt/held.rs",
     "daemon/src/libvirt/moving.rs",
+    "daemon/src/libvirt/remains.rs",
 ];
 
 fn families_named(text: &str) -> Vec<(usize, String)> {

@@ -10,7 +10,7 @@ use serde_json::json;
 use std::time::Duration;
 use tokio::time::Instant;
 use trimtab_client::proxy::Error;
-use trimtab_client::records::states::{Admission, MoveState};
+use trimtab_client::records::states::{Admission, MoveState, UNSAVED};
 use trimtab_client::records::{EvacuationRecord, MigrationRecord};
 use trimtab_client::{Client, HistoryQuery};
 
@@ -126,7 +126,14 @@ pub(crate) async fn evacuate(
     wait: bool,
     because: Option<&str>,
 ) -> Result<(), Failure> {
-    let reply = set_admission(client, Admission::Evacuating, because).await?;
+    let reply = match set_admission(client, Admission::Evacuating, because).await {
+        // The evacuation has begun, though the daemon's disk may be full.
+        Err(failure) if failure.message.contains(UNSAVED) => {
+            eprintln!("trimtabctl: warning: {}", failure.message);
+            "This host is being evacuated.".to_owned()
+        }
+        reply => reply?,
+    };
     if !wait {
         return output.print(&json!({ "admission": Admission::Evacuating, "text": reply }), |_| {
             format!("{reply}\nTo see them go: trimtabctl moves")

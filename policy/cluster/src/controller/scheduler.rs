@@ -131,7 +131,7 @@ impl Scheduler {
         // A move yields to the jobs on both hosts, unless it has a network of its own or the admin waits for it.
         let yields = settings.migrate_uri.is_empty() && !cx.is_evacuating;
         let ends = [node.summary(), node.summary_of(to)?].into_iter().filter(|_| yields);
-        let mut limits = settings.limits().of_move(cx.is_evacuating);
+        let mut limits = settings.limits().of_move(cx.is_evacuating, needs.guest.disks_mib > 0);
         let beside_jobs = ends.filter_map(|it| it.copy_mib_per_s).map(|rate| u32::from(rate.max(1)));
         limits.bandwidth_mib_per_s = beside_jobs.chain(limits.bandwidth_mib_per_s).min();
         let migration = Migration {

@@ -1,7 +1,8 @@
 //! Judges each disk by itself: it is shown to be shared, or it is copied from local storage into a new local file, or the guest stays.
 
+use super::media;
 use super::reasons::{Reasons, TOO_OLD};
-use super::report::{Disk, DiskCopy, Findings, Layer, Pool, Role, Source};
+use super::report::{Disk, DiskCopy, Findings, Inventory, Layer, Pool, Role, Source};
 use super::sight::{Found, Likeness, Sight};
 use crate::migration::Disks;
 use std::collections::BTreeMap;
@@ -25,7 +26,11 @@ pub(super) fn judge(there: Option<&Findings>, reasons: &mut Reasons<'_>) -> (Vec
     let guest = reasons.guest;
     let (mut copies, mut shares) = (Vec::new(), false);
     let mut needed: BTreeMap<&str, (&Pool, u64)> = BTreeMap::new();
-    for disk in guest.disks.iter().filter(|disk| !disk.chain.is_empty()) {
+    for disk in guest.disks.iter().filter(|disk| {
+        !disk.chain.is_empty()
+            && !media::is_equal(disk, guest, there)
+            && !media::is_ejected(disk, guest, there)
+    }) {
         if is_shared(disk, there, reasons) {
             shares = true;
         } else if let Some(there) = there {
@@ -89,13 +94,13 @@ fn is_shared(disk: &Disk, there: Option<&Findings>, reasons: &mut Reasons<'_>) -
         let exists = other.is_some_and(|it| !matches!(it, Sight::Absent | Sight::Path(_, Found::Nothing)));
         let why = match likeness(layer, there) {
             Likeness::Same => continue,
-            // An installation medium may be the same on every host. Only the admin knows.
             Likeness::Distinct if disk.role == Role::ReadOnly && exists => {
                 format!(
-                    "its read-only disk {name} cannot be copied, and {source} is another file there: eject it, or share it"
+                    "its read-only disk {name} cannot be copied, and {source} is not shown to have the same contents there: {}",
+                    media::remedy(disk, reasons.guest)
                 )
             }
-            // So may a template.
+            // A template may be the same on every host. Only the admin knows.
             Likeness::Distinct if depth > 0 && exists && reasons.guest.allowed.contains(&token) => continue,
             Likeness::Distinct => return false,
             // Nobody can vouch for a file that the target does not find.
@@ -166,7 +171,7 @@ fn copy<'a>(
             unshared.map_or(top, |it| &it.source)
         )
     };
-    check_copyable(disk, guest.setting).map_err(|why| fail(&why))?;
+    check_copyable(disk, guest).map_err(|why| fail(&why))?;
     let capacity_bytes = disk.capacity_bytes.ok_or_else(|| fail("libvirt does not tell its size now"))?;
     let other = there.sights.get(top);
     if likeness(&disk.chain[0], Some(there)) != Likeness::Distinct {
@@ -219,7 +224,7 @@ fn copy<'a>(
     Ok((copy, pool, bytes))
 }
 
-fn check_copyable(disk: &Disk, setting: Disks) -> Result<(), String> {
+fn check_copyable(disk: &Disk, guest: &Inventory) -> Result<(), String> {
     let what = match (&disk.role, &disk.chain[0]) {
         (Role::Defined, _) => {
             return Err(
@@ -227,11 +232,11 @@ fn check_copyable(disk: &Disk, setting: Disks) -> Result<(), String> {
             );
         }
         (Role::ReadOnly, _) => {
-            return Err("is read-only, so it cannot be copied: eject it, or share it".to_owned());
+            return Err(format!("is read-only, so it cannot be copied: {}", media::remedy(disk, guest)));
         }
         (Role::Special(what), _) if disk.role != Role::hidden() => what.as_str(),
         (_, Layer { source: Source::File(_) | Source::Volume(..), sight: Sight::Path(..) }) => {
-            match (disk.format.as_str(), setting) {
+            match (disk.format.as_str(), guest.setting) {
                 ("raw" | "qcow2", Disks::Copied) => return Ok(()),
                 ("raw" | "qcow2", _) => {
                     return Err("only cluster.disks = \"copied\" lets it be copied".to_owned());

@@ -7,6 +7,7 @@
 
 mod cpu;
 mod disks;
+mod media;
 mod reasons;
 mod report;
 mod review;
@@ -16,8 +17,8 @@ mod state;
 pub use cpu::Cpu;
 pub use disks::{file_names, reserve_bytes};
 pub use report::{
-    Disk, DiskCopy, Findings, Inventory, Layer, Need, OldCopy, Passage, Pool, Presence, Request, Response,
-    Role, Source, Tie, Twin,
+    Disk, DiskCopy, Findings, Inventory, Layer, Listener, Medium, Need, OldCopy, Passage, Pool, Presence,
+    Request, Response, Role, Source, Tie, Twin,
 };
 pub use review::review;
 pub use sight::{Found, Likeness, Mount, Server, Sight, Stamp};
@@ -65,11 +66,14 @@ pub fn judge(guest: &Inventory, there: Option<&Findings>) -> Result<Passage, Str
     if let Some(there) = there {
         judge_twin(there, &mut reasons);
         judge_needs(there, &mut reasons);
+        judge_display(there, &mut reasons);
     }
     let (copies, vouches) = disks::judge(there, &mut reasons);
     let nvram = state::judge_nvram(there, &mut reasons);
     state::judge_tpm(there, &mut reasons);
-    reasons.end().map(|()| Passage { copies, vouches, nvram })
+    let ejected = guest.disks.iter().filter(|disk| media::is_ejected(disk, guest, there));
+    let ejected = ejected.map(|disk| disk.chain[0].source.clone()).collect();
+    reasons.end().map(|()| Passage { copies, vouches, nvram, ejected })
 }
 
 fn judge_twin(there: &Findings, reasons: &mut Reasons<'_>) {
@@ -77,6 +81,7 @@ fn judge_twin(there: &Findings, reasons: &mut Reasons<'_>) {
         None => return,
         Some(Twin::Name) => "another guest there has its name: rename one of them",
         Some(Twin::Active) => "a guest with its UUID is active there",
+        Some(Twin::Renamed) => "a guest with its UUID is defined there under another name",
         // The next start would continue from that memory, on disks that have changed since.
         Some(Twin::Saved) => "a guest with its UUID has a managed save there",
     };
@@ -96,5 +101,19 @@ fn judge_needs(there: &Findings, reasons: &mut Reasons<'_>) {
             }
             _ => {}
         }
+    }
+}
+
+fn judge_display(there: &Findings, reasons: &mut Reasons<'_>) {
+    for listener in &there.unavailable {
+        let why = match listener {
+            Listener::Address(address) => format!(
+                "its display listens on {address}, which that host lacks: set the address in each host's qemu.conf instead"
+            ),
+            Listener::Port(port) => {
+                format!("the port {port} of its display is taken there: set autoport='yes'")
+            }
+        };
+        reasons.unless_allowed("listen", &why);
     }
 }

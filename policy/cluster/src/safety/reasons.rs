@@ -10,9 +10,10 @@ const MAX_REASONS: usize = 4;
 /// What stands before and after a token that a reason offers.
 pub(super) const OFFER: (&str, &str) = (" (to move it anyway: <allow>", "</allow>)");
 
-/// Whether a reason may offer its token. A guest that leaves its network loses only connections; every other token can cost data.
+/// Whether a reason may offer its token. A guest that leaves its network loses only connections, and libvirt itself refuses one
+/// whose display cannot listen. Every other token can cost data.
 pub(super) fn is_harmless(token: &str) -> bool {
-    token.starts_with("network:")
+    token.starts_with("network:") || token == "listen"
 }
 
 /// The reasons that keep a guest, without those that its admin has waived.

@@ -1,10 +1,12 @@
 //! What the two hosts of a move tell each other. Except for [`Findings`], these types are sent, so their layout is fixed.
+//! Only [`Inventory`] and [`Passage`], which end their messages, can get further fields at their ends.
 
 use super::cpu::Cpu;
 use super::sight::Sight;
 use crate::migration::Disks;
 use crate::network::MAX_FRAME;
 use crate::promise::MoveId;
+use core::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -35,6 +37,10 @@ pub struct Inventory {
     pub needs: BTreeMap<Need, Presence>,
     /// What no other host can give it.
     pub ties: Vec<Tie>,
+    /// Its read-only images. Older daemons neither send nor read this field and the next.
+    pub media: BTreeMap<Source, Medium>,
+    /// Where its display has to listen.
+    pub listeners: BTreeSet<Listener>,
     /// It may run on a qemu before 10.0, whose parallel streams are not trusted: before 9.0 the failure of one could crash the
     /// guest, and before 10.0 they did not end TLS properly. Not sent.
     #[serde(skip)]
@@ -70,6 +76,28 @@ pub struct Disk {
     pub capacity_bytes: Option<u64>,
     /// The space that each image of the chain takes; empty if unknown.
     pub used_bytes: Vec<u64>,
+}
+
+/// A read-only image.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Medium {
+    /// It is in a CD drive.
+    pub is_removable: bool,
+    /// Its `startupPolicy` lets libvirt eject it on a target that lacks it.
+    pub is_optional: bool,
+    /// The running guest does not have it.
+    pub is_only_stored: bool,
+    /// Its SHA-256, if it is a local file that the daemon has read.
+    pub digest: Option<[u8; 32]>,
+}
+
+/// What a guest's VNC or SPICE server is bound to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Listener {
+    /// An address that the host must have.
+    Address(IpAddr),
+    /// A TCP port that must be free.
+    Port(u16),
 }
 
 /// Whether a move could copy a disk.
@@ -202,6 +230,10 @@ pub struct Findings {
     pub old_copies: Vec<OldCopy>,
     /// A guest of the target that is in the way.
     pub twin: Option<Twin>,
+    /// The SHA-256 of what it has in the place of each medium.
+    pub digests: BTreeMap<Source, [u8; 32]>,
+    /// The guest's listeners that it cannot offer.
+    pub unavailable: BTreeSet<Listener>,
 }
 
 /// A storage pool that is a directory.
@@ -243,6 +275,8 @@ pub enum Twin {
     Active,
     /// It has the same UUID, and a managed save.
     Saved,
+    /// It has the same UUID, and another name.
+    Renamed,
 }
 
 /// How a guest can move safely.
@@ -254,6 +288,8 @@ pub struct Passage {
     pub vouches: bool,
     /// The target's own file for the UEFI variables; `None` if there are none, or if their file is shared.
     pub nvram: Option<String>,
+    /// The CDs that the target lacks, and that the guest may lose.
+    pub ejected: BTreeSet<Source>,
 }
 
 impl Passage {

@@ -241,7 +241,7 @@ impl Engine {
         self.keep_hands_off(wanted);
         self.trials.finish_closing(&mut self.core);
         if lines.is_empty() {
-            lines.push("nothing to restore: every knob is as it was before Trimtab".to_owned());
+            lines.push("nothing to restore: Trimtab holds no knob of a running guest".to_owned());
         }
         Ok(lines)
     }

@@ -9,14 +9,13 @@ use crate::host::Guest;
 use crate::identify::Finding;
 use crate::knob::{Knob, Name};
 use crate::rates::Rates;
-use crate::rules::{Condition, Moment, Rule, RuleSettings, Rules};
+use crate::rules::{Condition, Moment, Rule, RuleSettings, Rules, name_to_match};
 use std::collections::BTreeMap;
 use trimtab_base::mode::Mode;
 use trimtab_base::units::GuestId;
 
-/// The name that rules match. Users of virtual clusters must not choose their rules with their nodes' names.
 fn name_in_rules(guest: &Guest) -> &str {
-    if guest.meta.is_named_by_user { "trimtab-vc" } else { &guest.name }
+    name_to_match(&guest.name, guest.meta.is_named_by_user)
 }
 
 impl Engine {

@@ -74,8 +74,9 @@ impl Engine {
     pub(super) fn yield_to_exclusions(&mut self) {
         let families = self.core.families;
         let is_excluded = |guest: &Guest, knob: Knob| {
-            let is_named =
-                families.of(knob).is_some_and(|of| guest.meta.excluded_knobs.contains(&of.spec().name));
+            let is_named = families.of(knob).map(|of| of.spec().name).is_some_and(|of| {
+                guest.meta.excluded_knobs.contains(&of) || self.core.host.manager_against(guest, of).is_some()
+            });
             (guest.meta.excluded || is_named) && is_tuned(guest, knob)
         };
         let excluded = |guest: &Guest| -> Option<(GuestId, Vec<Knob>)> {

@@ -58,6 +58,14 @@ pub struct Rule {
     /// The families that must not tune these guests.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub exclude: Vec<FamilyName>,
+    /// The obstacles in spite of which these guests may move, as in `<allow>`. This applies always, and in every mode.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub allow: Vec<String>,
+}
+
+/// The name that rules match. Users of virtual clusters must not choose their rules with their nodes' names.
+pub fn name_to_match(name: &str, is_named_by_user: bool) -> &str {
+    if is_named_by_user { "trimtab-vc" } else { name }
 }
 
 impl Default for Rule {
@@ -76,6 +84,7 @@ impl Default for Rule {
             independent: None,
             job: None,
             exclude: Vec::new(),
+            allow: Vec::new(),
         }
     }
 }

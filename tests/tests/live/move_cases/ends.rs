@@ -118,13 +118,13 @@ fn live_a_guest_that_never_converges_leaves_in_the_pause_that_was_announced() {
 #[test]
 fn live_a_paused_guest_runs_again_when_its_link_dies() {
     with_hosts("shared", |hosts| {
-        start_sweeping(hosts, "max_pause_s = 20\nmax_throttle_s = 3");
+        start_sweeping(hosts, "max_pause_s = 55\nmax_throttle_s = 3");
         evacuate_until(hosts, "the pause", || hosts.running(0).unwrap().is_empty());
         let since = Instant::now();
         hosts.host(1).cut().unwrap();
         hosts.goes_on("busy").unwrap();
         println!("paused for {:?}", since.elapsed());
-        assert!(since.elapsed() < Duration::from_secs(25));
+        assert!(since.elapsed() < Duration::from_secs(55));
         hosts.host(1).mend().unwrap();
         hosts.ctl(0, &["uncordon"]).unwrap();
         has_its_memory(hosts);

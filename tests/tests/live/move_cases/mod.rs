@@ -3,6 +3,7 @@
 mod belongings;
 mod disks;
 mod ends;
+mod ordinary;
 mod unseen;
 
 use trimtab_tests::outcome::can_run;

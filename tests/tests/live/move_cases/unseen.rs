@@ -87,6 +87,26 @@ fn live_a_disk_in_a_closed_pool_goes_there_and_back() {
     });
 }
 
+#[test]
+fn live_a_hung_share_does_not_keep_a_guest_that_does_not_use_it() {
+    if !can_run_with("bindfs") {
+        return;
+    }
+    with_hosts("copied", |hosts| {
+        // The overlay that cannot be read names the very path of the arriving disk.
+        hosts.sh(1, &format!("{MOUNT}; qemu-img create -q -u -f qcow2 -b $LOCAL/db.qcow2 -F qcow2 /run/nas/off.qcow2 4M")).unwrap();
+        hosts.define(1, &Scribe::new("off", Work::Idle, &hosts.disks(&["/run/nas/off.qcow2"]))).unwrap();
+        let before = start_in(hosts, "/var/lib/libvirt/images", "db");
+        let server = hosts.sh(1, "pidof bindfs").unwrap();
+        hosts.sh(1, &format!("kill -STOP {server}")).unwrap();
+        let told = hosts.evacuate(0);
+        hosts.sh(1, &format!("kill -CONT {server}")).unwrap();
+        assert_eq!(hosts.place("db").unwrap(), 1, "{told:?}");
+        promise_eq!(hosts.sh(1, "test -e $LOCAL/db.qcow2").is_ok(), false);
+        promise_eq!(hosts.lost_bytes("db", &before).unwrap(), 0);
+    });
+}
+
 /// A loop device, which would outlive the hosts.
 struct Loop(String);
 

@@ -136,6 +136,16 @@ fn mark(status: Done, spec: &mut MoveSpec, io: &mut Io<'_>) -> Result<Step, Outc
 
 fn depart(verdict: Result<Passage, String>, spec: &mut MoveSpec, io: &mut Io<'_>) -> Result<Step, Outcome> {
     spec.migration.passage = verdict.map_err(Outcome::Unsafe)?;
+    // The plan may have expected other disks.
+    spec.migration.limits = spec.migration.limits.of_move(true, !spec.migration.passage.copies.is_empty());
+    let (name, id) = (&spec.needs.guest.name, spec.mark.id);
+    io.out.notes(
+        spec.migration
+            .passage
+            .ejected
+            .iter()
+            .map(|cd| format!("{name} will arrive without its CD {cd} (move {id})")),
+    );
     if let Some(path) = &mut spec.migration.passage.nvram {
         *path = safety::new_nvram(&spec.guest.to_string(), path, spec.mark.id);
     }

@@ -64,7 +64,33 @@ impl Area {
     }
 
     /// The paths on which its results do not depend, besides documents. Any other file, also a new one, is an input.
-    pub(super) fn independent_of(self) -> &'static [&'static str] {
+    pub(super) fn independent_of(self) -> Vec<&'static str> {
+        let others = Self::value_variants().iter().filter(|other| **other != self);
+        others.flat_map(|other| other.own_tests()).chain(self.unused()).copied().collect()
+    }
+
+    /// The live tests that only this area runs.
+    fn own_tests(self) -> &'static [&'static str] {
+        match self {
+            Self::Tuner => {
+                &["tests/tests/live/daemon", "tests/tests/live/libvirt", "tests/tests/live/testbed"]
+            }
+            Self::Moves => &[
+                "tests/tests/live/balance.rs",
+                "tests/tests/live/machines",
+                "tests/tests/live/move_cases",
+                "tests/tests/live/moves",
+            ],
+            Self::Vcluster => &["tests/tests/live/vcluster"],
+            Self::Slurm => &["tests/tests/live/slurm"],
+            Self::Lab => &["tests/tests/live/lab.rs"],
+            Self::Packages => &["tests/tests/live/package"],
+            Self::Versions => &["tests/tests/live/versions.rs"],
+            Self::Simulator | Self::Bench | Self::Kvm => &[],
+        }
+    }
+
+    fn unused(self) -> &'static [&'static str] {
         match self {
             Self::Simulator => &[
                 "cockpit",

@@ -33,7 +33,7 @@ pub(super) fn dir() -> PathBuf {
 
 /// The file for the area's present sources.
 pub(super) fn file(area: Area) -> Result<PathBuf> {
-    Ok(dir().join(format!("{area}-{:016x}.json", hash_sources(&workspace::root(), area.independent_of())?)))
+    Ok(dir().join(format!("{area}-{:016x}.json", hash_sources(&workspace::root(), &area.independent_of())?)))
 }
 
 /// Hashes the files as they are in the work tree, so that committing them changes nothing.

@@ -2,7 +2,7 @@
 //!
 //! Must not: touch a process outside the host.
 
-use super::util::{run, wait_for};
+use super::util::{run, tail, wait_for};
 use super::{Error, Host, Init, Result, proc};
 use rustix::process::Signal;
 use std::process::Command;
@@ -10,6 +10,8 @@ use std::time::Duration;
 
 /// The host's image directory.
 const IMAGES: &str = "/var/lib/libvirt/images";
+/// systemd's `DefaultStartLimitBurst`.
+const START_LIMIT: u32 = 5;
 
 /// A daemon of a host that can be stopped, killed, hung and started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,7 +43,31 @@ impl Host {
     /// Starts a daemon and waits until it is ready.
     pub fn start_daemon(&self, daemon: Daemon) -> Result<()> {
         self.control("start", daemon)?;
+        if daemon == Daemon::Libvirtd && self.spec().init == Init::Plain {
+            self.supervise_libvirtd()?;
+        }
         if daemon == Daemon::Bus { Ok(()) } else { self.wait_libvirt() }
+    }
+
+    /// A libvirtd that follows a killed one may end before it answers. Its unit has `Restart=on-failure`, so it is started again here too.
+    fn supervise_libvirtd(&self) -> Result<()> {
+        for _ in 0..START_LIMIT {
+            // The call waits until the drivers are up.
+            if self.exec(&["timeout", "10", "virsh", "uri"]).is_ok() {
+                break;
+            }
+            std::thread::sleep(Duration::from_secs(1));
+            if !self.processes(Daemon::Libvirtd.name()).is_empty() {
+                break;
+            }
+            println!(
+                "{}: libvirtd has ended: {}",
+                self.name(),
+                tail(&self.dir().join("log/libvirtd.out"), 5)
+            );
+            self.control("start", Daemon::Libvirtd)?;
+        }
+        Ok(())
     }
 
     /// Stops and starts a daemon, and waits until libvirt answers on the bus again.

@@ -45,7 +45,8 @@ fn live_a_job_whose_mpi_daemon_is_killed_has_failed() {
 
 #[test]
 fn live_a_node_never_boots() {
-    play(Nodes::Containers, &[never_boot]);
+    // Only here: in other tests this time-out would race with that for a lost host.
+    play_with("boot_s = 15", Nodes::Containers, &[never_boot]);
 }
 
 #[test]
@@ -64,8 +65,10 @@ fn long_libvirtd_or_libvirt_dbus_is_killed() {
 }
 
 fn play(nodes: Nodes, faults: &[Fault]) {
-    // A short boot timeout, for containers that never boot.
-    let config = if nodes == Nodes::Containers { "boot_s = 15" } else { "" };
+    play_with("", nodes, faults);
+}
+
+fn play_with(config: &str, nodes: Nodes, faults: &[Fault]) {
     let mut site = live!(Site::of(2).vcd(nodes, config));
     // Brings the image to the second host.
     expect_success(&run_job(&site).unwrap()).unwrap();

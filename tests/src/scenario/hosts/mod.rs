@@ -6,7 +6,7 @@
 mod mpi;
 
 use super::{Result, ScenarioError};
-use crate::trimtab::{Start, Trimtab};
+use crate::trimtab::{Start, Trimtab, program};
 use crate::{Disk, Error, GuestSpec, Host, Nodes, Place, Site};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -104,7 +104,7 @@ pub(crate) fn path_with_node(site: &Site, cases: &str) -> Result<String> {
     );
     write_program(&programs.join("node"), &script)?;
     let path = std::env::var("PATH").unwrap_or_default();
-    let own = std::env::current_exe().ok().and_then(|exe| Some(exe.parent()?.display().to_string()));
+    let own = program("trimtabctl")?.parent().map(|dir| dir.display().to_string());
     Ok(format!("{}:{}:{path}", programs.display(), own.unwrap_or_default()))
 }
 

@@ -122,7 +122,8 @@ pub(super) async fn domain_status(
             return Ok(None);
         }
         let domain = domain_proxy(&bus, path).await?;
-        let activity = match domain.get_state(0).await? {
+        let state = domain.get_state(0).await?;
+        let activity = match state {
             (RUNNING | BLOCKED, _) => Activity::Running,
             (PAUSED, PAUSED_BY_USER) => Activity::PausedByUser,
             (PAUSED, PAUSED_BY_MIGRATION | API_ERROR) => Activity::PausedByMigration,
@@ -131,8 +132,16 @@ pub(super) async fn domain_status(
             (SHUTDOWN, _) | (PAUSED, SHUTTING_DOWN | STARTING_UP) => Activity::Changing,
             _ => Activity::Stopped,
         };
-        // This call fails on the target of a migration.
-        let job = domain.get_job_stats(0).await.ok();
+        let (job, mark) = if state == (PAUSED, STARTING_UP) {
+            // The other two calls would wait for qemu's monitor, which may never answer.
+            let xml = domain.get_metadata(METADATA_ELEMENT, NAMESPACE, AFFECT_LIVE).await.unwrap_or_default();
+            let element = roxmltree::Document::parse(&xml).ok();
+            (None, element.and_then(|it| it.root_element().text()?.parse().ok()))
+        } else {
+            // This call fails on the target of a migration.
+            let job = domain.get_job_stats(0).await.ok();
+            (job, metadata::of_domain(&domain.get_xml_desc(0).await?).ok().and_then(|it| it.mark))
+        };
         let job_stat = |name: &str| {
             let value = job.as_ref().and_then(|(_, stats)| stats.get(name));
             value.and_then(|value| stats::number(value))
@@ -149,7 +158,6 @@ pub(super) async fn domain_status(
                 .zip(job_stat("disk_total"))
                 .filter(|_| job_stat("memory_processed").is_none_or(|bytes| bytes == 0)),
         };
-        let xml = domain.get_xml_desc(0).await?;
         Ok(Some(DomainStatus {
             domain: domain.id().await?,
             activity,
@@ -158,7 +166,7 @@ pub(super) async fn domain_status(
             progress,
             persistent: domain.persistent().await?,
             autostart: domain.autostart().await?,
-            mark: metadata::of_domain(&xml).ok().and_then(|metadata| metadata.mark),
+            mark,
         }))
     };
     // Accounted to the host, since only the migration statistics need the guest's monitor.

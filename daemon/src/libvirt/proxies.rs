@@ -140,6 +140,7 @@ pub(crate) trait Domain {
     fn set_memory(&self, kib: u64, flags: u32) -> zbus::Result<()>;
     #[zbus(name = "GetXMLDesc")]
     fn get_xml_desc(&self, flags: u32) -> zbus::Result<String>;
+    fn get_metadata(&self, kind: i32, uri: &str, flags: u32) -> zbus::Result<String>;
     fn set_metadata(&self, kind: i32, xml: &str, key: &str, uri: &str, flags: u32) -> zbus::Result<()>;
     fn get_job_stats(&self, flags: u32) -> zbus::Result<JobStats>;
 }

@@ -162,6 +162,12 @@ impl Instance {
             _ => SettleStep::Wait,
         }
     }
+
+    /// Whether this instance of a target is still starting, although the transfer is over and the guest runs on at the source.
+    pub(crate) fn is_stranded(&self, source: &Self) -> bool {
+        let has_stayed = source.id == self.id && source.state == State::Running && !source.busy;
+        has_stayed && self.state == State::Incoming && self.busy
+    }
 }
 
 #[cfg(test)]
@@ -192,6 +198,22 @@ mod tests {
         assert_eq!(own.settle(Side::Target, &Instance { domain: 1, ..own }, &other), SettleStep::Wait);
         let earlier = Instance { id: MoveId { count: 0, ..id }, ..other };
         assert_eq!(own.settle(Side::Target, &own, &earlier), SettleStep::Wait);
+    }
+
+    #[test]
+    fn a_copy_that_hangs_is_ended_only_once_its_guest_has_stayed() {
+        let id = MoveId { host: HostId(1), boot: 1, count: 1 };
+        let own = Instance { id, domain: 2, state: State::Incoming, busy: true, defined: false };
+        let stayed = Instance { state: State::Running, busy: false, ..own };
+        assert!(own.is_stranded(&stayed));
+        for source in [
+            Instance { busy: true, ..stayed },
+            Instance { state: State::Absent, ..stayed },
+            Instance { state: State::Held, ..stayed },
+            Instance { id: MoveId { count: 0, ..id }, ..stayed },
+        ] {
+            assert!(!own.is_stranded(&source), "{source:?}");
+        }
     }
 
     #[test]

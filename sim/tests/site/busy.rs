@@ -49,6 +49,13 @@ faults! {
         let ratio = site.now().secs_since(since) / site.hosts[SOURCE].disk.moves[0].expected_downtime_s.unwrap();
         assert!((0.7..1.3).contains(&ratio), "{ratio}");
     };
+    a_paused_guest_runs_again_if_libvirt_takes_the_pause_for_a_users: |seed| {
+        let (mut site, id) = paused(seed);
+        site.destroy_guest(TARGET, id).unwrap();
+        assert!(site.step_until(10_000, |site| site.place_of(id) == Some(SOURCE)));
+        site.pause_guest(SOURCE, id).unwrap();
+        assert!(site.run_until(10_000, |site| site.place_of(id) == Some(SOURCE)));
+    };
     a_paused_guest_runs_again_within_its_limit_whatever_fails: |seed| {
         let (mut site, id) = paused(seed);
         let since = site.now();

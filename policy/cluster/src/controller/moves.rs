@@ -174,6 +174,7 @@ impl Moves {
             limits,
             begun,
             paused_at: None,
+            is_paused_for_copy: false,
             view,
             signals,
             is_doubt_noted: false,

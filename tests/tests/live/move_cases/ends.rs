@@ -1,10 +1,11 @@
 //! Every move ends: at a limit, when it is cancelled, or with its guest on the target however slow that is.
 
 use super::{has_stayed, leave, start, with_hosts};
+use rustix::process::Signal;
 use std::time::{Duration, Instant};
-use trimtab_tests::promise_eq;
 use trimtab_tests::scenario::disks::{Hosts, LOCAL, Scribe, Work};
-use trimtab_tests::testbed::wait_for;
+use trimtab_tests::testbed::{proc, wait_for};
+use trimtab_tests::{Daemon, promise_eq};
 
 /// A guest that changes 4 MiB of memory all the time never converges at this rate.
 const NARROW: &str = "bandwidth_mib_per_s = 2";
@@ -238,5 +239,67 @@ fn live_a_target_that_is_slow_to_start_qemu_is_waited_for() {
         hosts.start(0, &Scribe::new("slow", Work::Idle, "")).unwrap();
         leave(hosts, 0, &["slow"]);
         assert_eq!(hosts.sh(1, "wc -l < /run/guests/starts").unwrap(), "1\n");
+    });
+}
+
+/// The next libvirtd waits for that qemu's monitor for ever.
+#[test]
+fn live_a_copy_that_hangs_while_it_starts_is_ended() {
+    break_start(":", |_| ());
+}
+
+/// libvirtd leaves this status if it dies a few milliseconds earlier. The next one lists the domain for ever, and cannot destroy it.
+#[test]
+fn live_a_copy_that_has_no_qemu_while_it_starts_is_named_and_its_move_ends() {
+    let no_pid = r#"cd /run/libvirt/qemu; kill -KILL $(cat db.pid); sed -i "/<domstatus/s/pid='[0-9]*'/pid='0'/" db.xml"#;
+    break_start(no_pid, |hosts| {
+        await_move(hosts, 0, "stayed");
+        await_move(hosts, 1, "did not come");
+        let notes = hosts.ctl(1, &["notes", "--json"]).unwrap();
+        assert!(notes.contains("delete /run/libvirt/qemu/db.xml on hostb"), "{notes}");
+        hosts.sh(1, "rm /run/libvirt/qemu/db.xml").unwrap();
+        hosts.host(1).signal(Daemon::Libvirtd, Signal::KILL).unwrap();
+        hosts.host(1).start_daemon(Daemon::Libvirtd).unwrap();
+    });
+}
+
+/// Waits until a host's newest move is one of the guest db, with this outcome.
+fn await_move(hosts: &Hosts, host: usize, outcome: &str) {
+    wait_for(outcome, 3 * PATIENCE, || match hosts.last_move(host) {
+        Ok(Some(it)) if it.guest == "db" && it.state.starts_with(outcome) => Ok(()),
+        other => Err(format!("{other:?}")),
+    })
+    .unwrap();
+}
+
+/// Stops the target's qemu as it starts, kills its libvirtd, and runs a script there before the next libvirtd starts. After
+/// `mend`, the guest must arrive.
+fn break_start(script: &str, mend: fn(&Hosts)) {
+    with_hosts("copied", |hosts| {
+        // This move finds out that qemu has no certificates.
+        hosts.start(0, &Scribe::new("first", Work::Idle, "")).unwrap();
+        leave(hosts, 0, &["first"]);
+        hosts.host(1).virsh(&["destroy first"]).unwrap();
+        hosts.sh(0, "image $LOCAL/db.raw raw 1").unwrap();
+        let before =
+            start(hosts, &Scribe::new("db", Work::Write, &hosts.disks(&[format!("{LOCAL}/db.raw")])));
+        let target = hosts.host(1);
+        hosts.ctl(0, &["evacuate"]).unwrap();
+        let began = Instant::now();
+        // `wait_for` would look too seldom.
+        let hung = loop {
+            match target.processes("qemu-system-x86").first() {
+                Some(pid) => break *pid,
+                None => assert!(began.elapsed() < PATIENCE, "no qemu has started"),
+            }
+        };
+        proc::signal(hung, Signal::STOP).unwrap();
+        target.signal(Daemon::Libvirtd, Signal::KILL).unwrap();
+        hosts.sh(1, script).unwrap();
+        target.start_daemon(Daemon::Libvirtd).unwrap();
+        mend(hosts);
+        await_move(hosts, 0, "moved");
+        assert!(!proc::alive(hung));
+        promise_eq!(hosts.lost_bytes("db", &before).unwrap(), 0);
     });
 }

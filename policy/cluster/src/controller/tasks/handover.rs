@@ -11,9 +11,9 @@ use super::instance;
 use super::open::OpenMove;
 use crate::controller::call::{Call, Done};
 use crate::controller::context::Io;
-use crate::controller::event::Level;
+use crate::controller::event::{Effect, Level};
 use crate::controller::outcome::Outcome;
-use crate::domain::{Act, DomainStatus};
+use crate::domain::{Act, Activity, DomainStatus};
 use crate::settle::{Instance, SettleStep, Side, State};
 use crate::state::{MoveState, Stage};
 use crate::transfer::Watch;
@@ -25,6 +25,11 @@ pub(super) const MIN_PAUSE_MS: u64 = 50;
 const MAX_PAUSE_MS: u64 = 2_000;
 /// A target whose instance is running closes the move after this long, even if the source is silent.
 const CONFIRMATION_TIMEOUT_S: f64 = 30.0;
+/// A target whose instance is still starting after this long asks whether the transfer is over. A libvirtd that was restarted
+/// while qemu started keeps such a domain for ever, if it has no pid yet or its monitor is silent (`qemuProcessReconnectHelper`).
+const STARTING_TIMEOUT_S: f64 = 30.0;
+/// A source whose guest runs on closes the move after this long, even if the target has not got rid of such an instance.
+const HUNG_TARGET_TIMEOUT_S: f64 = 45.0;
 
 /// What the handover is waiting for.
 #[derive(Clone, Copy)]
@@ -91,7 +96,13 @@ impl Handover {
             Step::WatchingOrphan => self.watch_orphan(done.status().ok().flatten().as_ref(), it, io),
             Step::AbortingOrphan => self.decide(Some(SettleStep::Wait), it, io),
             Step::Asking => {
+                let is_overdue =
+                    it.side == Side::Source && io.now.secs_since(self.began) > HUNG_TARGET_TIMEOUT_S;
                 let settled = done.answer().ok().map(|answer| match answer {
+                    Message::Instance(_, other) if self.own.is_stranded(&other) => SettleStep::Destroy,
+                    Message::Instance(_, other) if is_overdue && other.is_stranded(&self.own) => {
+                        SettleStep::Failed
+                    }
                     Message::Instance(_, other) => self.own.settle(it.side, &self.own, &other),
                     _ => SettleStep::Wait,
                 });
@@ -143,7 +154,10 @@ impl Handover {
         io: &mut Io<'_>,
     ) -> Option<Outcome> {
         self.own = instance_of(found, it, io);
-        if self.own.busy {
+        let may_hang = it.side == Side::Target
+            && found.is_some_and(|found| found.mark == Some(it.mark))
+            && io.now.secs_since(self.began) > STARTING_TIMEOUT_S;
+        if self.own.busy && !may_hang {
             return match it.side {
                 Side::Source => self.call(Step::WatchingOrphan, Call::Status(it.guest), io),
                 Side::Target => self.decide(Some(SettleStep::Wait), it, io),
@@ -238,6 +252,16 @@ impl Handover {
         it: &mut OpenMove,
         io: &mut Io<'_>,
     ) -> Option<Outcome> {
+        if let (Err(error), true) = (&result, self.own.busy) {
+            let name = &it.view.guest;
+            let text = format!(
+                "libvirt cannot end the copy of {name} that never started here ({error}): if 'virsh domstate --reason' still \
+                 says 'starting up', delete /run/libvirt/qemu/{name}.xml on {} and restart libvirt",
+                it.view.to
+            );
+            io.out.push(Effect::Note(Some(it.guest), text));
+            return Some(Outcome::Gone);
+        }
         if let Err(error) = result {
             io.out.log(Level::Warn, format!("the copy of a guest on its way error={error}"));
             return self.end_round(it, io);
@@ -293,5 +317,8 @@ impl Handover {
 }
 
 fn instance_of(found: Option<&DomainStatus>, it: &OpenMove, io: &Io<'_>) -> Instance {
-    instance::of(found, it.mark.id, &it.own, io.now, false)
+    let own = instance::of(found, it.mark.id, &it.own, io.now, false);
+    // If the job failed just before the guest was paused for its copy, libvirt takes that pause for a user's.
+    let is_own_pause = it.is_paused_for_copy && found.is_some_and(|it| it.activity == Activity::PausedByUser);
+    if is_own_pause { Instance { state: State::Held, ..own } } else { own }
 }

@@ -44,6 +44,8 @@ pub(crate) struct OpenMove {
     pub(crate) begun: Option<MonoNs>,
     /// When the guest was paused on the source for the final transfer.
     pub(crate) paused_at: Option<MonoNs>,
+    /// This host has paused the guest as the last resort.
+    pub(crate) is_paused_for_copy: bool,
     pub(crate) view: MoveView,
     pub(crate) signals: Signals,
     /// Whether the journal already says that the move is in doubt.

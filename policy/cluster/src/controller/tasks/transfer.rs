@@ -197,6 +197,7 @@ fn pause_guest(seconds: f64, it: &mut OpenMove, io: &mut Io<'_>) {
     );
     io.out.push(Effect::Note(Some(it.guest), text));
     (it.paused_at, it.view.expected_downtime_s) = (Some(io.now), Some(seconds));
+    it.is_paused_for_copy = true;
     it.enter(Stage::Paused(whole_s), io);
     // Not the task's own call: the end of the transfer would withdraw that half-way.
     io.out.call(Owner::Nobody, Call::Act(it.guest, Act::PauseForCopy));

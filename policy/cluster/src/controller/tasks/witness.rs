@@ -43,13 +43,15 @@ impl Witness {
         }
     }
 
-    /// Ends with the mark of a guest that waits here, paused. The daemon may not have read it yet, if it has backed off from a guest
-    /// whose queries were blocked.
+    /// Ends with the mark of a guest that waits here, paused or starting. The daemon may not have read it yet, if it has backed off from
+    /// a guest whose queries were blocked.
     pub(crate) fn resume(&mut self, done: Done, is_copying: bool, io: &mut Io<'_>) -> Option<Option<Mark>> {
         match done {
-            Done::Status(Some(DomainStatus { mark, activity: Activity::PausedByUser, .. }))
-                if self.has_replied =>
-            {
+            Done::Status(Some(DomainStatus {
+                mark,
+                activity: Activity::PausedByUser | Activity::Changing,
+                ..
+            })) if self.has_replied => {
                 return Some(mark);
             }
             _ if self.has_replied => return Some(None),
@@ -66,7 +68,7 @@ impl Witness {
                     own.state = State::Running;
                 }
                 self.reply(Some(Message::Instance(self.guest, own)), io);
-                if own.state != State::Held || own.id.host == self.own.host {
+                if !(own.state == State::Held || own.busy) || own.id.host == self.own.host {
                     return Some(None);
                 }
                 io.call(Call::Status(self.guest));

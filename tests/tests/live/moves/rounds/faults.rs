@@ -100,6 +100,10 @@ fn name(host: &Host, name: &str) -> Result<()> {
 
 fn kill(host: &Host, daemon: Daemon) -> Result<()> {
     host.signal(daemon, Signal::KILL)?;
+    if daemon == Daemon::Libvirtd {
+        // Only an admin can remove a domain that had no qemu yet. `move_cases::ends` tests that.
+        host.exec(&["sh", "-c", "grep -ls \"<domstatus.* pid='0'\" /run/libvirt/qemu/*.xml | xargs -r rm"])?;
+    }
     Ok(host.start_daemon(daemon)?)
 }
 

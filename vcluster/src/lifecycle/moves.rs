@@ -26,6 +26,8 @@ pub(crate) struct Moves {
     pub(super) refusals: BTreeMap<String, String>,
     /// Why no node can leave.
     blocked: Option<String>,
+    /// A search for room has failed since the last move began.
+    has_found_none: bool,
     plan: Timer,
     /// The target does not report the node.
     silent: Timer,
@@ -73,7 +75,7 @@ impl Moves {
         let nodes = cluster.record().nodes.iter();
         let mut nodes = nodes.filter(|it| reports.state(&it.host, &it.name) != Some(NodeState::Down));
         let Some(node) = nodes.find(|it| it.state == NodeState::Up && is_evacuating(&it.host)) else {
-            (self.blocked, self.plan, self.refusals) = Default::default();
+            (self.blocked, self.has_found_none, self.plan, self.refusals) = Default::default();
             return None;
         };
         let excluded = reports.statuses.keys().filter(|host| is_evacuating(host)).chain(self.refusals.keys());
@@ -83,7 +85,10 @@ impl Moves {
 
     /// Notes that no host has room for the node that should leave.
     pub(crate) fn block(&mut self, why: &Error) {
-        self.blocked = Some(self.explain(why).to_string());
+        // A host that has just been uncordoned is not yet known to have room, and a reason would end `evacuate --wait`.
+        if std::mem::replace(&mut self.has_found_none, true) || !self.refusals.is_empty() {
+            self.blocked = Some(self.explain(why).to_string());
+        }
     }
 
     /// Adds the refusals to the reason why there is no room. Those hosts are asked again next time.
@@ -105,7 +110,8 @@ impl Moves {
         cluster.update(|record| record.nodes[at].moving_to = Some(to.to_owned()));
         let (node, from, to) = (node.to_owned(), cluster.record().nodes[at].host.clone(), to.to_owned());
         cluster.intent.moving = Some(Move { node, from, to, step: Step::Preparing });
-        (self.blocked, self.plan, self.silent, self.missing, self.unmoved) = Default::default();
+        (self.blocked, self.has_found_none, self.plan, self.silent, self.missing, self.unmoved) =
+            Default::default();
     }
 
     /// Takes the next step for the node that is moving. `announced` is the target's answer, if the move [`is_unannounced`].
@@ -209,4 +215,19 @@ fn finish(cluster: &mut Cluster, it: &Move, host: &str) {
             (node.host, node.moving_to) = (host.to_owned(), None);
         }
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_second_search_shows_that_there_is_no_room() {
+        let (mut moves, why) =
+            (Moves::default(), Error::NoRoom { details: "no room".into(), is_final: false });
+        moves.block(&why);
+        assert_eq!(moves.blocked, None);
+        moves.block(&why);
+        assert_eq!(moves.blocked, Some(why.to_string()));
+    }
 }

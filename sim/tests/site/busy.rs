@@ -54,6 +54,7 @@ faults! {
         site.destroy_guest(TARGET, id).unwrap();
         assert!(site.step_until(10_000, |site| site.place_of(id) == Some(SOURCE)));
         site.pause_guest(SOURCE, id).unwrap();
+        site.kill_daemon(TARGET);
         assert!(site.run_until(10_000, |site| site.place_of(id) == Some(SOURCE)));
     };
     a_paused_guest_runs_again_within_its_limit_whatever_fails: |seed| {

@@ -9,6 +9,7 @@
 
 use super::instance;
 use super::open::OpenMove;
+use super::transfer::PAUSING_S;
 use crate::controller::call::{Call, Done};
 use crate::controller::context::Io;
 use crate::controller::event::{Effect, Level};
@@ -168,6 +169,12 @@ impl Handover {
         {
             io.contact.set_kept_running(it.guest, Some(it.mark.id), io.out);
         }
+        // If the job failed just before the guest was paused for its copy, libvirt takes that pause for a user's.
+        if it.is_paused_for_copy && found.is_some_and(|found| found.activity == Activity::PausedByUser) {
+            return self.decide(Some(SettleStep::Resume), it, io);
+        }
+        // Any later pause is the admin's.
+        it.is_paused_for_copy &= io.now.secs_since(self.began) < PAUSING_S;
         io.ask(it.mark.other(it.side), Message::Instance(it.guest, self.own));
         self.step = Step::Asking;
         None
@@ -253,10 +260,10 @@ impl Handover {
         io: &mut Io<'_>,
     ) -> Option<Outcome> {
         if let (Err(error), true) = (&result, self.own.busy) {
-            let name = &it.view.guest;
+            let name = if it.view.guest.is_empty() { "GUEST" } else { &it.view.guest };
             let text = format!(
                 "libvirt cannot end the copy of {name} that never started here ({error}): if 'virsh domstate --reason' still \
-                 says 'starting up', delete /run/libvirt/qemu/{name}.xml on {} and restart libvirt",
+                 says 'starting up' and it has no qemu process, delete /run/libvirt/qemu/{name}.xml on {} and restart libvirt",
                 it.view.to
             );
             io.out.push(Effect::Note(Some(it.guest), text));
@@ -317,8 +324,5 @@ impl Handover {
 }
 
 fn instance_of(found: Option<&DomainStatus>, it: &OpenMove, io: &Io<'_>) -> Instance {
-    let own = instance::of(found, it.mark.id, &it.own, io.now, false);
-    // If the job failed just before the guest was paused for its copy, libvirt takes that pause for a user's.
-    let is_own_pause = it.is_paused_for_copy && found.is_some_and(|it| it.activity == Activity::PausedByUser);
-    if is_own_pause { Instance { state: State::Held, ..own } } else { own }
+    instance::of(found, it.mark.id, &it.own, io.now, false)
 }

@@ -22,7 +22,7 @@ const PROGRESS_INTERVAL_MS: u64 = 500;
 /// How often the target's promise, which lasts 10 s, is renewed while it starts qemu.
 const RENEWAL_INTERVAL_S: f64 = 4.0;
 /// How long libvirt may take to pause a guest.
-const PAUSING_S: f64 = 5.0;
+pub(super) const PAUSING_S: f64 = 5.0;
 
 const OUTRUNS: &str = "writes to its disks faster than the link carries it";
 

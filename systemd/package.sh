@@ -69,6 +69,7 @@ if dpkg --compare-versions "$glibc" gt 2.34; then
 fi
 stage=$work/debian/trimtab
 rm -r "$stage/DEBIAN"
+sed -i 's/^User=libvirt-qemu$/User=qemu/' "$stage/usr/lib/systemd/system/trimtab-probe@.service"
 mv "$stage"/usr/share/zsh/{vendor-completions,site-functions}
 find "$stage/usr" -path '*/share/doc' -prune -o ! -type d -printf '/usr/%P\n' | sort >files
 rpm=trimtab-$version.el9.$(uname -m).rpm

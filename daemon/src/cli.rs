@@ -23,6 +23,9 @@ pub struct Cli {
     /// Run power.wake_command for the host named on standard input, and exit. For trimtab-wake.socket.
     #[arg(long, conflicts_with_all = ["check_config", "restore"])]
     pub wake: bool,
+    /// Answer the daemon's question about shared storage on standard input, and exit. For trimtab-probe.socket.
+    #[arg(long, exclusive = true)]
+    pub probe: bool,
     /// Read only this directory: DIR/trimtab.toml, DIR/config.d/*.toml and DIR/rules.d/*.toml.
     #[arg(long, value_name = "DIR")]
     pub config_dir: Option<PathBuf>,

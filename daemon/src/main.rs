@@ -14,6 +14,9 @@ fn main() -> ExitCode {
     if let Some(status) = cli.man.run::<Cli>(include_str!("../../systemd/trimtabd.8")) {
         return status;
     }
+    if cli.probe {
+        return exit_status(trimtabd::inspection::probe::serve().context("--probe"));
+    }
     log_to_stderr();
     let config = match read_config(&cli) {
         Ok(config) => config,
@@ -31,7 +34,11 @@ fn main() -> ExitCode {
         config.remarks().iter().for_each(|line| eprintln!("trimtabd: {line}"));
         return ExitCode::SUCCESS;
     }
-    match serve(cli, config) {
+    exit_status(serve(cli, config))
+}
+
+fn exit_status(result: anyhow::Result<()>) -> ExitCode {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("trimtabd: {error:#}");

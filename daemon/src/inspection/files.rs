@@ -1,21 +1,19 @@
-//! Looks at files and servers' names as the daemon's own user, without changing anything.
+//! Looks at files as the daemon's own user, without changing anything.
 //!
 //! A file server that hangs blocks whoever touches it, so each look runs in a thread of its own, at most one for each path.
 
-use crate::cluster::addresses;
 use crate::libvirt::disks;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::ErrorKind;
-use std::net::IpAddr;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, UNIX_EPOCH};
-use trimtab_policy::cluster::safety::{Found, Mount, Server, Sight, Stamp};
+use trimtab_policy::cluster::safety::{Found, Mount, Sight, Stamp};
 
 /// How long a file system may take to answer.
-const PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const PATIENCE: Duration = Duration::from_secs(10);
 /// The longest name of a backing file (docs/interop/qcow2.txt in qemu).
 const MAX_BACKING_NAME: usize = 1023;
 
@@ -26,7 +24,7 @@ static TURNS: Mutex<Vec<(String, Weak<tokio::sync::Mutex<()>>)>> = Mutex::new(Ve
 pub(super) async fn patiently<T: Send + 'static>(
     patience: Duration,
     path: &str,
-    look: fn(&Path) -> T,
+    look: impl FnOnce(&Path) -> T + Send + 'static,
 ) -> Result<T, String> {
     let turn = {
         let key = format!("{patience:?} {path}");
@@ -109,10 +107,23 @@ fn on_this_kernel(number: &str) -> String {
     format!("{} {number}", boot.trim())
 }
 
+/// The device number in a result of [`on_this_kernel`].
+pub(super) fn device_of(number: &str) -> &str {
+    number.rsplit(' ').next().unwrap_or_default()
+}
+
 /// Whether this host serves a file to others.
 pub(super) async fn is_exported(path: &str) -> Result<bool, String> {
     patiently(PATIENCE, path, |path| disks::is_exported(fs::canonicalize(path).as_deref().unwrap_or(path)))
         .await
+}
+
+/// Whether the host has mounted a file read-only.
+pub(super) async fn is_read_only(path: &str) -> Result<bool, String> {
+    patiently(PATIENCE, path, |path| {
+        disks::is_mounted_read_only(fs::canonicalize(path).as_deref().unwrap_or(path))
+    })
+    .await
 }
 
 /// Whether a directory is known to hold no XML file.
@@ -157,33 +168,6 @@ pub(super) fn device(path: &str) -> Sight {
         .map_or(Sight::Absent, |(number, name)| Sight::Device { number: on_this_kernel(&number), name })
 }
 
-/// What the names of servers mean here. The daemon has no network, so it knows only addresses and /etc/hosts.
-pub(super) fn servers(names: &[String]) -> Sight {
-    let hosts = fs::read_to_string("/etc/hosts").unwrap_or_default();
-    let own = (sysinfo::System::host_name().unwrap_or_default(), addresses::own(Path::new("/proc")));
-    Sight::Servers(names.iter().map(|name| server(name, &hosts, &own.0, &own.1)).collect())
-}
-
-fn server(name: &str, hosts: &str, own_name: &str, own: &[IpAddr]) -> Server {
-    let listed = hosts.lines().find_map(|line| {
-        let mut words = line.split('#').next()?.split_whitespace();
-        let address = words.next()?.parse::<IpAddr>().ok()?;
-        words.any(|word| word.eq_ignore_ascii_case(name)).then_some(address)
-    });
-    let address = name.trim_matches(['[', ']']).parse().ok().or(listed).map(|it: IpAddr| it.to_canonical());
-    // Debian lists a host's own name under a loopback address.
-    if name.split('.').next() == own_name.split('.').next()
-        && address.is_none_or(|it| it.is_loopback())
-        && name != "localhost"
-    {
-        return Server { address: None, is_own: true, is_loopback: false };
-    }
-    let is_loopback =
-        name == "localhost" || address.is_some_and(|it| it.is_loopback() || it.is_unspecified());
-    let is_own = is_loopback || address.is_some_and(|it| own.contains(&it));
-    Server { address: address.map(|it| it.to_string()), is_own, is_loopback }
-}
-
 /// The host's network interfaces, if the daemon may list them.
 pub(super) fn ports() -> Option<BTreeSet<String>> {
     let table = fs::read_to_string("/proc/1/net/dev").ok()?;
@@ -193,23 +177,6 @@ pub(super) fn ports() -> Option<BTreeSet<String>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_server_is_known_for_the_host_itself() {
-        let hosts = "127.0.0.1 localhost store # nas\n127.0.1.1 a.x.org a\n10.0.0.9 nas\n";
-        let own = [IpAddr::from([192, 168, 122, 1])];
-        for (name, address, is_own, is_loopback) in [
-            ("::1", Some("::1"), true, true),
-            ("store", Some("127.0.0.1"), true, true),
-            ("192.168.122.1", Some("192.168.122.1"), true, false),
-            ("a.x.org", None, true, false),
-            ("nas", Some("10.0.0.9"), false, false),
-            ("dns.x.org", None, false, false),
-        ] {
-            let expected = Server { address: address.map(str::to_owned), is_own, is_loopback };
-            assert_eq!(server(name, hosts, "a", &own), expected, "{name}");
-        }
-    }
 
     #[tokio::test]
     async fn an_overlay_names_its_backing_file() {

@@ -13,6 +13,8 @@ mod files;
 mod ledger;
 mod leftovers;
 mod poison;
+pub mod probe;
+mod servers;
 mod source;
 mod target;
 #[cfg(test)]
@@ -112,7 +114,7 @@ impl<L: Lookups> Inspector<L> {
     /// What this host has in the place of a source.
     async fn sight(&self, source: &Source) -> Result<Sight> {
         Ok(match (source, self.path(source).await?) {
-            (Source::Network(_, servers), _) if !servers.is_empty() => files::servers(servers),
+            (Source::Network(_, names), _) if !names.is_empty() => servers::sight(names).await?,
             (Source::Volume(..), None) => Sight::Absent,
             (_, Some(path)) if path.starts_with("/dev/") && !path.starts_with("/dev/shm/") => {
                 files::device(&path)

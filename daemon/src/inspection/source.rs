@@ -2,7 +2,7 @@
 
 use super::domain::{Domain, layer};
 use super::poison::SAFE_QEMU;
-use super::{Conditions, Inspector, Result, explain, files, host_cpu};
+use super::{Conditions, Inspector, Result, explain, files, host_cpu, servers};
 use crate::libvirt::disks;
 use crate::libvirt::lookups::{Listed, Lookups};
 use std::os::unix::fs::MetadataExt;
@@ -44,6 +44,8 @@ impl<L: Lookups> Inspector<L> {
         {
             layer.sight = self.sight(&layer.source).await?;
         }
+        it.exports =
+            it.written().filter_map(|it| Some((it.source.clone(), servers::export(&it.sight)?))).collect();
         // An image in another format may name a backing file.
         for image in it.disks.iter().filter(|disk| disk.format == "raw").filter_map(|disk| disk.chain.first())
         {

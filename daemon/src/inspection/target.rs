@@ -2,7 +2,7 @@
 
 use super::claims::Claims;
 use super::ledger::{Entry, Ledger, State};
-use super::{Inspector, Result, display, explain, files, host_cpu, pool_of};
+use super::{Inspector, Result, display, explain, files, host_cpu, pool_of, probe, servers};
 use crate::libvirt::LibvirtError;
 use crate::libvirt::lookups::{Listed, Lookups};
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +10,7 @@ use trimtab_policy::cluster::migration::Disks;
 use trimtab_policy::cluster::promise::MoveId;
 use trimtab_policy::cluster::safety::{
     self, DiskCopy, Findings, Found, Inventory, OldCopy, Passage, Pool, Sight, Source, Stamp, Twin,
-    file_names,
+    Unwritable, file_names,
 };
 
 /// How many vacant names are found for each disk. Other disks, and the definitions of other guests, may take some.
@@ -211,6 +211,13 @@ impl<L: Lookups> Inspector<L> {
                     .digests
                     .extend(self.digest(&layer.source, &sight).await?.map(|it| (layer.source.clone(), it)));
             }
+            if guest.written().any(|it| it == layer) {
+                let source = &layer.source;
+                found.exports.extend(servers::export(&sight).map(|it| (source.clone(), it)));
+                found
+                    .unwritable
+                    .extend(self.unwritable(source, &sight).await?.map(|it| (source.clone(), it)));
+            }
             found.sights.insert(layer.source.clone(), sight);
         }
         for layer in guest.nvram.iter().chain(&guest.tpm) {
@@ -237,6 +244,24 @@ impl<L: Lookups> Inspector<L> {
             }
         }
         Ok(found)
+    }
+
+    /// Why qemu could not write to a device, or to a file on a share.
+    async fn unwritable(&self, source: &Source, sight: &Sight) -> Result<Option<Unwritable>> {
+        Ok(match (sight, self.path(source).await?) {
+            (Sight::Device { number, .. }, _) => {
+                let flag = std::fs::read_to_string(format!("/sys/dev/block/{}/ro", files::device_of(number)));
+                flag.is_ok_and(|flag| flag.trim() == "1").then_some(Unwritable::ReadOnly)
+            }
+            (Sight::Path(mount, Found::File(_) | Found::Hidden), Some(path)) if !mount.is_local() => {
+                if files::is_read_only(&path).await? {
+                    Some(Unwritable::ReadOnly)
+                } else {
+                    (!probe::may_write(&path).await?).then_some(Unwritable::Denied)
+                }
+            }
+            _ => None,
+        })
     }
 
     /// The paths of the first of these names that are vacant in a pool. A closed one is taken as libvirt has last read it.

@@ -56,14 +56,19 @@ pub(crate) fn mount_of(process: &str, path: &Path) -> Option<safety::Mount> {
 
 /// Under a mount point of `fstab` that is not mounted, the type is none that counts as local: mounting it would hide a copy.
 fn mount_in(table: &str, fstab: &str, path: &Path) -> Option<safety::Mount> {
-    let mounts = table.lines().filter_map(Mount::read).filter(|mount| path.starts_with(&mount.point));
-    let Mount { number, root, point, kind, source } = mounts.max_by_key(|mount| mount.point.len())?;
+    let Mount { number, root, point, kind, source, .. } = Mount::find(table, path)?;
     let entries = fstab.lines().filter(|line| !line.trim_start().starts_with('#'));
     let mut points = entries.filter_map(|line| line.split_whitespace().nth(1).map(plain));
     let awaited = points.find(|it| path.starts_with(it) && !Path::new(&point).starts_with(it));
     let kind = awaited.map_or(kind, |point| format!("the unmounted {point}"));
     let inner = Path::new(&root).join(path.strip_prefix(point).ok()?).to_str()?.to_owned();
     Some(safety::Mount { kind, number, origin: source, inner })
+}
+
+/// Whether the host's own mount of a path is read-only. In the sandbox, all are.
+pub(crate) fn is_mounted_read_only(path: &Path) -> bool {
+    let table = std::fs::read_to_string("/proc/1/mountinfo").unwrap_or_default();
+    Mount::find(&table, path).is_some_and(|mount| mount.is_read_only)
 }
 
 /// Whether this host's NFS server lets others write to a path, by the table that exportfs(8) keeps.
@@ -281,9 +286,15 @@ struct Mount {
     point: String,
     kind: String,
     source: String,
+    is_read_only: bool,
 }
 
 impl Mount {
+    fn find(table: &str, path: &Path) -> Option<Self> {
+        let mounts = table.lines().filter_map(Self::read).filter(|mount| path.starts_with(&mount.point));
+        mounts.max_by_key(|mount| mount.point.len())
+    }
+
     /// Whether paths on it can be looked up without asking a server.
     fn is_local(&self) -> bool {
         !self.number.starts_with("0:")
@@ -295,7 +306,9 @@ impl Mount {
         let (mut mount, mut system) = (mount.split(' ').skip(2), system.split(' '));
         let number = mount.next()?.to_owned();
         let (root, point) = (plain(mount.next()?), plain(mount.next()?));
-        Some(Self { number, root, point, kind: system.next()?.to_owned(), source: plain(system.next()?) })
+        let (kind, source) = (system.next()?.to_owned(), plain(system.next()?));
+        let is_read_only = mount.take(1).chain(system).any(|options| options.split(',').next() == Some("ro"));
+        Some(Self { number, root, point, kind, source, is_read_only })
     }
 }
 

@@ -5,6 +5,7 @@
 //!
 //! Must not: advise anything that loses data when it is followed to the letter.
 
+mod access;
 mod cpu;
 mod disks;
 mod media;
@@ -14,6 +15,7 @@ mod review;
 mod sight;
 mod state;
 
+pub use access::{Export, Unwritable};
 pub use cpu::Cpu;
 pub use disks::{file_names, reserve_bytes};
 pub use report::{
@@ -67,6 +69,7 @@ pub fn judge(guest: &Inventory, there: Option<&Findings>) -> Result<Passage, Str
         judge_twin(there, &mut reasons);
         judge_needs(there, &mut reasons);
         judge_display(there, &mut reasons);
+        access::judge(there, &mut reasons);
     }
     let (copies, vouches) = disks::judge(there, &mut reasons);
     let nvram = state::judge_nvram(there, &mut reasons);

@@ -1,6 +1,7 @@
 //! What the two hosts of a move tell each other. Except for [`Findings`], these types are sent, so their layout is fixed.
 //! Only [`Inventory`] and [`Passage`], which end their messages, can get further fields at their ends.
 
+use super::access::{Export, Unwritable};
 use super::cpu::Cpu;
 use super::sight::Sight;
 use crate::migration::Disks;
@@ -37,10 +38,12 @@ pub struct Inventory {
     pub needs: BTreeMap<Need, Presence>,
     /// What no other host can give it.
     pub ties: Vec<Tie>,
-    /// Its read-only images. Older daemons neither send nor read this field and the next.
+    /// Its read-only images. Older daemons neither send nor read this field and the next two.
     pub media: BTreeMap<Source, Medium>,
     /// Where its display has to listen.
     pub listeners: BTreeSet<Listener>,
+    /// The NFS exports that it writes to.
+    pub exports: BTreeMap<Source, Export>,
     /// It may run on a qemu before 10.0, whose parallel streams are not trusted: before 9.0 the failure of one could crash the
     /// guest, and before 10.0 they did not end TLS properly. Not sent.
     #[serde(skip)]
@@ -51,6 +54,12 @@ impl Inventory {
     /// All storage that the target has to look at.
     pub fn layers(&self) -> impl Iterator<Item = &Layer> {
         self.disks.iter().flat_map(|disk| &disk.chain).chain(&self.nvram).chain(&self.tpm)
+    }
+
+    /// The images that qemu writes to.
+    pub fn written(&self) -> impl Iterator<Item = &Layer> {
+        let disks = self.disks.iter().filter(|disk| !matches!(disk.role, Role::ReadOnly | Role::Defined));
+        disks.filter_map(|disk| disk.chain.first()).chain(&self.nvram)
     }
 
     /// Whether it can be sent: at most 15 KiB, which is about 60 images.
@@ -234,6 +243,10 @@ pub struct Findings {
     pub digests: BTreeMap<Source, [u8; 32]>,
     /// The guest's listeners that it cannot offer.
     pub unavailable: BTreeSet<Listener>,
+    /// The NFS exports that the guest would write to.
+    pub exports: BTreeMap<Source, Export>,
+    /// The shared storage that the guest could not write to.
+    pub unwritable: BTreeMap<Source, Unwritable>,
 }
 
 /// A storage pool that is a directory.

@@ -73,7 +73,7 @@ pub struct Stamp {
 /// What a server's name means on one host.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Server {
-    /// Its address, unless that takes DNS.
+    /// Its addresses, with spaces between them. `None` for the host's own name, and from an older daemon for a name in DNS.
     pub address: Option<String>,
     /// It is the host itself.
     pub is_own: bool,
@@ -120,6 +120,15 @@ impl Mount {
     }
 }
 
+impl Server {
+    /// Whether another host means this server, too.
+    fn is_same(&self, other: &Self) -> bool {
+        let overlap = |(a, b): (&String, &String)| a.split_whitespace().any(|a| b.split(' ').any(|b| a == b));
+        let is_each_its_own = self.is_loopback || other.is_loopback || self.is_own && other.is_own;
+        !is_each_its_own && self.address.as_ref().zip(other.address.as_ref()).is_none_or(overlap)
+    }
+}
+
 impl Stamp {
     /// Whether nothing says that this is another file than `before`, seen on the same host.
     pub fn may_be(&self, before: &Self) -> bool {
@@ -160,15 +169,16 @@ impl Sight {
                 _ => Likeness::Unknown,
             },
             // A disk that names no server gets one from each host's own configuration, such as ceph.conf.
-            (Self::Servers(a), Self::Servers(b)) if !a.is_empty() && a.len() == b.len() => {
-                let differ = |(a, b): (&Server, &Server)| {
-                    a.is_loopback
-                        || b.is_loopback
-                        || a.is_own && b.is_own
-                        || !agree(a.address.as_ref(), b.address.as_ref())
-                };
-                // They may still be gateways to the same storage.
-                if a.iter().zip(b).any(differ) { Likeness::Unknown } else { Likeness::Same }
+            (Self::Servers(a), Self::Servers(b)) if a.len() == b.len() => {
+                // A running guest's XML still lists the monitors that have been retired since its start.
+                let is_retired = |server: &Server| server.address.as_deref() == Some("");
+                let mut pairs = a.iter().zip(b).filter(|(a, b)| !(is_retired(a) && is_retired(b))).peekable();
+                // Different servers may still be gateways to the same storage.
+                if pairs.peek().is_some() && pairs.all(|(a, b)| a.is_same(b)) {
+                    Likeness::Same
+                } else {
+                    Likeness::Unknown
+                }
             }
             _ => Likeness::Unknown,
         }
@@ -219,4 +229,25 @@ fn of_files((a, x): (&Mount, &Stamp), (b, y): (&Mount, &Stamp)) -> Likeness {
 /// Whether two values are equal, as far as both are known.
 fn agree<T: PartialEq>(a: Option<T>, b: Option<T>) -> bool {
     a.zip(b).is_none_or(|(a, b)| a == b)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn servers_are_the_same_if_each_name_that_resolves_has_a_common_address() {
+        let sight = |all: [&str; 2]| {
+            Sight::Servers(all.map(|it| Server { address: Some(it.to_owned()), ..Server::default() }).into())
+        };
+        for (here, there, expected) in [
+            (["a b", "c"], ["b", "c"], Likeness::Same),
+            (["a", ""], ["a", ""], Likeness::Same),
+            (["a", "c"], ["a", "d"], Likeness::Unknown),
+            (["a", ""], ["a", "d"], Likeness::Unknown),
+            (["", ""], ["", ""], Likeness::Unknown),
+        ] {
+            assert_eq!(sight(here).likeness(&sight(there)), expected, "{here:?}, {there:?}");
+        }
+    }
 }

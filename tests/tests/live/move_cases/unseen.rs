@@ -35,7 +35,9 @@ fn live_a_guest_stays_until_its_share_is_mounted_on_the_target() {
         let told = hosts.evacuate(0).unwrap();
         promise_eq!(hosts.sh(1, "ls /run/nas").unwrap(), "");
         has_stayed(hosts, &told, "db", "check the mounts");
-        hosts.sh(1, MOUNT).unwrap();
+        hosts.sh(1, &MOUNT.replace("-o ", "-o ro,")).unwrap();
+        has_stayed(hosts, &hosts.evacuate(0).unwrap(), "db", "is read-only there");
+        hosts.sh(1, &format!("umount /run/nas; {MOUNT}")).unwrap();
         leave(hosts, 0, &["db"]);
         promise_eq!(hosts.lost_bytes("db", &before).unwrap(), 0);
     });

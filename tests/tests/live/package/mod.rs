@@ -162,6 +162,7 @@ fn live_the_service_is_confined_asks_polkit_and_runs_its_helpers() {
         asks_polkit(machine);
         enters_a_cluster(machine);
         runs_the_admins_programs(machine);
+        probes_storage_as_qemu(machine);
         reads_a_figure(machine);
         refuses_a_bad_configuration(machine);
     });
@@ -254,6 +255,21 @@ fn enters_a_cluster(machine: &Machine<'_>) {
         }
     })
     .unwrap();
+}
+
+/// The probe tells permissions although all its mounts are read-only, and resolves names.
+fn probes_storage_as_qemu(machine: &Machine<'_>) {
+    machine.ok(&["sh", "-ec", "cd /srv; touch own other; chown libvirt-qemu own"]);
+    let client = "$s = IO::Socket::UNIX->new('/run/trimtab/probe') or die; print $s @ARGV; $s->shutdown(1); print <$s>";
+    for (question, expected) in [
+        (r#"{"MayWrite": "/srv/own"}"#, "true"),
+        (r#"{"MayWrite": "/srv/other"}"#, "false"),
+        (r#"{"Addresses": "localhost"}"#, "127.0.0.1"),
+    ] {
+        let answer =
+            said(&machine.as_user("trimtab", &["perl", "-MIO::Socket::UNIX", "-e", client, question]));
+        assert!(answer.contains(expected), "{question}: {answer}");
+    }
 }
 
 /// Health checks and the wake command work in their sandboxes, and polkit's rule permits only a plain power-off. logind is not called.

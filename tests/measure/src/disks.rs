@@ -11,7 +11,7 @@ const MOVED: &str = "100 random pairs of hosts, where a safe move exists: moved"
 
 /// Runs the `disks` part of the cluster benchmark. Returns whether its bound is met.
 pub(crate) fn bench(first_seed: u64, json: Option<&Path>) -> Result<bool> {
-    let progress = Progress::new(Duration::from_secs(480));
+    let progress = Progress::new(Duration::from_secs(900));
     let mut sheet = Sheet::default().with(MOVED, Bound::AtLeast(90.0), "%").figure("move.safe-moved", MOVED);
     let first = first_seed / AT_ONCE;
     progress.step(format!("100 pairs, from number {}", first * AT_ONCE));

@@ -22,7 +22,8 @@ const SSH_GRACE_S: u64 = 30;
 const TIMED_OUT: i32 = 124;
 /// The first of the three CPUs stays idle. Whenever any CPU restores its FPU, qemu rewrites that one's `hflags2` without a lock
 /// (`cpu_clear_ignne`, qemu 10.0 and 11.1). The state of AMD-V is in the same word, so a guest there crashes the host within minutes.
-const KERNEL_OPTIONS: &str = "root=/dev/vda rw console=ttyS0 mitigations=off isolcpus=0 irqaffinity=1-2";
+const IDLE_FIRST_CPU: &str = "isolcpus=0 irqaffinity=1-2";
+const KERNEL_OPTIONS: &str = "root=/dev/vda rw console=ttyS0 mitigations=off";
 /// An IOMMU and a network card with SR-IOV, and what the kernel needs for them.
 const CARD: &str = "-device intel-iommu,intremap=on -device pcie-root-port,id=root1,chassis=1 \
     -netdev hubport,id=wire,hubid=0 -device igb,bus=root1,netdev=wire,romfile=";
@@ -30,6 +31,43 @@ const IOMMU_OPTIONS: &str = "intel_iommu=on iommu=pt";
 /// What a kernel prints when it is no longer sound.
 const KERNEL_FAULTS: [&str; 6] =
     ["Kernel panic", "Oops:", "BUG:", "general protection fault", "detected stall", "blocked for more than"];
+
+/// What a machine is made of.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Model {
+    Plain,
+    /// With a network card that has SR-IOV.
+    Card,
+    /// The first or second of two machines with one CPU each. They have a cable between them, a SCSI disk that both see, and one each
+    /// of their own. The cable's driver, e1000, is not loaded.
+    Paired(u8),
+}
+
+impl Model {
+    /// qemu's options, and the kernel's.
+    fn options(self) -> (String, String) {
+        match self {
+            Self::Plain => ("-smp 3".to_owned(), IDLE_FIRST_CPU.to_owned()),
+            Self::Card => (format!("-smp 3 {CARD}"), format!("{IDLE_FIRST_CPU} {IOMMU_OPTIONS}")),
+            Self::Paired(n) => {
+                let (id, other) =
+                    (format!("7e57ed00-0000-4000-8000-00000000000{n}"), Self::Paired(1 - n).dir());
+                let devices = format!(
+                    "-smp 1 -uuid {id} -device e1000,netdev=cable,mac=52:54:00:00:01:0{n},romfile= \
+                     -netdev dgram,id=cable,local.type=unix,local.path=cable,remote.type=unix,remote.path=../{other}/cable \
+                     -device virtio-scsi-pci \
+                     -drive id=lun,file=../lun,format=raw,if=none -device scsi-hd,drive=lun,share-rw=on,wwn=0x5000000000000009 \
+                     -drive id=own,file=../own{n},format=raw,if=none -device scsi-hd,drive=own,wwn=0x500000000000000{n}"
+                );
+                (devices, format!("modprobe.blacklist=e1000 systemd.machine_id={id}"))
+            }
+        }
+    }
+
+    fn dir(self) -> &'static str {
+        if self == Self::Paired(1) { "run2" } else { "run" }
+    }
+}
 
 /// A running emulator. Dropping it ends it, or pauses it if it is to be kept.
 pub(super) struct Machine {
@@ -40,8 +78,8 @@ pub(super) struct Machine {
 
 impl Machine {
     /// Boots a fresh copy of the disk in `image`, in the place of a kept machine.
-    pub(super) fn boot(image: &Path, keep: bool, has_card: bool) -> Result<Self> {
-        let machine = Self::take(image, keep)?;
+    pub(super) fn boot(image: &Path, keep: bool, model: Model) -> Result<Self> {
+        let machine = Self::take(image, keep, model)?;
         // It fails if none was kept.
         let _ = machine.monitor("quit");
         fs::remove_dir_all(&machine.dir).and_then(|()| fs::create_dir(&machine.dir))?;
@@ -52,7 +90,7 @@ impl Machine {
         let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port();
         fs::write(machine.dir.join("ssh_config"), ssh_config(image, &machine.dir, port))?;
         let log = File::create(machine.dir.join("qemu.log"))?;
-        let mut qemu = emulator(image, port, keep, has_card);
+        let mut qemu = emulator(image, port, keep, model);
         qemu.current_dir(&machine.dir).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let mut qemu = qemu.spawn().context("cannot start the emulator")?;
         machine.await_boot("", || Ok(qemu.try_wait()?.is_none()))?;
@@ -60,16 +98,16 @@ impl Machine {
     }
 
     /// Goes on with the machine that was kept.
-    pub(super) fn resume(image: &Path, keep: bool) -> Result<Self> {
-        let machine = Self::take(image, keep)?;
+    pub(super) fn resume(image: &Path, keep: bool, model: Model) -> Result<Self> {
+        let machine = Self::take(image, keep, model)?;
         machine.monitor("cont").context("no host was kept")?;
         Ok(machine)
     }
 
-    fn take(image: &Path, keep: bool) -> Result<Self> {
-        let lock = File::create(image.join("run.lock")).with_context(|| image.display().to_string())?;
+    fn take(image: &Path, keep: bool, model: Model) -> Result<Self> {
+        let dir = image.join(model.dir());
+        let lock = File::create(dir.with_extension("lock")).with_context(|| image.display().to_string())?;
         lock.try_lock().context("the booted host is in use")?;
-        let dir = image.join("run");
         fs::create_dir_all(&dir)?;
         Ok(Self { dir, keep, _lock: lock })
     }
@@ -218,7 +256,7 @@ fn of_image(image: &Path, program: &str) -> [String; 5] {
 }
 
 /// The emulator's command line. Its own files are in the current directory.
-fn emulator(image: &Path, port: u16, keep: bool, has_card: bool) -> Command {
+fn emulator(image: &Path, port: u16, keep: bool, model: Model) -> Command {
     let mut qemu = Command::new("setpriv");
     qemu.args(["--pdeathsig", if keep { "clear" } else { "TERM" }, "timeout", LIFETIME, "env"]);
     qemu.args(of_image(image, "qemu-system-x86_64"));
@@ -232,15 +270,15 @@ fn emulator(image: &Path, port: u16, keep: bool, has_card: bool) -> Command {
         qemu.arg(option).arg(image.join(file));
     }
     let options = format!(
-        "-machine q35 -accel tcg,thread=multi -cpu EPYC,+svm,+npt -smp 3 -m 4096 -nodefaults -display none \
+        "-machine q35 -accel tcg,thread=multi -cpu EPYC,+svm,+npt -m 4096 -nodefaults -display none \
          -drive file=changes.qcow2,if=virtio,cache=unsafe -device virtio-rng-pci \
          -netdev user,id=net,restrict=on,hostfwd=tcp:127.0.0.1:{port}-:22 -device virtio-net-pci,netdev=net,romfile= \
          -serial file:console.log -monitor unix:monitor,server,nowait -pidfile qemu.pid -d cpu_reset"
     );
-    let (devices, kernel) = if has_card { (CARD, IOMMU_OPTIONS) } else { ("", "") };
+    let (devices, kernel) = model.options();
     // An IOMMU comes before the devices behind it.
     qemu.args(devices.split_whitespace()).args(options.split(' '));
-    qemu.args(["-append", format!("{KERNEL_OPTIONS} {kernel}").trim_end()]);
+    qemu.args(["-append", &format!("{KERNEL_OPTIONS} {kernel}")]);
     qemu
 }
 

@@ -9,7 +9,9 @@ mod guest;
 mod host;
 mod machine;
 mod packages;
+mod pair;
 mod recording;
+mod storage;
 mod tuning;
 mod watching;
 
@@ -17,7 +19,7 @@ use anyhow::{Context, Result};
 use clap::ValueEnum;
 use guest::{BURNER, Guest, JOB};
 use host::Host;
-use machine::Machine;
+use machine::{Machine, Model};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Instant;
@@ -89,6 +91,9 @@ pub struct Options {
     /// The tests to run [default: all, or none with --shell]
     #[arg(value_enum, value_name = "TEST")]
     tests: Vec<Test>,
+    /// Instead of these tests, boot two hosts, and move guests between them on NFS and LVM
+    #[arg(long, conflicts_with_all = ["tests", "json", "shell"])]
+    storage: bool,
     /// Write the figures to FILE as [{"name","value","bound","unit","pass"}]
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
@@ -121,12 +126,18 @@ enum Fault {
 /// # Errors
 /// The figures cannot be written.
 pub fn run(options: &Options) -> Result<ExitCode> {
-    let (image, has_card) = (&options.image, options.tests.contains(&Test::Cards));
+    if options.storage {
+        return Ok(
+            storage::run(options).map_or_else(|fault| ExitCode::from(fault as u8), |()| ExitCode::SUCCESS)
+        );
+    }
+    let image = &options.image;
+    let model = if options.tests.contains(&Test::Cards) { Model::Card } else { Model::Plain };
     println!("{} the host", if options.resume { "Resuming" } else { "Booting" });
     let machine = if options.resume {
-        Machine::resume(image, options.keep)
+        Machine::resume(image, options.keep, model)
     } else {
-        Machine::boot(image, options.keep, has_card)
+        Machine::boot(image, options.keep, model)
     };
     let host = match machine {
         Ok(machine) => Host::new(machine),
@@ -153,7 +164,9 @@ pub fn run(options: &Options) -> Result<ExitCode> {
 
 fn prepare(host: &Host, options: &Options) -> Result<(), Fault> {
     step(host, "making guests", Fault::Ground, || host.define_guests())?;
-    step(host, "installing the packages", Fault::Trimtab, || packages::install(host, &options.packages))?;
+    step(host, "installing the packages", Fault::Trimtab, || {
+        packages::install(&host.machine, &options.packages, &["trimtab", "trimtab-vc"])
+    })?;
     step(host, "rebooting", Fault::Ground, || host.machine.reboot())
 }
 

@@ -1,7 +1,8 @@
 //! The packages on the booted host: installing them, virtual clusters, purging them, and what the host's journal says of them.
 
 use super::guest::{self, BURN, BURNER, JOB};
-use super::host::Host;
+use super::host::{COMMAND_S, Host};
+use super::machine::Machine;
 use anyhow::{Context, Result, ensure};
 use std::path::Path;
 use std::process::Command;
@@ -15,16 +16,18 @@ pub(super) const VCLUSTER: &str =
 const COMPLAINTS: &str =
     "apparmor=\"DENIED\"|keepalive timeout|panicked at|trimtab[-a-z@0-9]*\\.service: (Failed|Watchdog)";
 
-/// Installs `trimtab` and `trimtab-vc` from this directory, with whatever apt brings along.
-pub(super) fn install(host: &Host, packages: &Path) -> Result<()> {
+/// Installs these packages from a directory, with whatever apt brings along.
+pub(super) fn install(machine: &Machine, packages: &Path, names: &[&str]) -> Result<()> {
     let mut files = String::new();
-    for package in ["trimtab", "trimtab-vc"] {
+    for package in names {
         let file = format!("{package}_{}_amd64.deb", env!("CARGO_PKG_VERSION"));
-        host.machine.send(&packages.join(&file))?;
+        machine.send(&packages.join(&file))?;
         files += &format!(" ./{file}");
     }
-    host.machine.run(600, &format!("DEBIAN_FRONTEND=noninteractive apt-get install -qy{files}"))?;
-    host.run(&format!("echo '{TIMEOUTS}' > /etc/trimtab/config.d/50-slow.toml; trimtabctl status")).map(drop)
+    machine.run(600, &format!("DEBIAN_FRONTEND=noninteractive apt-get install -qy{files}"))?;
+    machine
+        .run(COMMAND_S, &format!("echo '{TIMEOUTS}' > /etc/trimtab/config.d/50-slow.toml; trimtabctl status"))
+        .map(drop)
 }
 
 /// Fails if the journal has complaints that are new since the last call.

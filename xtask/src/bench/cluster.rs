@@ -33,7 +33,10 @@ pub(super) fn run(part: Option<&str>, consent: Consent) -> Result<(Vec<Value>, b
 
 /// Runs a command of trimtab-measure, or one part of it, on real hosts.
 pub(super) fn live(command: &str, part: Option<&str>, consent: Consent) -> Result<(Vec<Value>, bool)> {
-    setup::ensure(&[Purpose::Host], consent)?;
+    setup::ensure(
+        if command == "disks" { &[Purpose::Host, Purpose::Storage] } else { &[Purpose::Host] },
+        consent,
+    )?;
     let mut program = demo::benchmark("trimtab-measure", command)?;
     program.args(part.iter().flat_map(|part| ["--part", part]));
     measured(program)

@@ -58,8 +58,12 @@ impl Area {
                 Script("cargo xtask dist | grep '[.]rpm$'"),
             ],
             Self::Versions => &[Debian13(Profile("versions"))],
-            // These tests have to pass in one boot. Only that of the cards needs another host.
-            Self::Kvm => &[Script("cargo xtask ground kvm"), Script("cargo xtask ground kvm -- cards")],
+            // These tests have to pass in one boot. Only those of cards and storage need other hosts.
+            Self::Kvm => &[
+                Script("cargo xtask ground kvm"),
+                Script("cargo xtask ground kvm -- cards"),
+                Script("cargo xtask ground kvm -- --storage"),
+            ],
         }
     }
 
@@ -86,7 +90,8 @@ impl Area {
             Self::Lab => &["tests/tests/live/lab.rs"],
             Self::Packages => &["tests/tests/live/package"],
             Self::Versions => &["tests/tests/live/versions.rs"],
-            Self::Simulator | Self::Bench | Self::Kvm => &[],
+            Self::Kvm => &["tests/src/kvm", "xtask/src/ground/kvm"],
+            Self::Simulator | Self::Bench => &[],
         }
     }
 

@@ -56,6 +56,8 @@ pub(crate) enum Purpose {
     Lint,
     /// Slurm, and tools to build node images: test --all, bench vcluster
     Vcluster,
+    /// Ceph and a name server: testing moves on shared storage
+    Storage,
 }
 
 /// What [`ensure`] is allowed to do.

@@ -86,6 +86,11 @@ const COMMON: &[Entry] = &[
     ("munge", Purpose::Vcluster),
     ("libpmix-dev", Purpose::Vcluster),
     ("mmdebstrap", Purpose::Vcluster),
+    // Two Ceph clusters, qemu's driver for them, and a name server for each host.
+    ("ceph-mon", Purpose::Storage),
+    ("ceph-osd", Purpose::Storage),
+    ("qemu-block-extra", Purpose::Storage),
+    ("dnsmasq-base", Purpose::Storage),
 ];
 
 /// Packages for these purposes on this system, in a fixed order.

@@ -1,5 +1,6 @@
 //! Two hosts of one cluster, each with a storage pool of its own at the same path, and a directory that both see.
 
+use super::ceph;
 use super::scribe::{self, Scribe, differing, wrong_bytes};
 use crate::scenario::{Result, ScenarioError};
 use crate::testbed::wait_for;
@@ -85,7 +86,7 @@ impl Hosts {
     /// Starts them without guests, with this `cluster.disks`.
     pub fn new(disks: &str) -> Result<Self> {
         let site = Site::of(2).calm().cluster(&format!("disks = '{disks}'{SENSORS}")).start()?;
-        scribe::build(site.host(0))?;
+        scribe::build(site.work())?;
         let shared = site.work().join("shared").display().to_string();
         let mut hosts = Self { site, shared, cache: "none" };
         for host in [0, 1] {
@@ -138,14 +139,15 @@ impl Hosts {
         })
     }
 
-    /// A `<disk>` for a file, or for `nbd://ADDRESS:PORT`. The format is qcow2 if the name says so.
+    /// A `<disk>` for a file, for `nbd://ADDRESS:PORT`, or for a [`ceph::image`]. The format is qcow2 if the name says so.
     pub fn disk(&self, target: &str, source: &str) -> String {
         let format = if source.contains("qcow2") { "qcow2" } else { "raw" };
         let (kind, source) = match source.strip_prefix("nbd://").and_then(|server| server.split_once(':')) {
             Some((name, port)) => {
                 ("network", format!("<source protocol='nbd'><host name='{name}' port='{port}'/></source>"))
             }
-            None => ("file", format!("<source file='{source}'/>")),
+            None => ceph::source(source)
+                .map_or_else(|| ("file", format!("<source file='{source}'/>")), |xml| ("network", xml)),
         };
         let driver = format!("<driver name='qemu' type='{format}' cache='{}'/>", self.cache);
         format!(
@@ -266,7 +268,8 @@ impl Hosts {
             };
             let volume = || Some(format!("{LOCAL}/{}", of("source", "volume")?));
             let server = || Some(format!("nbd://{}:{}", of("host", "name")?, of("host", "port")?));
-            Some((of("source", "file").or_else(volume).or_else(server)?, of("driver", "type")?))
+            let rbd = || Some(ceph::image(of("source", "name")?.strip_prefix("rbd/")?, &of("host", "name")?));
+            Some((of("source", "file").or_else(volume).or_else(rbd).or_else(server)?, of("driver", "type")?))
         };
         Ok(document
             .descendants()

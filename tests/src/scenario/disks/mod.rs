@@ -2,9 +2,11 @@
 //!
 //! Must not: ask Trimtab what a guest has or where it may go. Disks are found in libvirt's definitions and read with qemu-img.
 
+pub mod ceph;
 mod hosts;
 pub mod random;
-mod scribe;
+mod remote;
+pub(crate) mod scribe;
 
 pub use hosts::{Evacuation, Files, Hosts, LOCAL, NBD_SERVER};
 pub use scribe::{Scribe, Work, wrong_bytes};

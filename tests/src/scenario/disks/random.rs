@@ -1,9 +1,10 @@
 //! Evacuations from random pairs of hosts: does anybody lose data, and does a guest move when that is safe?
 //!
-//! A pair is a writing guest with one to three disks, and whatever the target has at the same paths. Pairs with the same
-//! `cluster.disks` share one evacuation, under names of their own.
+//! A pair is a writing guest with one to three disks, and whatever the target has at the same paths. Most guests have one more disk
+//! on a share or in Ceph, which the target may reach badly. Pairs with the same `cluster.disks` share one evacuation, under names of their own.
 
-use super::{Evacuation, Files, Hosts, LOCAL, NBD_SERVER, Scribe, Work};
+use super::remote::Remote;
+use super::{Evacuation, Files, Hosts, LOCAL, NBD_SERVER, Scribe, Work, ceph};
 use crate::Error;
 use crate::scenario::Result;
 use rand::rngs::StdRng;
@@ -15,6 +16,8 @@ use std::path::{Path, PathBuf};
 
 /// Pairs in one evacuation.
 pub const AT_ONCE: u64 = 4;
+/// The first evacuation whose pairs have shares and Ceph.
+pub const WITH_SERVERS: u64 = 4;
 /// `cluster.disks` of successive evacuations.
 const ALLOWED: [&str; 5] = ["copied", "assume-shared", "copied", "shared", "copied"];
 
@@ -92,6 +95,7 @@ impl Disk {
 struct Pair {
     name: String,
     disks: Vec<Disk>,
+    remote: Option<Remote>,
     sources: Vec<String>,
     /// The files that the guest writes to on the source.
     own: Vec<PathBuf>,
@@ -143,6 +147,11 @@ impl Pair {
             pair.own.push(file.into());
             pair.sources.push(source);
         }
+        pair.remote = Remote::of(seed).filter(|_| seed >= WITH_SERVERS * AT_ONCE);
+        if let Some(remote) = pair.remote {
+            pair.sources.push(remote.source(&pair.name));
+            pair.own.push(format!("{shared}/{}.qcow2", pair.name).into());
+        }
         pair
     }
 
@@ -175,6 +184,7 @@ impl Pair {
         for (host, script) in self.scripts.iter().enumerate() {
             hosts.sh(host, script)?;
         }
+        self.remote.map(|it| it.set_up(hosts, &self.name)).transpose()?;
         let other = |kind: &str, disks: &[String]| {
             Scribe::new(&format!("{}-{kind}", self.name), Work::Idle, &hosts.disks(disks))
         };
@@ -224,9 +234,9 @@ impl Tally {
         before: &[Vec<u8>],
         told: &Evacuation,
     ) -> Result<Vec<String>> {
-        let what = format!("{} with {allowed} {:?}", pair.name, pair.disks);
+        let what = format!("{} with {allowed} {:?} {:?}", pair.name, pair.disks, pair.remote);
         let (host, reason) = (hosts.place(&pair.name)?, told.reason(&pair.name));
-        if pair.disks.iter().all(|disk| disk.can_move(allowed)) {
+        if pair.disks.iter().all(|disk| disk.can_move(allowed)) && pair.remote.is_none_or(Remote::is_sound) {
             self.movable += 1;
             self.moved += u32::from(host == 1);
             self.lines.extend(
@@ -283,7 +293,10 @@ impl Tally {
         for pair in &pairs {
             hosts.host(0).virsh(&[&format!("start {}", pair.name)])?;
         }
+        let remotes = || pairs.iter().filter_map(|pair| Some((pair.remote?, &pair.name)));
+        remotes().try_for_each(|(it, name)| it.strike(hosts, name))?;
         let told = hosts.evacuate(0)?;
+        remotes().try_for_each(|(it, name)| it.mend(hosts, name))?;
         let mut arrived = Vec::new();
         for (pair, before) in pairs.iter().zip(&contents) {
             arrived.extend(self.guest(hosts, pair, allowed, before, &told)?);
@@ -299,6 +312,9 @@ impl Tally {
 /// Also if anybody has lost data, or anything else has happened that must not.
 pub fn play(numbers: Range<u64>) -> Result<Tally> {
     let (hosts, mut tally) = (Hosts::new("copied")?, Tally::default());
+    if numbers.end > WITH_SERVERS {
+        ceph::start(&hosts)?;
+    }
     for number in numbers {
         tally.evacuate(&hosts, number)?;
         if (tally.lost_bytes, tally.faults) != (0, 0) {

@@ -1,8 +1,10 @@
 //! The guest of tests/guest/scribe.c: its ROM, its definition, and what its disks must hold after so many steps.
 
+use crate::Error;
 use crate::scenario::Result;
-use crate::{Error, Host};
+use crate::testbed::run;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 const SOURCE: &str = include_str!("../../../guest/scribe.c");
 /// The code follows 16 bytes that the ROM begins with, and ends with the reset vector at the top of 4 GiB.
@@ -29,20 +31,20 @@ pub enum Work {
 }
 
 impl Work {
-    fn rom(self, work: &Path) -> PathBuf {
+    pub(crate) fn rom(self, work: &Path) -> PathBuf {
         work.join(format!("guest/scribe-{self:?}.rom"))
     }
 }
 
-/// Builds the ROMs where all hosts see them.
-pub(super) fn build(host: &Host) -> Result<()> {
-    let source = host.work().join("guest/scribe.c");
+/// Builds the ROMs in the directory `guest` under `dir`.
+pub(crate) fn build(dir: &Path) -> Result<()> {
+    let source = dir.join("guest/scribe.c");
     std::fs::write(&source, SOURCE).map_err(Error::io("write scribe.c"))?;
-    host.exec(&["sh", "-c", COMPILE, "sh", &source.to_string_lossy()])?;
+    run(Command::new("sh").args(["-c", COMPILE, "sh"]).arg(&source))?;
     let code = std::fs::read(source.with_extension("c.bin")).map_err(Error::io("read the ROM"))?;
     for work in [Work::Idle, Work::Write, Work::Flood, Work::Churn, Work::Sweep] {
         let rom = [&[work as u8; 16][..], &code].concat();
-        std::fs::write(work.rom(host.work()), rom).map_err(Error::io("write a ROM"))?;
+        std::fs::write(work.rom(dir), rom).map_err(Error::io("write a ROM"))?;
     }
     Ok(())
 }
@@ -69,7 +71,7 @@ impl Scribe {
     }
 
     /// Its XML; `work` is the testbed's directory.
-    pub(super) fn xml(&self, work: &Path) -> String {
+    pub(crate) fn xml(&self, work: &Path) -> String {
         let Self { name, devices, more, nvram, .. } = self;
         let (rom, chip) = (self.work.rom(work), if nvram.is_empty() { "rom" } else { "pflash" });
         format!(

@@ -3,7 +3,7 @@
 use super::{has_stayed, leave, start, with_hosts};
 use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
-use trimtab_tests::outcome::can_run;
+use trimtab_tests::outcome::can_run_with;
 use trimtab_tests::promise_eq;
 use trimtab_tests::scenario::disks::{Files, Hosts, LOCAL, NBD_SERVER, Scribe, Work, random};
 use trimtab_tests::testbed::wait_for;
@@ -204,20 +204,21 @@ fn live_guests_that_must_stay_are_in_the_plan_and_hold_back_nobody() {
     });
 }
 
-/// Evacuates four times this many random pairs of hosts. The first four evacuations have each value of `cluster.disks`.
-fn evacuates_random_pairs(evacuations: u64) {
-    if can_run() {
-        let tally = random::play(0..evacuations).unwrap();
+/// Plays these evacuations, of four random pairs of hosts each. The first four evacuations have each value of `cluster.disks`.
+fn evacuates_random_pairs(evacuations: std::ops::Range<u64>) {
+    if can_run_with("ceph-mon") {
+        let tally = random::play(evacuations).unwrap();
+        println!("{tally:#?}");
         assert!(tally.movable >= 8 && 10 * tally.moved >= 9 * tally.movable, "{tally:#?}");
     }
 }
 
 #[test]
 fn heavy_nobody_loses_data_on_16_random_pairs_of_hosts() {
-    evacuates_random_pairs(4);
+    evacuates_random_pairs(0..4);
 }
 
 #[test]
 fn long_nobody_loses_data_on_100_random_pairs_of_hosts() {
-    evacuates_random_pairs(25);
+    evacuates_random_pairs(random::WITH_SERVERS..random::WITH_SERVERS + 25);
 }

@@ -1,6 +1,7 @@
 //! Guests as people have them leave a host whole, or stay and say why; and every move ends.
 
 mod belongings;
+mod ceph;
 mod disks;
 mod ends;
 mod ordinary;

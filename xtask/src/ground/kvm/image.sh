@@ -6,7 +6,7 @@ dir=$1 source=$2 root=$1/root
 
 # A host on which an admin has set up libvirt, and nothing that Trimtab's packages have to bring along.
 installed=(linux-image-amd64 systemd-sysv udev dbus libpam-systemd polkitd apparmor openssh-server kmod procps iproute2 nftables
-  iptables libvirt-daemon-system libvirt-clients dnsmasq-base dmidecode qemu-system-x86 qemu-utils virtinst)
+  iptables libvirt-daemon-system libvirt-clients dnsmasq-base dmidecode qemu-system-x86 qemu-utils virtinst nfs-kernel-server lvm2)
 # The host has no network. Its apt source offers what the packages depend on or recommend, and what a node's image is made of.
 offered=(libvirt-dbus udisks2 squashfs-tools virtiofsd xz-utils zstd)
 of_nodes=(slurmd slurm-client openmpi-bin dropbear-bin busybox-static bash kmod linux-image-cloud-amd64 linux-image-amd64 ibverbs-utils)
@@ -111,6 +111,7 @@ disk() {
   printf '[Match]\nName=en*\n[Network]\nAddress=10.0.2.15/24\n' | put etc/systemd/network/ssh.network
   inside apt-get update -qq
   inside systemctl --quiet enable systemd-networkd
+  inside systemctl --quiet disable nfs-server nfs-blkmap
   inside systemctl --quiet mask apt-daily.timer apt-daily-upgrade.timer systemd-networkd-wait-online.service
   mkdir -p "$root/etc/libvirt/qemu/networks/autostart"
   ln -sf ../default.xml "$root/etc/libvirt/qemu/networks/autostart/"

@@ -15,6 +15,8 @@ pub(super) const VCLUSTER: &str =
 /// What must not be in the journal: AppArmor's denials, libvirtd giving up on a client, and crashes of the services.
 const COMPLAINTS: &str =
     "apparmor=\"DENIED\"|keepalive timeout|panicked at|trimtab[-a-z@0-9]*\\.service: (Failed|Watchdog)";
+/// What Debian's profiles deny at every start of a guest on LVM, or on NFS with `root_squash`.
+const USUAL: &str = "queue/zoned|profile=\"virt-aa-helper\".*(/etc/nsswitch|/etc/passwd|setgid)";
 
 /// Installs these packages from a directory, with whatever apt brings along.
 pub(super) fn install(machine: &Machine, packages: &Path, names: &[&str]) -> Result<()> {
@@ -32,8 +34,9 @@ pub(super) fn install(machine: &Machine, packages: &Path, names: &[&str]) -> Res
 
 /// Fails if the journal has complaints that are new since the last call.
 pub(super) fn no_complaints(host: &Host) -> Result<()> {
-    let found =
-        host.run(&format!("journalctl --cursor-file /root/cursor | {{ grep -E '{COMPLAINTS}' || true; }}"))?;
+    let found = host.run(&format!(
+        "journalctl --cursor-file /root/cursor | {{ grep -E '{COMPLAINTS}' | grep -Ev '{USUAL}' || true; }}"
+    ))?;
     ensure!(found.is_empty(), "the journal says:\n{found}");
     Ok(())
 }

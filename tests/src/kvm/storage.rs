@@ -88,7 +88,7 @@ fn on_each(pair: &Pair, scripts: [&str; 2]) -> Result<()> {
 
 fn set_up(pair: &Pair) -> Result<()> {
     on_each(pair, [ON_BOTH; 2])?;
-    on_each(pair, ["volume lun 9; attach 0", ":"])?;
+    on_each(pair, ["volume lun 9; attach 0", "pvscan --cache"])?;
     GUESTS.iter().try_for_each(|(name, path, _)| pair.start_guest(name, path))
 }
 

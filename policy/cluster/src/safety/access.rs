@@ -4,29 +4,8 @@
 //! its copy, so this has to be known beforehand.
 
 use super::reasons::Reasons;
-use super::report::{Findings, Layer};
+use super::report::{Findings, Layer, Unwritable};
 use super::sight::Sight;
-use serde::{Deserialize, Serialize};
-
-/// Why a host could not write to an image or a block device.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unwritable {
-    /// The mount or the device is read-only.
-    ReadOnly,
-    /// The file server does not let qemu's user.
-    Denied,
-}
-
-/// What an NFS client knows of a mounted file system.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Export {
-    /// The protocol's version. Each has its own form of `fsid`.
-    pub version: String,
-    /// The address of the server.
-    pub server: String,
-    /// The server's id for the file system.
-    pub fsid: String,
-}
 
 /// Keeps a guest that could not write there, or would write to another server's copy.
 pub(super) fn judge(there: &Findings, reasons: &mut Reasons<'_>) {
@@ -65,7 +44,7 @@ fn lags(layer: &Layer, there: &Findings) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Disk, Found, Inventory, Mount, Source, Stamp};
+    use super::super::{Disk, Export, Found, Inventory, Mount, Source, Stamp};
     use super::*;
 
     /// The server's address and file system id, and the second of the file's last change.

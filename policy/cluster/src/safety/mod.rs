@@ -15,12 +15,11 @@ mod review;
 mod sight;
 mod state;
 
-pub use access::{Export, Unwritable};
 pub use cpu::Cpu;
 pub use disks::{file_names, reserve_bytes};
 pub use report::{
-    Disk, DiskCopy, Findings, Inventory, Layer, Listener, Medium, Need, OldCopy, Passage, Pool, Presence,
-    Request, Response, Role, Source, Tie, Twin,
+    Disk, DiskCopy, Export, Findings, Inventory, Layer, Listener, Medium, Need, OldCopy, Passage, Pool,
+    Presence, Request, Response, Role, Source, Tie, Twin, Unwritable,
 };
 pub use review::review;
 pub use sight::{Found, Likeness, Mount, Server, Sight, Stamp};

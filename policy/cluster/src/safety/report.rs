@@ -1,7 +1,6 @@
 //! What the two hosts of a move tell each other. Except for [`Findings`], these types are sent, so their layout is fixed.
 //! Only [`Inventory`] and [`Passage`], which end their messages, can get further fields at their ends.
 
-use super::access::{Export, Unwritable};
 use super::cpu::Cpu;
 use super::sight::Sight;
 use crate::migration::Disks;
@@ -247,6 +246,26 @@ pub struct Findings {
     pub exports: BTreeMap<Source, Export>,
     /// The shared storage that the guest could not write to.
     pub unwritable: BTreeMap<Source, Unwritable>,
+}
+
+/// Why a host could not write to an image or a block device.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unwritable {
+    /// The mount or the device is read-only.
+    ReadOnly,
+    /// The file server does not let qemu's user.
+    Denied,
+}
+
+/// What an NFS client knows of a mounted file system.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Export {
+    /// The protocol's version. Each has its own form of `fsid`.
+    pub version: String,
+    /// The address of the server.
+    pub server: String,
+    /// The server's id for the file system.
+    pub fsid: String,
 }
 
 /// A storage pool that is a directory.

@@ -1,6 +1,6 @@
 //! Two real Ceph clusters that accept one key, and a name server on each host that says which name leads to which.
 
-use super::Hosts;
+use crate::Site;
 use crate::scenario::Result;
 
 /// A name that leads to the first cluster on both hosts.
@@ -16,11 +16,11 @@ const KEY_FILE: &str = "/run/ceph.key";
 ///
 /// # Errors
 /// One of them does not start.
-pub fn start(hosts: &Hosts) -> Result<()> {
-    let key = hosts.sh(0, "ceph-authtool --gen-print-key")?;
+pub fn start(site: &Site) -> Result<()> {
+    let key = site.host(0).exec(&["ceph-authtool", "--gen-print-key"])?;
     let (key, first) = (key.trim(), MONITORS[0]);
     for (host, monitor) in MONITORS.into_iter().enumerate() {
-        hosts.host(0).exec(&["sh", "-ec", include_str!("ceph.sh"), "sh", monitor, key])?;
+        site.host(0).exec(&["sh", "-ec", include_str!("ceph.sh"), "sh", monitor, key])?;
         let script = format!(
             "cd /run; printf %s {key} > {KEY_FILE}; echo '<secret><uuid>{SECRET}</uuid></secret>' > secret.xml
             virsh -q secret-define secret.xml; virsh -q secret-set-value {SECRET} --file {KEY_FILE}
@@ -28,7 +28,7 @@ pub fn start(hosts: &Hosts) -> Result<()> {
                 --host-record={SAME},{first} --host-record={SPLIT},{monitor}
             echo nameserver 127.0.0.1 > resolv.conf; mount --bind resolv.conf /etc/resolv.conf"
         );
-        hosts.sh(host, &script)?;
+        site.host(host).exec(&["sh", "-ec", &script])?;
     }
     Ok(())
 }

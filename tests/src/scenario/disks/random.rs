@@ -313,7 +313,7 @@ impl Tally {
 pub fn play(numbers: Range<u64>) -> Result<Tally> {
     let (hosts, mut tally) = (Hosts::new("copied")?, Tally::default());
     if numbers.end > WITH_SERVERS {
-        ceph::start(&hosts)?;
+        ceph::start(&hosts.site)?;
     }
     for number in numbers {
         tally.evacuate(&hosts, number)?;

@@ -11,7 +11,7 @@ fn live_a_guest_on_rbd_goes_there_and_back_but_not_to_another_cluster_of_the_sam
         return;
     }
     with_hosts("copied", |hosts| {
-        ceph::start(hosts).unwrap();
+        ceph::start(&hosts.site).unwrap();
         hosts.sh(1, &format!("image {} raw 99", ceph::image("mail", ceph::SPLIT))).unwrap();
         let guests = [("db", ceph::SAME), ("mail", ceph::SPLIT)].map(|(name, monitor)| {
             let image = ceph::image(name, monitor);

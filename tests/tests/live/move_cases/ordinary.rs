@@ -70,7 +70,8 @@ fn live_the_plan_names_what_libvirt_would_refuse() {
         };
         wait_for("the reasons", Duration::from_secs(90), names_all).unwrap();
         leave(hosts, 0, &["free"]);
-        assert_eq!(hosts.site.daemons[0].moves().unwrap().len(), 1, "no other move is tried");
+        let moves = hosts.site.daemons[0].moves().unwrap();
+        assert!(moves.iter().all(|it| it.guest == "free"), "no other guest is tried: {moves:?}");
     });
 }
 

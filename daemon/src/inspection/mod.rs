@@ -53,7 +53,7 @@ pub struct Inspector<L> {
     rules: watch::Sender<Rules>,
 }
 
-/// Says what helps if the bus has refused a call.
+/// Says what helps if the bus has refused a call, or a modular daemon has gone.
 fn explain(error: LibvirtError) -> String {
     match error {
         LibvirtError::Refused { call, text, .. }
@@ -62,6 +62,10 @@ fn explain(error: LibvirtError) -> String {
             format!(
                 "trimtabd may not call {call}: copy /usr/share/trimtab/trimtab-moves.conf to /etc/dbus-1/system.d again"
             )
+        }
+        // For each client, virtqemud connects to virtstoraged and the others only once (`remoteGetStorageConn`).
+        LibvirtError::Refused { call, text, .. } if text.contains("client socket is closed") => {
+            format!("{call}: virtqemud has lost another of libvirt's daemons: systemctl restart virtqemud")
         }
         other => other.to_string(),
     }

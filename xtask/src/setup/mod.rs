@@ -56,7 +56,7 @@ pub(crate) enum Purpose {
     Lint,
     /// Slurm, and tools to build node images: test --all, bench vcluster
     Vcluster,
-    /// Ceph and a name server: testing moves on shared storage
+    /// Ceph, a name server, and tools to build libvirt's modular daemons: testing moves
     Storage,
 }
 

@@ -91,6 +91,18 @@ const COMMON: &[Entry] = &[
     ("ceph-osd", Purpose::Storage),
     ("qemu-block-extra", Purpose::Storage),
     ("dnsmasq-base", Purpose::Storage),
+    // Build virtstoraged and the other modular daemons.
+    ("dpkg-dev", Purpose::Storage),
+    ("meson", Purpose::Storage),
+    ("libglib2.0-dev", Purpose::Storage),
+    ("libgnutls28-dev", Purpose::Storage),
+    ("libjson-c-dev", Purpose::Storage),
+    ("libnl-route-3-dev", Purpose::Storage),
+    ("libtirpc-dev", Purpose::Storage),
+    ("libxml2-dev", Purpose::Storage),
+    ("libxml2-utils", Purpose::Storage),
+    ("python3-docutils", Purpose::Storage),
+    ("xsltproc", Purpose::Storage),
 ];
 
 /// Packages for these purposes on this system, in a fixed order.

@@ -4,6 +4,7 @@ mod belongings;
 mod ceph;
 mod disks;
 mod ends;
+mod modular;
 mod ordinary;
 mod unseen;
 

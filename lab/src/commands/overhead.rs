@@ -140,9 +140,17 @@ fn headline(guests: &[Overhead<'_>]) -> String {
     let losses = guests.iter().filter_map(|guest| Some((guest, guest.worst()?.1)));
     match losses.min_by(|a, b| a.1.total_cmp(&b.1)) {
         Some((guest, _)) => format!("The worst loss: {}", title(guest)),
-        None if guests.iter().all(is_judged) => "No guest is shown to lose more than 5 %".to_owned(),
+        None if guests.iter().all(is_judged) => {
+            format!("No guest is shown to lose more than 5 %{}", exception(guests))
+        }
         None => "What your guests deliver is not known: figures are missing".to_owned(),
     }
+}
+
+/// Guests without a worst loss may still have a loss that does not count as one.
+fn exception<'a>(guests: impl IntoIterator<Item = &'a Overhead<'a>>) -> &'static str {
+    let has_loss = guests.into_iter().flat_map(|guest| &guest.parts).any(Part::is_loss);
+    if has_loss { ", except on the network within a host" } else { "" }
 }
 
 fn is_judged(guest: &Overhead<'_>) -> bool {
@@ -155,7 +163,9 @@ fn title(guest: &Overhead<'_>) -> String {
     let (name, host) = (&guest.guest.name, guest.host);
     match guest.worst() {
         Some((part, value)) => format!("{name} delivers {} of {host} ({})", percent(value), part.name),
-        None if is_judged(guest) => format!("{name} on {host}: no loss of more than 5 % is shown"),
+        None if is_judged(guest) => {
+            format!("{name} on {host}: no loss of more than 5 % is shown{}", exception([guest]))
+        }
         None => format!("{name} on {host}: figures are missing"),
     }
 }

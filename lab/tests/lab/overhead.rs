@@ -121,6 +121,15 @@ fn the_network_counts_only_against_that_between_hosts() {
 }
 
 #[test]
+fn the_headline_does_not_deny_a_loss_that_does_not_count() {
+    let rig = rig(&FILE.replace("disk =", "network =").replace("echo 50", "echo 100").replace("10.9", "1"));
+    rig.run(0);
+    let text = rig.lab(&["overhead"]).1;
+    assert!(text.starts_with("No guest is shown to lose more than 5 %, except on the network"), "{text}");
+    assert!(text.contains("good on host: no loss of more than 5 % is shown\n"), "{text}");
+}
+
+#[test]
 fn a_guest_that_its_host_does_not_show_stops_the_study_before_it_measures() {
     let rig = rig(&FILE.replace("slow one", "other"));
     assert!(rig.lab(&["check", "x.toml"]).1.contains("virsh on host shows no guest other"));

@@ -44,7 +44,7 @@ pub(crate) struct Args {
     /// node: gang, disk, memory, not-full, lending, cpu-limit, beside, interval, named, job, rules, busy-neighbour,
     /// busy-gang, busy-disk or simulated; vcluster: spread, guests, crowd, thousand, slurm or survive;
     /// apps: lammps-10, lammps-40, redis-40, postgres, batch, openmp or fio, or several with commas;
-    /// jobs: turns or link; ranks: counts, growth, accept or threads;
+    /// jobs: turns or link; ranks: counts, growth, accept, fabrics or threads;
     /// hpcc: avx512, avx2 or baseline, the newest instructions that both programs may use
     #[arg(long, value_name = "NAME")]
     part: Option<String>,
@@ -75,7 +75,7 @@ pub(crate) struct Args {
     /// In group lab: your JUBE, to compare with
     #[arg(long, value_name = "DIR")]
     jube: Option<PathBuf>,
-    /// In groups libraries and top500: measure this trimtab-bench, such as the portable one, instead of building it
+    /// In groups ranks, libraries and top500: measure this trimtab-bench, such as the portable one, instead of building it
     #[arg(long, value_name = "PROGRAM")]
     program: Option<PathBuf>,
     #[command(flatten)]
@@ -180,10 +180,7 @@ impl Args {
                 setup::ensure(&[Purpose::Mpi, Purpose::Hpcc], consent)?;
                 hpcc::run(hpcc::Scale { pairs: self.pairs, n: self.order }, self.part.as_deref())
             }
-            Group::Ranks => {
-                setup::ensure(&[Purpose::Mpi, Purpose::Hpcc], consent)?;
-                ranks::run(self.part.as_deref(), self.pairs)
-            }
+            Group::Ranks => ranks::run(self.program(consent)?, self.part.as_deref(), self.pairs),
             Group::Libraries => {
                 let dir = self.libraries.as_deref().context("--libraries DIR was not given")?;
                 libraries::run(&self.program(consent)?, dir, self.pairs)

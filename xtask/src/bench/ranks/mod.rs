@@ -3,8 +3,9 @@
 
 mod accept;
 mod counts;
+mod fabrics;
 
-use super::hpcc::{build, empty, launcher, launcher_bound, run_timed};
+use super::hpcc::{empty, launcher, launcher_bound, run_timed};
 use super::openblas::Cpu;
 use super::read_json;
 use super::rows::{Better, Comparison, Sample, alternate, best_lap, outcome, tag_with_cpu};
@@ -15,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use trimtab_stats::row::{Bound, Row};
 
-const PARTS: [&str; 4] = ["counts", "growth", "accept", "threads"];
+const PARTS: [&str; 5] = ["counts", "growth", "accept", "fabrics", "threads"];
 
 /// The program, and a directory to work in.
 struct Bench {
@@ -34,12 +35,11 @@ impl Bench {
 }
 
 /// Runs one part, or all. Returns the rows and whether every bound is met.
-pub(super) fn run(part: Option<&str>, pairs: u32) -> Result<(Vec<Value>, bool)> {
+pub(super) fn run(program: PathBuf, part: Option<&str>, pairs: u32) -> Result<(Vec<Value>, bool)> {
     if part.is_some_and(|part| !PARTS.contains(&part)) {
         bail!("the group ranks has no such part, but {}", PARTS.join(", "));
     }
-    let bench =
-        Bench { program: build(&mpi::LIBRARIES[0])?, dir: workspace::target_dir().join("bench-ranks") };
+    let bench = Bench { program, dir: workspace::target_dir().join("bench-ranks") };
     let (mut all, mut all_met) = (Vec::new(), true);
     for name in PARTS.into_iter().filter(|name| part.is_none_or(|part| part == *name)) {
         empty(&bench.dir)?;
@@ -47,6 +47,7 @@ pub(super) fn run(part: Option<&str>, pairs: u32) -> Result<(Vec<Value>, bool)> 
             "counts" => table(&counts::run(&bench)?),
             "growth" => table(&growth(&bench)?),
             "accept" => table(&accept::run(&bench)?),
+            "fabrics" => table(&fabrics::run(&bench)?),
             _ => Comparison::table(&[threads(&bench, pairs)]),
         };
         all.extend(rows);

@@ -64,8 +64,12 @@ pub(crate) fn judge_with(
         let one = if nodes == 2 { "link" } else { "node" };
         notes.push(format!("one {one} has no peers: --against compares it with a stored run"));
     }
+    let skipped = KINDS.iter().filter(|kind| !kind.is_due(run));
+    let skipped = skipped.filter(|kind| stored.is_some_and(|stored| kind.of(stored).is_some()));
+    notes.extend(skipped.map(|kind| format!("only the stored run has {}", kind.what)));
     if nodes < 2 && limits.min_link_gbytes_s.or(limits.max_link_latency_us).is_some() {
-        notes.push("one node has no links, so their limits are not checked".to_owned());
+        let text = "all ranks are on one node, so the limits on links cannot be checked";
+        findings.push(Finding::general("links", text.to_owned()));
     }
     for kind in KINDS.iter().filter(|kind| kind.is_due(run)) {
         let Some(mut figure) = kind.of(run) else {

@@ -72,7 +72,7 @@ pub(crate) fn table(run: &Document) -> Option<Table> {
     nodes.sort_by_key(verdict);
     let head = [
         "node",
-        "verdict",
+        "in the whole suite",
         "seconds",
         "rounds",
         "GiB",

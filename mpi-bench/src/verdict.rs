@@ -89,7 +89,7 @@ impl Verdict {
         let links = named(2).max(*links);
         let word = if self.passed { "PASS" } else { "FAIL" };
         if *nodes == 0 {
-            return format!("{word}: nothing could be measured");
+            return format!("{word}: the run ended before the nodes could be compared");
         }
         let others = if named(0) > 0 { ", and there are other faults" } else { "" };
         let percent = (1e3 * self.tolerance).round() / 10.0;

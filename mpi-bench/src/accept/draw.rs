@@ -59,7 +59,10 @@ fn bars<'a>(run: &'a Document, figure: Figure<'a>, verdict: &Verdict) -> Chart {
         (figure.values.len() > 1).then(|| judge::bound(kind, verdict.tolerance, figure.reference()));
     let limits = [("limit", limit), ("limit by peers", of_peers)].into_iter();
     let limits = limits.filter_map(|(name, value)| Some(group(name, value?, Series::Limit)));
-    let series = |name: &String| if named.contains(name) { Series::Fails } else { Series::Passes };
+    let series = |name: &String, value: f64| {
+        let fails = named.contains(name) || limit.is_some_and(|limit| kind.misses((value, limit)));
+        if fails { Series::Fails } else { Series::Passes }
+    };
     let of = match limit {
         _ if kind.is_link => ": the median of its links",
         _ if kind.is_of_node() => "",
@@ -75,7 +78,7 @@ fn bars<'a>(run: &'a Document, figure: Figure<'a>, verdict: &Verdict) -> Chart {
             value: Axis::linear(figure.unit),
             series: ["within the tolerance", "stands out", side].map(str::to_owned).into(),
             groups: limits
-                .chain(all.iter().take(BARS).map(|(name, value)| group(name, *value, series(name))))
+                .chain(all.iter().take(BARS).map(|(name, value)| group(name, *value, series(name, *value))))
                 .collect(),
         },
     }

@@ -15,9 +15,6 @@ pub(super) fn faults(run: &Document, limits: &Limits) -> (Vec<Finding>, Vec<Stri
     };
     let (mut findings, mut notes): (Vec<_>, _) = (nodes.iter().filter_map(stopped).collect(), Vec::new());
     let mut judge = |what: &str, count: fn(&Health) -> Option<u64>, limit: Option<u64>| {
-        if nodes.is_empty() && limit.is_some() {
-            notes.push(format!("the limit on {what} is checked only with --for"));
-        }
         let most = limit.unwrap_or(0);
         for it in &nodes {
             let text = match count(&it.health) {

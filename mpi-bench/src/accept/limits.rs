@@ -50,17 +50,24 @@ impl Limits {
         run.meta.get(Self::KEY).and_then(|it| Self::deserialize(it).ok()).unwrap_or_default()
     }
 
-    pub(crate) fn read(path: &Path) -> Result<Self, FileError> {
+    pub(crate) fn read(path: &Path, has_burn_in: bool) -> Result<Self, FileError> {
         let mut text = String::new();
         let read = File::open(path).and_then(|file| file.take(MAX_KIB << 10).read_to_string(&mut text));
         if read.map_err(|error| FileError::file(path, error.to_string()))? as u64 == MAX_KIB << 10 {
             return Err(FileError::file(path, format!("must be smaller than {MAX_KIB} KiB")));
         }
-        Self::parse(path, &text)
+        Self::parse(path, &text, has_burn_in)
     }
 
-    fn parse(path: &Path, text: &str) -> Result<Self, FileError> {
+    fn parse(path: &Path, text: &str, has_burn_in: bool) -> Result<Self, FileError> {
         let limits: Self = toml_file::parse(path, text)?;
+        let counts = [
+            ("max_corrected_errors", limits.max_corrected_errors),
+            ("max_throttle_events", limits.max_throttle_events),
+        ];
+        if let Some((key, _)) = counts.iter().find(|(_, limit)| limit.is_some() && !has_burn_in) {
+            return Err(FileError::at_key(path, text, key, "can only be checked with --for".to_owned()));
+        }
         if limits == Self::default() { Err(FileError::file(path, "sets no limit")) } else { Ok(limits) }
     }
 }
@@ -78,12 +85,13 @@ mod tests {
             ("min_hpl_gflops = nan", "f:1:18: min_hpl_gflops: must be a number above 0"),
             ("max_link_latency_us = inf", "f:1:23: max_link_latency_us: must be"),
             ("min_memory_gib = -1", "f:1:18: min_memory_gib: must be"),
+            ("\nmax_throttle_events = 0", "f:2:1: max_throttle_events: can only be checked with --for"),
             ("# min_nodes = 2", "f: sets no limit"),
         ] {
-            let error = Limits::parse(Path::new("f"), text).unwrap_err().to_string();
+            let error = Limits::parse(Path::new("f"), text, false).unwrap_err().to_string();
             assert!(error.starts_with(said), "{error}");
         }
-        assert!(Limits::read(Path::new("/dev/zero")).unwrap_err().to_string().contains("64 KiB"));
+        assert!(Limits::read(Path::new("/dev/zero"), false).unwrap_err().to_string().contains("64 KiB"));
     }
 
     proptest! {
@@ -92,7 +100,7 @@ mod tests {
         fn what_is_accepted_survives_in_the_result_file(
             text in "((min_nodes|min_hpl_gflops|max_throttle_events) = ([0-9]{1,20}|[-0-9.e_]{1,6}|nan|inf|.{0,4})\r?\n){1,2}"
         ) {
-            if let Ok(limits) = Limits::parse(Path::new("f"), &text) {
+            if let Ok(limits) = Limits::parse(Path::new("f"), &text, true) {
                 prop_assert_eq!(Limits::deserialize(serde_json::json!(limits)).unwrap(), limits);
             }
         }

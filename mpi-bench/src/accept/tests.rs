@@ -228,6 +228,13 @@ fn a_cluster_that_is_slow_everywhere_misses_its_limits() {
 }
 
 #[test]
+fn a_single_node_fails_limits_on_links_and_says_what_only_the_stored_run_has() {
+    assert_eq!(named(&with(even(1), "limits", json!({"min_link_gbytes_s": 1})), None), [" links"]);
+    let verdict = judge(&even(1), Some(&even(2)), TOLERANCE, &[]);
+    assert!(verdict.notes.contains(&"only the stored run has link bandwidth".to_owned()), "{verdict:?}");
+}
+
+#[test]
 fn a_burn_in_names_what_slows_down_errs_or_cannot_be_checked() {
     let healthy = |n| BurnIn { node: format!("n{n}"), gflops: Some(100.0), ..BurnIn::default() };
     let mut nodes = [0, 1, 2].map(healthy);

@@ -22,7 +22,7 @@ pub(super) const SIZE: Size = Size::Bytes(256 << 20);
 const LAPS: u32 = 5;
 /// Further laps are taken only to tell a node from its peers, so a comparison with a stored run starts with more.
 const LAPS_AGAINST: u32 = 15;
-const MAX_LAPS: usize = 40;
+const MAX_LAPS: usize = 400;
 const BURN_IN_MEMORY: f64 = 0.8;
 const MAX_BURN_IN: Duration = Duration::from_hours(30 * 24);
 
@@ -122,7 +122,8 @@ impl AcceptOptions {
     /// # Errors
     /// One is unreadable or invalid.
     pub(super) fn references(&self) -> Result<References> {
-        let limits = self.limits.as_deref().map(Limits::read).transpose();
+        let limits =
+            self.limits.as_deref().map(|path| Limits::read(path, self.duration.is_some())).transpose();
         Ok(References {
             limits: limits.map_err(|error| Error::Usage(error.to_string()))?,
             stored: self.stored()?,

@@ -10,7 +10,7 @@ use super::args::RunOptions;
 use super::report::{self, Report};
 use super::suites::{Chosen, Screen, Selection};
 use super::{launcher, roll_call};
-use crate::driver::{self, Options, Star};
+use crate::driver::{self, Options, Star, Step};
 use crate::error::{Error, Exit, Result};
 use crate::kernel::Variant;
 use crate::team::Team;
@@ -150,18 +150,16 @@ pub(super) fn run_on(world: &Team, selection: &Selection, options: &RunOptions) 
         scratch_dir: options.dir.clone(),
         auto_bytes,
     };
-    let mut finished = driver::run(
-        world,
-        &items,
-        &settings,
-        |outcome| {
+    let tell = |step: Step<'_>| match step {
+        Step::Begun => report.begin(accept),
+        Step::Ended(outcome) => {
             if screen == Screen::Figures || !outcome.verified {
                 show(&print::outcome(outcome));
             }
             report.add(outcome);
-        },
-        |words| say::warn(&words),
-    )?;
+        }
+    };
+    let mut finished = driver::run_in_steps(world, &items, &settings, tell, |words| say::warn(&words))?;
     if let Some(plan) = accept.and_then(AcceptOptions::burn_in).filter(|_| finished.exit != Exit::Usage) {
         if world.is_root() {
             report.conclude(&finished, accept, &references);

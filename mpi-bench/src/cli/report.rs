@@ -71,6 +71,15 @@ impl<'a> Report<'a> {
         }
     }
 
+    /// Replaces the files of suite accept, so that no earlier PASS stays in them if the job dies.
+    pub(super) fn begin(&mut self, suite: Option<&AcceptOptions>) {
+        if let Some(suite) = suite.filter(|_| self.document.acceptance.is_none()) {
+            let finding = Finding::general(KERNEL, "the measurements have not finished".to_owned());
+            self.document.acceptance = Some(unjudged(suite, vec![finding]));
+            self.save_with_pictures();
+        }
+    }
+
     /// Adds an outcome and rewrites the JSON. Write errors are left for `finish` to report.
     pub(super) fn add(&mut self, outcome: &Outcome) {
         self.document.results.extend(outcome.rows.iter().cloned());
@@ -91,6 +100,10 @@ impl<'a> Report<'a> {
         }
         verdict.passed = false;
         verdict.findings.push(Finding::general("burn-in", "the burn-in has not finished".to_owned()));
+        self.save_with_pictures();
+    }
+
+    fn save_with_pictures(&self) {
         self.save();
         let _ = self
             .options
@@ -189,14 +202,19 @@ pub(super) fn show(options: &RunOptions, screen: Screen, text: &str) {
     }
 }
 
+/// The verdict of a run that lacks its figures.
+fn unjudged(suite: &AcceptOptions, findings: Vec<Finding>) -> Verdict {
+    Verdict { passed: false, tolerance: suite.tolerance(), nodes: 0, links: 0, findings, notes: Vec::new() }
+}
+
 /// Reports a run that could not begin. Suite accept writes its files, so that no earlier PASS stays in them. Not collective.
 pub(super) fn dead_paths(world: &Team, selection: &Selection, options: &RunOptions, findings: Vec<Finding>) {
-    let Some(tolerance) = selection.accept.as_ref().map(AcceptOptions::tolerance) else {
+    let Some(suite) = &selection.accept else {
         return findings.iter().for_each(|finding| say::warn(&finding.text));
     };
     let mut meta = host::meta();
     meta.extend([(UNFINISHED.to_owned(), json!(true)), ("world_size".to_owned(), json!(world.size()))]);
-    let verdict = Verdict { passed: false, tolerance, nodes: 0, links: 0, findings, notes: Vec::new() };
+    let verdict = unjudged(suite, findings);
     show(options, selection.screen(), &verdict.text(selection.screen() == Screen::Figures));
     let document = Document { meta, results: Vec::new(), spreads: Vec::new(), acceptance: Some(verdict) };
     let json = options.json.as_deref().map_or(Ok(()), |path| document.write(path));

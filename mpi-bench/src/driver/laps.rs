@@ -2,6 +2,7 @@
 //! each phase, so a failure on one stops all.
 
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
@@ -44,7 +45,8 @@ struct Active<'a> {
 
 impl Run<'_> {
     /// Runs all phases. Only rank 0 gets the full outcome and the spreads, but `verified` is valid on every rank.
-    pub(super) fn execute(&self) -> Result<(Outcome, Vec<Spread>)> {
+    /// Rank 0 calls `begun` after the set-up.
+    pub(super) fn execute(&self, begun: impl FnOnce()) -> Result<(Outcome, Vec<Spread>)> {
         let solo = match self.variant {
             Variant::Star if self.options.star == Star::All => Team::star(self.world),
             Variant::Star => Team::star(&self.nodes.mine),
@@ -65,6 +67,9 @@ impl Run<'_> {
             Variant::Single => (self.world.rank() == self.single_rank).then_some(&solo),
         };
         let mut active = self.set_up(team)?;
+        if self.world.is_root() {
+            begun();
+        }
         for _ in 0..self.options.warmup {
             self.phase("a warm-up lap");
             self.timed(&mut active, 0)?;
@@ -72,6 +77,7 @@ impl Run<'_> {
         let mut laps: Vec<Vec<Reading>> = Vec::new();
         let mut checks: Vec<Check> = Vec::new();
         let (mut tally, mut faults) = (Tally::default(), BTreeMap::new());
+        let begin = Instant::now();
         loop {
             self.phase("a lap");
             let readings = self.timed(&mut active, laps.len())?;
@@ -80,7 +86,7 @@ impl Run<'_> {
             let (lap, check) = self.collect(readings, check, &mut tally, &mut faults);
             laps.push(lap);
             checks.push(check);
-            if self.enough(&laps, &checks, &tally) {
+            if self.enough(&laps, &checks, &tally, begin.elapsed()) {
                 break;
             }
         }
@@ -191,7 +197,7 @@ impl Run<'_> {
     }
 
     /// Whether to stop, because a lap failed or the repeat rule is satisfied. Rank 0 decides.
-    fn enough(&self, laps: &[Vec<Reading>], checks: &[Check], tally: &Tally) -> bool {
+    fn enough(&self, laps: &[Vec<Reading>], checks: &[Check], tally: &Tally, spent: Duration) -> bool {
         let failed = checks.iter().any(|c| !c.passed);
         let is_clear = self.options.until_clear.is_none_or(|rule| {
             let readings = laps.first().into_iter().flatten().enumerate();
@@ -199,7 +205,8 @@ impl Run<'_> {
                 readings.filter(|(_, reading)| rule.metrics.contains(&reading.metric.as_str()));
             let nodes_are_clear =
                 deciding.all(|(at, _)| tally.is_clear(at, rule.tolerance, &self.nodes.of_rank));
-            laps.len() >= rule.max_laps || (nodes_are_clear && (rule.links_are_clear)(laps, rule.tolerance))
+            rule.gives_up(laps.len(), spent)
+                || (nodes_are_clear && (rule.links_are_clear)(laps, rule.tolerance))
         });
         let enough = failed || (self.options.repeat.satisfied(laps) && is_clear);
         self.world.broadcast_bytes(vec![u8::from(enough)]) == [1]

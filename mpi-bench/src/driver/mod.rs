@@ -125,6 +125,30 @@ pub fn run(
     items: &[Item],
     options: &Options,
     mut show: impl FnMut(&Outcome),
+    warn: impl FnMut(&str),
+) -> Result<Finished> {
+    let tell = |step: Step<'_>| {
+        if let Step::Ended(outcome) = step {
+            show(outcome);
+        }
+    };
+    run_in_steps(world, items, options, tell, warn)
+}
+
+/// What rank 0 is told about each kernel.
+#[derive(Clone, Copy)]
+pub(crate) enum Step<'a> {
+    /// It has accepted its parameters, and its laps begin.
+    Begun,
+    Ended(&'a Outcome),
+}
+
+/// As [`run`], and also tells when a kernel begins.
+pub(crate) fn run_in_steps(
+    world: &Team,
+    items: &[Item],
+    options: &Options,
+    mut tell: impl FnMut(Step<'_>),
     mut warn: impl FnMut(&str),
 ) -> Result<Finished> {
     check_usage(world, items, options)?;
@@ -149,7 +173,7 @@ pub fn run(
         progress.begin(item.entry.spec.name, variant);
         let counters = Counters::start();
         let run = laps::Run { world, nodes, item, variant, single_rank, options };
-        match run.execute() {
+        match run.execute(|| tell(Step::Begun)) {
             Ok((outcome, spreads)) => {
                 finished.spreads.extend(spreads);
                 let outcome = Outcome { item: at, ..outcome };
@@ -158,7 +182,7 @@ pub fn run(
                     finished.exit = Exit::VerificationFailed;
                 }
                 if world.is_root() {
-                    progress.suspend(|| show(&outcome));
+                    progress.suspend(|| tell(Step::Ended(&outcome)));
                     finished.outcomes.push(outcome);
                 }
             }

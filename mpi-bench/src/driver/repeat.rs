@@ -1,5 +1,7 @@
 //! Decides when enough laps have been run.
 
+use std::time::Duration;
+
 use trimtab_stats::sample;
 
 use crate::kernel::Reading;
@@ -29,6 +31,17 @@ pub struct UntilClear {
     pub tolerance: f64,
     /// Maximum number of laps.
     pub max_laps: usize,
+}
+
+/// Laps are taken beyond this number only within [`UNCLEAR_TIME`]. Short laps scatter most, and many of them cost little.
+const UNCLEAR_LAPS: usize = 40;
+const UNCLEAR_TIME: Duration = Duration::from_secs(120);
+
+impl UntilClear {
+    /// Whether the figures count as they are, clear or not.
+    pub(super) fn gives_up(&self, laps: usize, spent: Duration) -> bool {
+        laps >= self.max_laps || laps >= UNCLEAR_LAPS && spent >= UNCLEAR_TIME
+    }
 }
 
 /// Minimum for [`Repeat::Until`], since two laps can agree by chance.
@@ -62,7 +75,7 @@ fn widest(laps: &[Vec<Reading>]) -> Option<f64> {
 
 #[cfg(test)]
 mod tests {
-    use super::Repeat;
+    use super::{Duration, Repeat, UntilClear};
     use crate::kernel::Reading;
 
     fn laps(values: &[f64]) -> Vec<Vec<Reading>> {
@@ -74,6 +87,13 @@ mod tests {
         assert!(!Repeat::Times(2).satisfied(&laps(&[1.0])));
         assert!(Repeat::Times(2).satisfied(&laps(&[1.0, 9.0])));
         assert!(!Repeat::Times(0).satisfied(&laps(&[])));
+    }
+
+    #[test]
+    fn an_unclear_node_gets_forty_long_laps_or_two_minutes_of_short_ones() {
+        let rule = UntilClear { metrics: &[], links_are_clear: |_, _| true, tolerance: 0.08, max_laps: 400 };
+        let laps = |ms: u64| (1..1000).find(|n| rule.gives_up(*n as usize, Duration::from_millis(n * ms)));
+        assert_eq!([60_000, 1000, 1].map(laps), [40, 120, 400].map(Some));
     }
 
     #[test]

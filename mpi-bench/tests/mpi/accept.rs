@@ -116,10 +116,13 @@ fn options_of_the_suite_are_checked_before_it_runs() {
         (["accept", "--tolerance=0"], "--tolerance"),
         (["accept", "--limits=old.json"], "old.json:1:1: "),
         (["accept", "--for=60"], "with a unit"),
+        (["accept", "--param=dgemm.n=0"], "must be at least 1"),
         (["quick", "--in-turns"], "are for suite accept"),
     ] {
-        let output =
-            Command::new(PROGRAM).arg("suite").args(args).current_dir(dir.path()).output().expect("starts");
+        let mut command = Command::new(PROGRAM);
+        command.arg("suite").args(args).arg("--json=old.json").current_dir(dir.path());
+        let output = command.output().expect("starts");
+        assert_eq!(read(&dir.path().join("old.json"))["meta"], json!({}), "{args:?}");
         assert!(output.status.code() == Some(2) && text(&output).contains(said), "{}", text(&output));
     }
 }
@@ -173,15 +176,21 @@ fn a_burn_in_finds_changed_memory_and_wrong_results_while_the_healthy_node_goes_
 }
 
 #[test]
-fn a_node_that_crashes_in_its_burn_in_leaves_a_failure_in_the_files() {
-    let dir = tempfile::tempdir().expect("tempdir");
-    let crash = "if [ $node = 1 ]; then
-        (while [ -e /proc/$$/exe ]; do [ -s a.html ] && kill -KILL $$; sleep 0.1; done) >/dev/null 2>&1 &
-    fi";
-    let args =
-        ["--for=1m", "--memory=0.1%", "--repeat=1", "--tolerance=99%", "--json=a.json", "--html=a.html"];
-    let Some(output) = accept(2, crash, dir.path(), &args) else { return };
-    assert!(!output.status.success(), "{}", text(&output));
-    assert_eq!(read(&dir.path().join("a.json"))["acceptance"]["passed"], false);
-    assert!(fs::read_to_string(dir.path().join("a.html")).expect("a page").contains("has not finished"));
+fn a_node_that_crashes_leaves_a_failure_in_the_files() {
+    for (laps, said) in [
+        ("--repeat=1000", "the measurements have not finished"),
+        ("--repeat=1", "the burn-in has not finished"),
+    ] {
+        let dir = tempfile::tempdir().expect("tempdir");
+        let crash = format!(
+            "if [ $node = 1 ]; then
+                (while [ -e /proc/$$/exe ]; do grep -q '{said}' a.html && kill -KILL $$; sleep 0.1; done) >/dev/null 2>&1 &
+            fi"
+        );
+        let args = ["--for=1m", "--memory=0.1%", laps, "--tolerance=99%", "--json=a.json", "--html=a.html"];
+        let Some(output) = accept(2, &crash, dir.path(), &args) else { return };
+        assert!(!output.status.success(), "{}", text(&output));
+        assert_eq!(read(&dir.path().join("a.json"))["acceptance"]["passed"], false);
+        assert!(fs::read_to_string(dir.path().join("a.html")).expect("a page").contains(said));
+    }
 }

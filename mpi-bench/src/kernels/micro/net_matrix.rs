@@ -177,7 +177,7 @@ impl Kernel for NetMatrix {
         let is_end = between.includes((nodes.mine.index(), nodes.mine.len()), team.len(), nodes.count);
         let count = team.sum_u64(is_end.into()) as usize;
         if count < 2 {
-            return Err(setup.unsupported("are all on one node, so there is no link between nodes"));
+            return Err(setup.unsupported("all ranks are on one node, so there is no link between nodes"));
         }
         let ends = Some(team.split(i32::from(!is_end))).filter(|_| is_end);
         let schedule = Schedule::new(count, rounds);

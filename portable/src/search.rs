@@ -103,6 +103,8 @@ mod tests {
         for (variables, launcher, expected) in [
             ("", "", 0),
             ("PMI_RANK=0", "/usr/bin/orterun", 1),
+            ("MPI_LOCALNRANKS=2 LD_LIBRARY_PATH=/ompi/lib", "/usr/bin/hydra_pmi_proxy", 1),
+            ("MV2_COMM_WORLD_SIZE=2 LD_LIBRARY_PATH=/ompi/lib", "/usr/bin/mpispawn", 1),
             ("PMI_RANK=0 LD_LIBRARY_PATH=/x::/ompi/lib", "", 2),
             ("MPI_LOCALNRANKS=2 LD_LIBRARY_PATH=/ompi/lib", "/intel/bin/hydra_pmi_proxy", 3),
             ("OMPI_COMM_WORLD_SIZE=2 LD_LIBRARY_PATH=/intel/lib/release", "/usr/bin/orted", 0),

@@ -4,6 +4,7 @@
 //! Must not: have a disk copied into a file that was there before; delete a file, unless this host created it for a move whose
 //! source says that the guest has stayed.
 
+mod ceph;
 mod claims;
 mod digest;
 mod display;

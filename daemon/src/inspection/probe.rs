@@ -1,7 +1,7 @@
-//! Both ends of trimtab-probe.socket. `trimtabd --probe` answers the two questions that the daemon's sandbox cannot: which addresses
-//! a storage server's name has, and whether qemu's user may write to a file.
+//! Both ends of trimtab-probe.socket. `trimtabd --probe` answers the questions that the daemon's sandbox cannot: which addresses
+//! a storage server's name has, which Ceph cluster is at an address, and whether qemu's user may write to a file.
 //!
-//! Must not: open the file, or connect to the server.
+//! Must not: open the file, or send a server anything that the daemon has chosen.
 
 use super::files::{PATIENCE, patiently};
 use rustix::io::Errno;
@@ -21,6 +21,7 @@ const MAX_BYTES: u64 = 32 << 10;
 #[derive(Serialize, Deserialize)]
 enum Question {
     Addresses(String),
+    Fsid(Vec<IpAddr>),
     MayWrite(String),
 }
 
@@ -31,6 +32,7 @@ impl Question {
                 let all = (name.as_str(), 0).to_socket_addrs().into_iter().flatten();
                 json!(all.map(|it| it.ip().to_canonical()).collect::<BTreeSet<_>>())
             }
+            Self::Fsid(monitors) => json!(super::ceph::fsid(monitors.iter().copied())),
             // Every mount is read-only in the sandbox. Linux says so only once the server has given its permission
             // (`do_faccessat` in fs/open.c).
             Self::MayWrite(path) => {
@@ -46,7 +48,7 @@ impl Question {
         let stream = match (std::env::var_os(SOCKET), self) {
             (Some(socket), _) => UnixStream::connect(socket)?,
             // A daemon that was started by hand has no sandbox, and cannot ask in the name of qemu's user.
-            (None, Self::Addresses(_)) => return Ok(self.answer()),
+            (None, Self::Addresses(_) | Self::Fsid(_)) => return Ok(self.answer()),
             (None, Self::MayWrite(_)) => return Ok(true.into()),
         };
         serde_json::to_writer(&stream, self)?;
@@ -66,6 +68,12 @@ impl Question {
 /// The addresses that a name has on this host; none if it cannot be resolved.
 pub(super) async fn addresses(name: &str) -> Result<BTreeSet<IpAddr>, String> {
     Question::Addresses(name.to_owned()).ask(name).await
+}
+
+/// The id of the Ceph cluster whose monitors have these addresses, if one of them tells it.
+pub(super) async fn fsid(monitors: Vec<IpAddr>) -> Result<Option<String>, String> {
+    let about = format!("the Ceph monitors {monitors:?}");
+    Question::Fsid(monitors).ask(&about).await
 }
 
 /// Whether qemu's usual user has the permission to write to a file.

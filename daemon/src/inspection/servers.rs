@@ -2,10 +2,10 @@
 
 use super::{Result, files, probe};
 use crate::cluster::addresses;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::Path;
-use trimtab_policy::cluster::safety::{Export, Server, Sight};
+use trimtab_policy::cluster::safety::{Export, Server, Sight, Source};
 
 /// The servers of a network disk.
 pub(super) async fn sight(names: &[String]) -> Result<Sight> {
@@ -34,6 +34,27 @@ fn server(name: &str, found: &BTreeSet<IpAddr>, own_name: &str, own: &[IpAddr]) 
         is_own: is_loopback || own.iter().any(|it| found.contains(it)),
         is_loopback,
     }
+}
+
+/// Adds the fsid of the Ceph cluster, if the source is an RBD image whose monitors have not been asked yet.
+pub(super) async fn add_fsid(
+    fsids: &mut BTreeMap<Vec<String>, Option<String>>,
+    source: &Source,
+    sight: &Sight,
+) -> Result<()> {
+    if let (Source::Network(image, names), Sight::Servers(servers)) = (source, sight)
+        && image.starts_with("rbd ")
+        && !fsids.contains_key(names)
+    {
+        let known = servers.iter().flat_map(|it| &it.address).flat_map(|all| all.split(' '));
+        let mut monitors: Vec<IpAddr> = known.flat_map(str::parse).collect();
+        // The host's own name has no address in a sight.
+        if monitors.is_empty() && servers.iter().any(|it| it.is_own) {
+            monitors = addresses::own(Path::new("/proc"));
+        }
+        fsids.insert(names.clone(), probe::fsid(monitors).await?);
+    }
+    Ok(())
 }
 
 /// The NFS export on which a path is.

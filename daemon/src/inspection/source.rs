@@ -43,6 +43,7 @@ impl<L: Lookups> Inspector<L> {
             it.disks.iter_mut().flat_map(|disk| &mut disk.chain).chain(&mut it.nvram).chain(&mut it.tpm)
         {
             layer.sight = self.sight(&layer.source).await?;
+            servers::add_fsid(&mut it.fsids, &layer.source, &layer.sight).await?;
         }
         it.exports =
             it.written().filter_map(|it| Some((it.source.clone(), servers::export(&it.sight)?))).collect();

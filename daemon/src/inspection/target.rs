@@ -218,6 +218,7 @@ impl<L: Lookups> Inspector<L> {
                     .unwritable
                     .extend(self.unwritable(source, &sight).await?.map(|it| (source.clone(), it)));
             }
+            servers::add_fsid(&mut found.fsids, &layer.source, &sight).await?;
             found.sights.insert(layer.source.clone(), sight);
         }
         for layer in guest.nvram.iter().chain(&guest.tpm) {

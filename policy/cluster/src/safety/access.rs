@@ -9,6 +9,7 @@ use super::sight::Sight;
 
 /// Keeps a guest that could not write there, or would write to another server's copy.
 pub(super) fn judge(there: &Findings, reasons: &mut Reasons<'_>) {
+    compare_ceph(there, reasons);
     for layer in reasons.guest.written() {
         let source = &layer.source;
         match there.unwritable.get(source) {
@@ -32,6 +33,26 @@ pub(super) fn judge(there: &Findings, reasons: &mut Reasons<'_>) {
                 "nfs-address",
                 &format!("the NFS server of {source} has another address there, and may be a replica"),
             );
+        }
+    }
+}
+
+/// Separate storage networks often use the same addresses, and a mirror has the same images.
+fn compare_ceph(there: &Findings, reasons: &mut Reasons<'_>) {
+    for (monitors, here) in &reasons.guest.fsids {
+        let names = monitors.join(", ");
+        match (here, there.fsids.get(monitors).and_then(Option::as_ref)) {
+            (Some(here), Some(other)) if here == other => {}
+            (Some(_), Some(other)) => {
+                reasons.add(format!("there, {names} is another Ceph cluster ({other})"))
+            }
+            _ => {
+                let host = if here.is_some() { "there" } else { "here" };
+                let why = format!(
+                    "no Ceph monitor ({names}) answers on port 6789 {host}, so the clusters may differ"
+                );
+                reasons.unless_allowed("ceph-address", &why);
+            }
         }
     }
 }
@@ -88,6 +109,24 @@ mod tests {
         ] {
             let said = verdict(there, None, token);
             assert!(said.contains(expected) && !said.contains("<allow>"), "{there:?}: {said}");
+        }
+    }
+
+    #[test]
+    fn both_hosts_have_to_reach_one_ceph_cluster() {
+        let fsids = |fsid: Option<&str>| [(vec!["mon".into()], fsid.map(String::from))].into();
+        for (here, there, token, expected) in [
+            (Some("a"), Some("a"), "", "moves"),
+            (Some("a"), Some("b"), "ceph-address", "another Ceph cluster"),
+            (Some("a"), None, "", "6789 there"),
+            (None, None, "", "6789 here"),
+            (None, None, "ceph-address", "moves"),
+        ] {
+            let guest =
+                Inventory { fsids: fsids(here), allowed: [token.into()].into(), ..Inventory::default() };
+            let findings = Findings { fsids: fsids(there), ..Findings::default() };
+            let said = super::super::judge(&guest, Some(&findings)).err().unwrap_or_else(|| "moves".into());
+            assert!(said.contains(expected) && !said.contains("<allow>"), "{here:?}, {there:?}: {said}");
         }
     }
 

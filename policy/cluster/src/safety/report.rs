@@ -37,12 +37,14 @@ pub struct Inventory {
     pub needs: BTreeMap<Need, Presence>,
     /// What no other host can give it.
     pub ties: Vec<Tie>,
-    /// Its read-only images. Older daemons neither send nor read this field and the next two.
+    /// Its read-only images. Older daemons neither send nor read this field and those after it.
     pub media: BTreeMap<Source, Medium>,
     /// Where its display has to listen.
     pub listeners: BTreeSet<Listener>,
     /// The NFS exports that it writes to.
     pub exports: BTreeMap<Source, Export>,
+    /// The fsid of the Ceph cluster behind each list of monitors; `None` if none of them has told it.
+    pub fsids: BTreeMap<Vec<String>, Option<String>>,
     /// It may run on a qemu before 10.0, whose parallel streams are not trusted: before 9.0 the failure of one could crash the
     /// guest, and before 10.0 they did not end TLS properly. Not sent.
     #[serde(skip)]
@@ -244,6 +246,8 @@ pub struct Findings {
     pub unavailable: BTreeSet<Listener>,
     /// The NFS exports that the guest would write to.
     pub exports: BTreeMap<Source, Export>,
+    /// As [`Inventory::fsids`].
+    pub fsids: BTreeMap<Vec<String>, Option<String>>,
     /// The shared storage that the guest could not write to.
     pub unwritable: BTreeMap<Source, Unwritable>,
 }

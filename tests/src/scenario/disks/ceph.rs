@@ -33,6 +33,20 @@ pub fn start(site: &Site) -> Result<()> {
     Ok(())
 }
 
+/// Gives the second host a storage network of its own, in which a third cluster has the address of [`SAME`].
+///
+/// # Errors
+/// That cluster does not start.
+pub fn start_twin(site: &Site) -> Result<()> {
+    let script = format!(
+        "ip netns add twin; ip link add twin up type veth peer name br0 netns twin
+        ip -n twin link set br0 up; ip -n twin link set lo up; ip route add $2 dev twin
+        nsenter --net=/run/netns/twin sh -ec \"$1\" sh $2 $(cat {KEY_FILE})"
+    );
+    site.host(1).exec(&["sh", "-ec", &script, "sh", include_str!("ceph.sh"), MONITORS[0]])?;
+    Ok(())
+}
+
 /// What qemu-img calls an image in the cluster with this name.
 pub fn image(name: &str, monitor: &str) -> String {
     format!("rbd:rbd/{name}:keyfile={KEY_FILE}:mon_host={monitor}")

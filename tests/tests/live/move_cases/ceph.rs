@@ -6,7 +6,7 @@ use trimtab_tests::promise_eq;
 use trimtab_tests::scenario::disks::{Scribe, Work, ceph};
 
 #[test]
-fn live_a_guest_on_rbd_goes_there_and_back_but_not_to_another_cluster_of_the_same_name() {
+fn live_a_guest_on_rbd_goes_there_and_back_but_not_to_another_cluster_of_the_same_name_or_address() {
     if !can_run_with("ceph-mon") {
         return;
     }
@@ -22,6 +22,9 @@ fn live_a_guest_on_rbd_goes_there_and_back_but_not_to_another_cluster_of_the_sam
         has_stayed(hosts, &told, "mail", "that server may be another one there");
         hosts.goes_on("db").unwrap();
         leave(hosts, 1, &["db"]);
+        ceph::start_twin(&hosts.site).unwrap();
+        hosts.sh(1, &format!("image {} raw 99", ceph::image("db", ceph::SAME))).unwrap();
+        has_stayed(hosts, &leave(hosts, 0, &[]), "db", "is another Ceph cluster");
         for (name, before) in guests {
             promise_eq!(hosts.lost_bytes(name, &before).unwrap(), 0, "{name}");
         }

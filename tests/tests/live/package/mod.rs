@@ -257,7 +257,7 @@ fn enters_a_cluster(machine: &Machine<'_>) {
     .unwrap();
 }
 
-/// The probe tells permissions although all its mounts are read-only, and resolves names.
+/// The probe tells permissions although all its mounts are read-only, resolves names, and reaches a stand-in for a Ceph monitor.
 fn probes_storage_as_qemu(machine: &Machine<'_>) {
     machine.ok(&["sh", "-ec", "cd /srv; touch own other; chown libvirt-qemu own"]);
     let client = "$s = IO::Socket::UNIX->new('/run/trimtab/probe') or die; print $s @ARGV; $s->shutdown(1); print <$s>";
@@ -270,6 +270,14 @@ fn probes_storage_as_qemu(machine: &Machine<'_>) {
             said(&machine.as_user("trimtab", &["perl", "-MIO::Socket::UNIX", "-e", client, question]));
         assert!(answer.contains(expected), "{question}: {answer}");
     }
+    let monitor = r#"$l = IO::Socket::INET->new(LocalAddr => '127.0.0.1:6789', Listen => 1) or die;
+        unless (fork) {
+            alarm 60; $m = $l->accept; $status = '{"mon_status": {"monmap": {"fsid": "' . 'f' x 36 . '"}}}';
+            print $m pack('a281 C x25 C x16 v x35 V/a', 'ceph v027', 1, 7, 2, $status); 1 while <$m>; exit
+        }"#;
+    let (both, question) = ([monitor, client].concat(), r#"{"Fsid": ["127.0.0.1"]}"#);
+    let answer = said(&machine.as_user("trimtab", &["perl", "-MIO::Socket", "-e", &both, question]));
+    assert!(answer.contains(&"f".repeat(36)), "{answer}");
 }
 
 /// Health checks and the wake command work in their sandboxes, and polkit's rule permits only a plain power-off. logind is not called.

@@ -8,6 +8,8 @@ use std::time::Duration;
 
 const PORT: u16 = 6789;
 const PATIENCE: Duration = Duration::from_secs(5);
+/// How long an answer waits for the next.
+const GRACE: Duration = Duration::from_millis(300);
 /// So many addresses are tried. Clusters have three to seven monitors.
 const MAX_MONITORS: usize = 16;
 const MAX_STATUS_BYTES: u32 = 1 << 20;
@@ -23,7 +25,7 @@ const TAG_READY: u8 = 1;
 const TAG_MSG: u8 = 7;
 const MSG_PING: u16 = 2;
 
-/// The answer of the first monitor that gives one. All are asked at once, since some may be down.
+/// The fsid, if the monitors that answer agree on it. All are asked at once, since some may be down.
 pub(super) fn fsid(monitors: impl IntoIterator<Item = IpAddr>) -> Option<String> {
     let (tell, answers) = mpsc::channel();
     for monitor in monitors.into_iter().take(MAX_MONITORS) {
@@ -35,7 +37,13 @@ pub(super) fn fsid(monitors: impl IntoIterator<Item = IpAddr>) -> Option<String>
         });
     }
     drop(tell);
-    answers.recv_timeout(PATIENCE).ok()
+    agreed(&answers)
+}
+
+/// A running guest still lists retired monitors, whose addresses may now be another cluster's.
+fn agreed(answers: &mpsc::Receiver<String>) -> Option<String> {
+    let first = answers.recv_timeout(PATIENCE).ok()?;
+    std::iter::from_fn(|| answers.recv_timeout(GRACE).ok()).all(|it| it == first).then_some(first)
 }
 
 fn ask(mut from: impl Read, mut to: impl Write) -> io::Result<String> {
@@ -88,6 +96,15 @@ fn require(holds: bool) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn monitors_of_two_clusters_name_none() {
+        for (all, expected) in [("aaa", Some("a")), ("aab", None), ("", None)] {
+            let (tell, answers) = mpsc::channel();
+            all.chars().for_each(move |it| tell.send(it.to_string()).unwrap());
+            assert_eq!(agreed(&answers).as_deref(), expected);
+        }
+    }
 
     #[test]
     fn only_a_whole_status_has_an_fsid() {

@@ -54,6 +54,12 @@ impl Domain {
             name: text(&["name"]).unwrap_or_default(),
             allowed: allowed.filter_map(|it| Some(it.text()?.trim().to_owned())).collect(),
             listeners: display::listeners(domain, stored),
+            fsids: stored
+                .into_iter()
+                .chain([domain])
+                .flat_map(unusual_monitors)
+                .map(|it| (it, None))
+                .collect(),
             ..Inventory::default()
         };
         let mut reader =
@@ -326,6 +332,19 @@ fn source(image: Node<'_, '_>) -> Option<Source> {
         }
         kind => Source::Other(format!("of type {kind}")),
     })
+}
+
+/// The monitors of RBD images that name another port than Ceph's usual two. Another cluster may answer on those.
+fn unusual_monitors(domain: Node<'_, '_>) -> Vec<Vec<String>> {
+    let of_image = |source: Node<'_, '_>| {
+        let all = |key| {
+            source.children().filter(|it| it.has_tag_name("host")).filter_map(move |it| it.attribute(key))
+        };
+        all("port")
+            .any(|port| !["6789", "3300"].contains(&port))
+            .then(|| all("name").map(str::to_owned).collect())
+    };
+    domain.descendants().filter(|it| it.attribute("protocol") == Some("rbd")).filter_map(of_image).collect()
 }
 
 pub(super) fn layer(source: Source) -> Layer {

@@ -49,8 +49,8 @@ pub(super) async fn add_fsid(
         let known = servers.iter().flat_map(|it| &it.address).flat_map(|all| all.split(' '));
         let mut monitors: Vec<IpAddr> = known.flat_map(str::parse).collect();
         // The host's own name has no address in a sight.
-        if monitors.is_empty() && servers.iter().any(|it| it.is_own) {
-            monitors = addresses::own(Path::new("/proc"));
+        if servers.iter().any(|it| it.address.is_none()) {
+            monitors.extend(addresses::own(Path::new("/proc")));
         }
         fsids.insert(names.clone(), probe::fsid(monitors).await?);
     }

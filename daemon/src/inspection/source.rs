@@ -39,11 +39,16 @@ impl<L: Lookups> Inspector<L> {
         for disk in it.disks.iter_mut().filter(|disk| disk.role == Role::Defined) {
             self.complete_chain(disk).await?;
         }
+        // Where a firewall drops the question, each would take seconds.
+        let compares_ceph = !it.allowed.contains("ceph-address");
+        it.fsids.retain(|_, _| compares_ceph);
         for layer in
             it.disks.iter_mut().flat_map(|disk| &mut disk.chain).chain(&mut it.nvram).chain(&mut it.tpm)
         {
             layer.sight = self.sight(&layer.source).await?;
-            servers::add_fsid(&mut it.fsids, &layer.source, &layer.sight).await?;
+            if compares_ceph {
+                servers::add_fsid(&mut it.fsids, &layer.source, &layer.sight).await?;
+            }
         }
         it.exports =
             it.written().filter_map(|it| Some((it.source.clone(), servers::export(&it.sight)?))).collect();

@@ -218,7 +218,9 @@ impl<L: Lookups> Inspector<L> {
                     .unwritable
                     .extend(self.unwritable(source, &sight).await?.map(|it| (source.clone(), it)));
             }
-            servers::add_fsid(&mut found.fsids, &layer.source, &sight).await?;
+            if guest.fsids.values().any(Option::is_some) {
+                servers::add_fsid(&mut found.fsids, &layer.source, &sight).await?;
+            }
             found.sights.insert(layer.source.clone(), sight);
         }
         for layer in guest.nvram.iter().chain(&guest.tpm) {

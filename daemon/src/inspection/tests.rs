@@ -31,6 +31,16 @@ fn disk(path: &str) -> String {
 }
 
 #[test]
+fn a_ceph_cluster_on_an_unusual_port_is_unknown() {
+    let unknown = |port: &str| {
+        let source = format!("<source protocol='rbd' name='a/b'><host name='mon' {port}/></source>");
+        let guest = read(&format!("<devices><disk type='network'>{source}</disk></devices>"), None);
+        guest.fsids.get(&vec!["mon".to_owned()]) == Some(&None)
+    };
+    assert_eq!(["", "port='6789'", "port='3300'", "port='6790'"].map(unknown), [false, false, false, true]);
+}
+
+#[test]
 fn a_guest_as_virt_install_makes_it_has_no_ties() {
     let guest = read(
         "<metadata><libosinfo xmlns='o'><os/></libosinfo></metadata><memory>1</memory><vcpu>1</vcpu><resource><partition/></resource>

@@ -48,10 +48,7 @@ fn compare_ceph(there: &Findings, reasons: &mut Reasons<'_>) {
             }
             _ => {
                 let host = if here.is_some() { "there" } else { "here" };
-                let why = format!(
-                    "no Ceph monitor ({names}) answers on port 6789 {host}, so the clusters may differ"
-                );
-                reasons.unless_allowed("ceph-address", &why);
+                reasons.add(format!("the Ceph cluster of {names} cannot be identified on port 6789 {host}: see RBD in CLUSTER.md"));
             }
         }
     }
@@ -115,15 +112,13 @@ mod tests {
     #[test]
     fn both_hosts_have_to_reach_one_ceph_cluster() {
         let fsids = |fsid: Option<&str>| [(vec!["mon".into()], fsid.map(String::from))].into();
-        for (here, there, token, expected) in [
-            (Some("a"), Some("a"), "", "moves"),
-            (Some("a"), Some("b"), "ceph-address", "another Ceph cluster"),
-            (Some("a"), None, "", "6789 there"),
-            (None, None, "", "6789 here"),
-            (None, None, "ceph-address", "moves"),
+        for (here, there, expected) in [
+            (Some("a"), Some("a"), "moves"),
+            (Some("a"), Some("b"), "another Ceph cluster"),
+            (Some("a"), None, "6789 there"),
+            (None, None, "6789 here"),
         ] {
-            let guest =
-                Inventory { fsids: fsids(here), allowed: [token.into()].into(), ..Inventory::default() };
+            let guest = Inventory { fsids: fsids(here), ..Inventory::default() };
             let findings = Findings { fsids: fsids(there), ..Findings::default() };
             let said = super::super::judge(&guest, Some(&findings)).err().unwrap_or_else(|| "moves".into());
             assert!(said.contains(expected) && !said.contains("<allow>"), "{here:?}, {there:?}: {said}");

@@ -43,7 +43,7 @@ pub struct Inventory {
     pub listeners: BTreeSet<Listener>,
     /// The NFS exports that it writes to.
     pub exports: BTreeMap<Source, Export>,
-    /// The fsid of the Ceph cluster behind each list of monitors; `None` if none of them has told it.
+    /// The fsid of the Ceph cluster behind each list of monitors; `None` if it is unknown. Empty if `ceph-address` is allowed.
     pub fsids: BTreeMap<Vec<String>, Option<String>>,
     /// It may run on a qemu before 10.0, whose parallel streams are not trusted: before 9.0 the failure of one could crash the
     /// guest, and before 10.0 they did not end TLS properly. Not sent.

@@ -180,7 +180,10 @@ impl Args {
                 setup::ensure(&[Purpose::Mpi, Purpose::Hpcc], consent)?;
                 hpcc::run(hpcc::Scale { pairs: self.pairs, n: self.order }, self.part.as_deref())
             }
-            Group::Ranks => ranks::run(self.program(consent)?, self.part.as_deref(), self.pairs),
+            Group::Ranks => {
+                setup::ensure(&[Purpose::Hpcc], consent)?;
+                ranks::run(self.program(consent)?, self.part.as_deref(), self.pairs)
+            }
             Group::Libraries => {
                 let dir = self.libraries.as_deref().context("--libraries DIR was not given")?;
                 libraries::run(&self.program(consent)?, dir, self.pairs)

@@ -9,7 +9,7 @@ use std::time::Instant;
 use trimtab_stats::row::{Bound, Row};
 
 const RUNS: usize = 20;
-/// The nodes share this machine's cores, and their cards carry 20 Mbit/s.
+/// The nodes share this machine's cores, and their NICs carry 20 Mbit/s.
 const SIZES: [&str; 4] = ["dgemm.n=100", "stream.n=65536", "bytes=32k", "repetitions=6"];
 /// A fault as racks.sh takes it, and what a finding has to say.
 const DEAD_PATH: (&str, &str) = ("drop 3 6 10", "n3 - n6");

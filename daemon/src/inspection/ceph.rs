@@ -8,7 +8,7 @@ use std::time::Duration;
 
 const PORT: u16 = 6789;
 const PATIENCE: Duration = Duration::from_secs(5);
-/// How long an answer waits for the next.
+/// How long to wait for a further monitor once one has answered.
 const GRACE: Duration = Duration::from_millis(300);
 /// So many addresses are tried. Clusters have three to seven monitors.
 const MAX_MONITORS: usize = 16;
@@ -17,6 +17,8 @@ const UUID_CHARS: usize = 36;
 
 const BANNER: &[u8] = b"ceph v027";
 const ADDRESS_BYTES: usize = 136;
+const CONNECT_REPLY_BYTES: usize = 26;
+const HEADER_BYTES: usize = 53;
 /// A monitor refuses clients that lack a feature which its cluster uses. All are claimed, but for `RECONNECT_SEQ`.
 const FEATURES: u64 = !(1 << 6);
 const TYPE_CLIENT: u8 = 8;
@@ -51,10 +53,10 @@ fn ask(mut from: impl Read, mut to: impl Write) -> io::Result<String> {
     require(greeting.starts_with(BANNER))?;
     // The second address is ours. Its port keeps this connection from replacing another of this host.
     to.write_all(&[BANNER, &greeting[BANNER.len() + ADDRESS_BYTES..], &connect()].concat())?;
-    require(take::<26>(&mut from)?[0] == TAG_READY)?;
+    require(take::<CONNECT_REPLY_BYTES>(&mut from)?[0] == TAG_READY)?;
     to.write_all(&ping())?;
     require(take(&mut from)? == [TAG_MSG])?;
-    require(take::<53>(&mut from)?[16..18] == MSG_PING.to_le_bytes())?;
+    require(take::<HEADER_BYTES>(&mut from)?[16..18] == MSG_PING.to_le_bytes())?;
     let length = u32::from_le_bytes(take(&mut from)?).min(MAX_STATUS_BYTES);
     let status: serde_json::Value = serde_json::from_reader(BufReader::new(from.take(length.into())))?;
     let fsid = status["mon_status"]["monmap"]["fsid"].as_str().filter(|it| it.len() == UUID_CHARS);

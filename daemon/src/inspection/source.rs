@@ -39,7 +39,7 @@ impl<L: Lookups> Inspector<L> {
         for disk in it.disks.iter_mut().filter(|disk| disk.role == Role::Defined) {
             self.complete_chain(disk).await?;
         }
-        // Where a firewall drops the question, each would take seconds.
+        // With this token no monitor is pinged, since a ping that a firewall drops takes seconds.
         let compares_ceph = !it.allowed.contains("ceph-address");
         it.fsids.retain(|_, _| compares_ceph);
         for layer in

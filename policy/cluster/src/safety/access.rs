@@ -44,7 +44,7 @@ fn compare_ceph(there: &Findings, reasons: &mut Reasons<'_>) {
         match (here, there.fsids.get(monitors).and_then(Option::as_ref)) {
             (Some(here), Some(other)) if here == other => {}
             (Some(_), Some(other)) => {
-                reasons.add(format!("there, {names} is another Ceph cluster ({other})"))
+                reasons.add(format!("there, {names} is another Ceph cluster ({other})"));
             }
             _ => {
                 let host = if here.is_some() { "there" } else { "here" };

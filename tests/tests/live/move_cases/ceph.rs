@@ -28,7 +28,8 @@ fn live_a_guest_on_rbd_goes_there_and_back_but_not_to_another_cluster_of_the_sam
         for (name, before) in guests {
             promise_eq!(hosts.lost_bytes(name, &before).unwrap(), 0, "{name}");
         }
-        // Only the comparison has kept it.
+        // Only the comparison has kept it. Counting its bytes has shut it off.
+        hosts.sh(0, "virsh -q start db").unwrap();
         hosts.configure("copied", "[rule.v2]\nguests = '*'\nallow = ['ceph-address']").unwrap();
         leave(hosts, 0, &["db"]);
     });

@@ -152,6 +152,9 @@ pub struct Directive {
     pub goal: Goal,
     /// Whether trimtabd may migrate one.
     pub leave: Leave,
+    /// Whether they stop only for a further checkpoint. Unlike nodes that are being parked, they then end if the coordinator falls silent.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_checkpoint: bool,
 }
 
 /// The steps of parking, in order. Unparking takes them in reverse, and a checkpoint goes from `Paused` to `Copied` and `Running`.

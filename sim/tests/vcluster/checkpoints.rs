@@ -295,3 +295,15 @@ async fn checkpoints_count_twice_in_the_quota() {
     let refused = site.request(FIRST, Request { checkpoint_every_s: Some(60), ..large }).await.unwrap_err();
     assert!(refused.to_string().contains("307200 MiB of parked memory"), "{refused}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_host_that_is_cut_off_while_its_node_stops_for_a_checkpoint_ends_that_node() {
+    let mut site = protected(1, 20).await;
+    let has_stopped =
+        |site: &Site| site.world.lock().domains().any(|(host, it)| host == SECOND && !it.is_running);
+    assert!(site.run_until(MINUTE, &has_stopped).await);
+    site.world.lock().network.cut(SECOND);
+    site.run_for(MINUTE / 2).await;
+    assert!(site.world.lock().domains().all(|(host, _)| host != SECOND), "it keeps its node");
+    assert!(is_back(&mut site, 0, 2 * MINUTE).await);
+}

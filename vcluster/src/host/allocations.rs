@@ -185,8 +185,9 @@ impl Entry {
     /// Whether its nodes have to end, because a coordinator that does not reach this host may restart them elsewhere. Those of a parked
     /// cluster cannot run without an order.
     fn has_lapsed(&self, now_ms: u64) -> bool {
-        let is_parked =
-            matches!(self.goal(), Goal::Paused | Goal::Saved | Goal::Parked) && self.checkpoints.is_empty();
+        let is_parked = matches!(self.goal(), Goal::Paused | Goal::Saved | Goal::Parked)
+            && self.checkpoints.is_empty()
+            && !self.status.directive.is_checkpoint;
         let lease_s = if self.is_adopted { ADOPTED_LEASE_S } else { NODE_LEASE.as_secs() };
         self.allocation.epoch.is_some()
             && self.present() > 0

@@ -121,13 +121,19 @@ pub(crate) fn directions(cluster: &Cluster, moves: &Moves, reports: &Reports, no
         let states = nodes.iter().zip(&status.nodes).enumerate();
         let strays = states.filter(|(_, (name, (state, _)))| *state != NodeState::Away && !belongs(name));
         let goal = if is_target || cluster.is_on(host) { intent.goal } else { Goal::Running };
-        let wanted = Directive { goal, leave: moves.leave(cluster, reports, host, now) };
+        let is_checkpoint = goal == Goal::Paused
+            && cluster.is(Stage::Checkpointing)
+            && !cluster.record().checkpoints.whole.is_empty();
+        let wanted = Directive { goal, leave: moves.leave(cluster, reports, host, now), is_checkpoint };
+        // An older host does not report that field.
+        let is_told = status.directive == wanted
+            || status.directive == Directive { is_checkpoint: false, ..wanted.clone() };
         Some(Directions {
             host: host.clone(),
             needs_boot: status.needs_boot
                 && (is_target || cluster.is_on(host) && intent.goal != Goal::Parked),
             vacate: strays.map(|(index, _)| index).collect(),
-            directive: Some(wanted).filter(|wanted| status.directive != *wanted),
+            directive: (!is_told).then_some(wanted),
         })
     };
     reports.places.iter().filter_map(direct).collect()

@@ -214,7 +214,7 @@ impl Sensors {
             cpu_groups: guests_groups(&config, &hierarchies, false),
             host: HostSensor::open(&config.proc_root, tick_ns),
             topology: TopologySensor::open(&config, &hierarchies),
-            perf: PerfSensor::probe(&config.proc_root, config.perf),
+            perf: PerfSensor::probe(&config.proc_root, &config.sys_root, config.perf),
             vhost: VhostFinder::default(),
             vhost_due: 0,
             links: Links::default(),

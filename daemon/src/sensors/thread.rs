@@ -179,6 +179,7 @@ impl Thread {
         budget: &mut Budget,
     ) -> Option<PerfEvents> {
         let wanted = perf.request(self.guest_ns.is_some(), self.last_cpu);
+        let wanted = if self.role.is_service() { wanted.without_hardware() } else { wanted };
         match self.perf_state {
             PerfState::Never => return None,
             PerfState::Opened(request, _) if request == wanted => {}

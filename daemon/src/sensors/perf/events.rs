@@ -21,6 +21,8 @@ pub(super) enum Event {
     Instructions,
     Cycles,
     LlcMisses,
+    /// With the raw event code of a CPU model that lacks the generic event.
+    RawLlcMisses(u64),
     /// With the raw event code of this CPU model.
     L2Misses(u64),
     ContextSwitches,
@@ -32,60 +34,39 @@ impl Event {
         match self {
             Self::Instructions => "instructions",
             Self::Cycles => "cycles",
-            Self::LlcMisses => "LLC misses",
+            Self::LlcMisses | Self::RawLlcMisses(_) => "LLC misses",
             Self::L2Misses(_) => "L2 misses",
             Self::ContextSwitches => "context switches",
             Self::CpuMigrations => "migrations",
         }
     }
 
-    /// A disabled counter of this event in user and kernel mode, of the guest and, unless `guest_only`, of the host.
-    fn builder(self, tid: i32, guest_only: bool) -> Builder<'static> {
+    /// A disabled counter of this event in user and kernel mode. A hardware event counts in guest mode if `guest_only`, and otherwise
+    /// outside it, where it cannot get in the way of a mediated PMU.
+    pub(super) fn builder(self, tid: i32, guest_only: bool) -> Builder<'static> {
         let mut builder = match self {
             Self::Instructions => Builder::new(Hardware::INSTRUCTIONS),
             Self::Cycles => Builder::new(Hardware::CPU_CYCLES),
             Self::LlcMisses => Builder::new(LLC_MISSES),
-            Self::L2Misses(code) => Builder::new(Raw::new(code)),
+            Self::RawLlcMisses(code) | Self::L2Misses(code) => Builder::new(Raw::new(code)),
             Self::ContextSwitches => Builder::new(Software::CONTEXT_SWITCHES),
             Self::CpuMigrations => Builder::new(Software::CPU_MIGRATIONS),
         };
         builder.exclude_kernel(false).exclude_hv(false).exclude_host(guest_only).observe_pid(tid);
+        builder.exclude_guest(!guest_only && !SOFTWARE.contains(&self));
         builder
     }
 
-    fn slot(self, counts: &mut PerfEvents) -> &mut Option<f64> {
+    pub(super) fn slot(self, counts: &mut PerfEvents) -> &mut Option<f64> {
         match self {
             Self::Instructions => &mut counts.instructions,
             Self::Cycles => &mut counts.cycles,
-            Self::LlcMisses => &mut counts.llc_misses,
+            Self::LlcMisses | Self::RawLlcMisses(_) => &mut counts.llc_misses,
             Self::L2Misses(_) => &mut counts.l2_misses,
             Self::ContextSwitches => &mut counts.context_switches,
             Self::CpuMigrations => &mut counts.cpu_migrations,
         }
     }
-}
-
-/// Finds the hardware events that this PMU supports: instructions, cycles, and if possible cache misses.
-///
-/// # Errors
-/// Instructions or cycles cannot be opened, or the instruction count stays at zero, as with the dummy PMU of some hypervisors.
-pub(super) fn probe_hardware(model: &CpuModel) -> io::Result<Vec<Event>> {
-    let mut events = vec![Event::Instructions, Event::Cycles];
-    let mut group = Group::open(0, &events, false)?;
-    let mut counts = PerfEvents::default();
-    std::hint::black_box((0..10_000u32).fold(0u32, |sum, n| std::hint::black_box(sum ^ n)));
-    group.read_into(&mut counts);
-    if counts.instructions.is_none_or(|n| n < 1.0) {
-        return Err(io::Error::from_raw_os_error(libc::EOPNOTSUPP));
-    }
-    drop(group);
-    for event in [Event::LlcMisses].into_iter().chain(l2_misses(model).map(Event::L2Misses)) {
-        events.push(event);
-        if Group::open(0, &events, false).is_err() {
-            events.pop();
-        }
-    }
-    Ok(events)
 }
 
 /// Counters that are scheduled and read together.
@@ -169,6 +150,24 @@ impl CpuModel {
             is_arm64: false,
         }
     }
+}
+
+/// The raw event code for last-level misses on AMD's Zen, which has no generic event for them.
+///
+/// Event 0x43 counts the data cache's demand fills, and its mask selects the sources beyond the core's own L3. It is `ls_refills_from_sys`
+/// in amdzen2 and `ls_dmnd_fills_from_sys` in amdzen3 to amdzen6, all in Linux's tools/perf/pmu-events/arch/x86, where mapfile.csv assigns
+/// the models. Linux lists no such event for Zen 1.
+pub(super) fn llc_misses(model: &CpuModel) -> Option<u64> {
+    let sources = match (model.vendor.as_str(), model.family, model.model) {
+        // Zen 2 has near memory (0x08), far caches (0x10) and far memory (0x40). It cannot tell other near caches from its own.
+        ("AuthenticAMD", 0x17, 0x30..) => 0x58,
+        // Zen 3 adds the other near caches (0x04).
+        ("AuthenticAMD", 0x19, 0x00..=0x0f | 0x20..=0x2f | 0x40..=0x5f) => 0x5c,
+        // Zen 4 to 6 add extension memory (0x80).
+        ("AuthenticAMD", 0x19 | 0x1a, _) => 0xdc,
+        _ => return None,
+    };
+    Some((sources << 8) | 0x43)
 }
 
 /// The raw event code for L2 misses, if known for this CPU: Intel `L2_RQSTS.MISS` (server and client cores since Haswell, except

@@ -1,13 +1,18 @@
 //! Per-thread perf_event counters: hardware events if there is a PMU, otherwise only software events.
 //!
-//! The level is probed at startup and when perf_event_paranoid changes, and the reason for any fallback is kept for the status. It needs
+//! The level is probed at startup and when the host's settings change, and the reason for any fallback is kept for the status. It needs
 //! CAP_PERFMON or perf_event_paranoid <= 1. Under KVM a vCPU's hardware events count in guest mode only, since exits and halt polling are
 //! not the guest's work. Context switches and migrations form a separate group, so they stay exact under multiplexing; they are only read
 //! in two of every thirty ticks. A read interrupts the thread's CPU, so threads that have not run are skipped, and those on isolated CPUs
 //! are not counted at all.
+//!
+//! tests/pmu compiles this module on its own, and needs a stand-in for whatever it uses from the rest of the daemon.
 
 mod events;
+mod pmu;
 mod scale;
+#[cfg(test)]
+mod tests;
 
 use super::files::Budget;
 pub use events::{CpuModel, l2_misses};
@@ -15,9 +20,14 @@ pub use scale::Scaler;
 
 use events::{Group, SOFTWARE};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use trimtab_policy::sample::PerfEvents;
 use trimtab_policy::topology::CpuSet;
+
+/// The status while the PMU is left to the guests.
+const MEDIATED: &str = "software: the PMU is left to the guests (KVM's enable_mediated_pmu), which hardware counters would keep from starting";
+/// What the status says is lost while perf is denied.
+const LOST: &str = "spinning cannot be told from work, and trials see no instructions or cache misses";
 
 /// Which perf events are available.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +47,14 @@ pub(super) struct Request {
     guest_only: bool,
 }
 
+impl Request {
+    /// The same for a thread that is no vCPU, whose hardware counts nobody would use.
+    pub(super) fn without_hardware(self) -> Self {
+        let level = if self.level == Level::Off { Level::Off } else { Level::Software };
+        Self { level, guest_only: false }
+    }
+}
+
 /// The result of probing perf.
 #[derive(Debug)]
 pub(super) struct PerfSensor {
@@ -44,6 +62,8 @@ pub(super) struct PerfSensor {
     text: String,
     hardware: Vec<events::Event>,
     paranoid: Option<i32>,
+    sys_root: PathBuf,
+    is_mediated: bool,
     /// The CPUs that must not be interrupted.
     pub(super) isolated: CpuSet,
     /// Number of threads whose events could not be opened, and the latest reason.
@@ -52,12 +72,14 @@ pub(super) struct PerfSensor {
 
 impl PerfSensor {
     /// Probes the available events, or leaves perf off unless `wanted`.
-    pub(super) fn probe(proc_root: &Path, wanted: bool) -> Self {
+    pub(super) fn probe(proc_root: &Path, sys_root: &Path, wanted: bool) -> Self {
         let mut sensor = Self {
             level: Level::Off,
             text: "off: by configuration".to_owned(),
             hardware: Vec::new(),
             paranoid: paranoid(proc_root),
+            sys_root: sys_root.to_owned(),
+            is_mediated: pmu::is_mediated(sys_root),
             isolated: CpuSet::new(),
             refused: (0, String::new()),
         };
@@ -65,23 +87,31 @@ impl PerfSensor {
             let model = CpuModel::read(proc_root);
             (sensor.level, sensor.text) = probe_levels(
                 |level| match level {
-                    Level::Hardware => events::probe_hardware(&model).map(|found| sensor.hardware = found),
+                    Level::Hardware => pmu::events(&model, pmu::count).map(|found| sensor.hardware = found),
                     Level::Software | Level::Off => Group::open(0, &SOFTWARE, false).map(drop),
                 },
                 sensor.paranoid,
             );
         }
         if sensor.level == Level::Hardware {
-            let names: Vec<_> = sensor.hardware.iter().map(|event| event.name()).collect();
-            sensor.text = format!("{}: {}", sensor.text, names.join(", "));
+            sensor.text = format!("{}: {}", sensor.text, pmu::describe(&sensor.hardware));
         }
+        sensor.yield_to_guests();
         sensor
+    }
+
+    /// Gives up the hardware events if KVM hands the PMU to its guests.
+    fn yield_to_guests(&mut self) {
+        if self.level == Level::Hardware && pmu::is_mediated(&self.sys_root) {
+            (self.level, self.text, self.is_mediated) = (Level::Software, MEDIATED.to_owned(), true);
+        }
     }
 
     /// Probes again if the admin has changed who may use it.
     pub(super) fn refresh(&mut self, proc_root: &Path, wanted: bool) {
-        if self.paranoid != paranoid(proc_root) {
-            *self = Self { isolated: std::mem::take(&mut self.isolated), ..Self::probe(proc_root, wanted) };
+        if self.paranoid != paranoid(proc_root) || self.is_mediated != pmu::is_mediated(&self.sys_root) {
+            let probed = Self::probe(proc_root, &self.sys_root, wanted);
+            *self = Self { isolated: std::mem::take(&mut self.isolated), ..probed };
         }
     }
 
@@ -114,16 +144,18 @@ impl PerfSensor {
         share: f64,
     ) -> Option<ThreadPerf> {
         let Request { level, guest_only } = request;
-        let needed = SOFTWARE.len() + self.hardware.len();
+        if guest_only {
+            // KVM may have been loaded since the last refresh. It cannot be loaded anew while this vCPU exists.
+            self.yield_to_guests();
+        }
+        let with_hardware = level == Level::Hardware && self.level == Level::Hardware;
+        let needed = SOFTWARE.len() + if with_hardware { self.hardware.len() } else { 0 };
         if level == Level::Off || !budget.take(needed, share) {
             return None;
         }
         let software = self.note(Group::open(tid, &SOFTWARE, false))?;
-        let hardware = if level == Level::Hardware {
-            self.note(Group::open(tid, &self.hardware, guest_only))
-        } else {
-            None
-        };
+        let hardware =
+            if with_hardware { self.note(Group::open(tid, &self.hardware, guest_only)) } else { None };
         Some(ThreadPerf { software: CachedGroup::new(software), hardware: hardware.map(CachedGroup::new) })
     }
 
@@ -201,7 +233,16 @@ pub fn probe_levels(mut open: impl FnMut(Level) -> io::Result<()>, paranoid: Opt
     };
     match open(Level::Software) {
         Ok(()) => (Level::Software, format!("software: {}", reason(&hardware, paranoid))),
-        Err(error) => (Level::Off, format!("off: {}", reason(&error, paranoid))),
+        Err(error) => (Level::Off, format!("off: {}{}", reason(&error, paranoid), advice(&error, paranoid))),
+    }
+}
+
+/// What is lost and how to get it, if perf_event_paranoid explains the error; otherwise empty.
+fn advice(error: &io::Error, paranoid: Option<i32>) -> String {
+    match paranoid.filter(|_| error.kind() == io::ErrorKind::PermissionDenied) {
+        Some(3..) => format!("; {LOST}; allow it with `sysctl kernel.perf_event_paranoid=2`"),
+        Some(2) => format!("; {LOST}; trimtabd needs CAP_PERFMON, which `systemctl start trimtabd` gives it"),
+        _ => String::new(),
     }
 }
 
@@ -226,19 +267,4 @@ fn reason(error: &io::Error, paranoid: Option<i32>) -> String {
 fn paranoid(proc_root: &Path) -> Option<i32> {
     let text = std::fs::read_to_string(proc_root.join("sys/kernel/perf_event_paranoid")).ok()?;
     text.trim().parse().ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_vcpu_of_kvm_is_counted_in_guest_mode_unless_it_is_isolated() {
-        let isolated = "2-3".parse().unwrap();
-        let sensor =
-            PerfSensor { level: Level::Hardware, isolated, ..PerfSensor::probe(Path::new("/"), false) };
-        assert_eq!(sensor.request(true, Some(1)), Request { level: Level::Hardware, guest_only: true });
-        assert_eq!(sensor.request(false, None), Request { level: Level::Hardware, guest_only: false });
-        assert_eq!(sensor.request(true, Some(2)).level, Level::Off);
-    }
 }

@@ -29,10 +29,11 @@ fn the_best_level_that_opens_is_used() {
     let no_pmu = probe(Some(libc::ENOENT), None);
     assert_eq!(no_pmu, (Software, "software: no PMU (ENOENT)".to_owned(), vec![Hardware, Software]));
     let forbidden = probe(Some(libc::EACCES), Some(libc::EACCES));
-    assert_eq!(forbidden, (Off, "off: perf_event_paranoid=3 (EACCES)".to_owned(), vec![Hardware, Software]));
+    assert!(forbidden.1.starts_with("off: perf_event_paranoid=3 (EACCES); "), "{}", forbidden.1);
+    assert_eq!((forbidden.0, forbidden.2), (Off, vec![Hardware, Software]));
     assert_eq!(probe(Some(libc::EOPNOTSUPP), None).1, "software: no PMU (EOPNOTSUPP)");
     assert_eq!(probe(Some(libc::ENOSYS), Some(libc::ENOSYS)).1, "off: no perf_event in this kernel (ENOSYS)");
-    assert_eq!(probe(Some(libc::ENOENT), Some(libc::EPERM)).1, "off: perf_event_paranoid=3 (EPERM)");
+    assert!(probe(Some(libc::ENOENT), Some(libc::EPERM)).1.starts_with("off: perf_event_paranoid=3 (EPERM)"));
 }
 
 #[test]

@@ -6,15 +6,9 @@ trap 'exit 2' ERR
 
 cargo xtask setup --yes cross
 triple=aarch64-unknown-linux-gnu root=$work/arm64
-if [ ! -d "$(rustc --print target-libdir --target $triple)" ]; then
-  # This compiler may be a release behind.
-  environment rust --no-deps rust=1.94 rust-std-{x86_64,aarch64}-unknown-linux-gnu=1.94
-  export RUSTC=$work/rust/bin/rustc
-fi
+rust_for_arm64
 if [ ! -d "$root" ]; then
-  rm -rf "$root.new"
-  mmdebstrap --quiet --variant=extract --arch=arm64 --include=libmpich12 --skip=check/qemu --aptopt='Acquire::Check-Valid-Until "false"' \
-    "$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release)" "$root.new"
+  unpack_arm64 libmpich12 "$root.new"
   [ -e "$root.new/lib" ] || ln -s usr/lib "$root.new/lib"
   mkdir "$root.new/link"
   ln -s ../usr/lib/aarch64-linux-gnu/libmpich.so.12 "$root.new/link/libmpich.so"
@@ -24,7 +18,6 @@ fi
 # The two architectures have the same sizes of all types that trimtab-bench passes to MPI, so this system's headers will do.
 pkg_config "$work/arm64.pc" "$(pkg-config --cflags-only-I mpich)" "-L'$root/link' -lmpich"
 export MPI_PKG_CONFIG=$work/arm64.pc PKG_CONFIG_ALLOW_CROSS=1 BINDGEN_EXTRA_CLANG_ARGS=--sysroot=/usr/aarch64-linux-gnu
-export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc
 export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUSTFLAGS=-Clink-arg=-Wl,--allow-shlib-undefined
 cargo build --locked --ignore-rust-version --target $triple --target-dir "$work/for-arm64" -p trimtab-bench
 

@@ -1,12 +1,12 @@
 # shellcheck shell=bash
-# What the scripts beside this one share: their directories, and environments from conda-forge.
+# What the scripts beside this one and tests/pmu/run.sh share: their directories, and environments from conda-forge.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 work=$target/portable
 
 command -v micromamba > /dev/null || {
-  echo 'error: micromamba is missing; it fetches the C library of RHEL 8 and the MPI libraries' >&2
+  echo 'error: micromamba is missing; it fetches the C library of RHEL 8, the MPI libraries and Rust for aarch64' >&2
   exit 2
 }
 
@@ -21,6 +21,24 @@ environment() {
     exit 2
   }
   echo "$*" > "$prefix/made-from"
+}
+
+# Lets cargo build for aarch64. The compiler may be a release behind, so cargo needs --ignore-rust-version.
+rust_for_arm64() {
+  if [ ! -d "$(rustc --print target-libdir --target aarch64-unknown-linux-gnu)" ]; then
+    environment rust --no-deps rust=1.94 rust-std-{x86_64,aarch64}-unknown-linux-gnu=1.94
+    export RUSTC=$work/rust/bin/rustc
+  fi
+  export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc
+}
+
+# Arguments: PACKAGE DIRECTORY
+# Replaces the directory with the files of this release's package for arm64, and of those that it depends on.
+unpack_arm64() {
+  rm -rf "${2:?}"
+  mkdir -p "$2"
+  mmdebstrap --quiet --variant=extract --arch=arm64 --include="$1" --skip=check/qemu --aptopt='Acquire::Check-Valid-Until "false"' \
+    "$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release)" "$2" || exit 2
 }
 
 # Arguments: FILE CFLAGS LIBS

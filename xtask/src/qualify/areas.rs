@@ -12,7 +12,7 @@ pub(super) enum Area {
     Simulator,
     /// trimtab-bench with Open MPI and with MPICH, as one file under every MPI, and on aarch64 (needs micromamba)
     Bench,
-    /// The daemon, its sensors and its knobs, and the test hosts themselves
+    /// The daemon, its sensors and its knobs, and the test hosts themselves (needs micromamba)
     Tuner,
     /// Clusters of hosts: moves, balance, health and power
     Moves,
@@ -52,7 +52,11 @@ impl Area {
                 Script("portable/check.sh"),
                 Script("portable/aarch64.sh"),
             ],
-            Self::Tuner => &[Here(Profile("cgroup1"), Crates::All), Debian13(Profile("tuner"))],
+            Self::Tuner => &[
+                Here(Profile("cgroup1"), Crates::All),
+                Debian13(Profile("tuner")),
+                Script("tests/pmu/run.sh"),
+            ],
             Self::Moves => &[Debian13(Profile("moves"))],
             Self::Vcluster => &[Debian13(Profile("vcluster"))],
             Self::Slurm => &[Debian13(Profile("slurm"))],
@@ -81,9 +85,12 @@ impl Area {
     /// The live tests that only this area runs.
     fn own_tests(self) -> &'static [&'static str] {
         match self {
-            Self::Tuner => {
-                &["tests/tests/live/daemon", "tests/tests/live/libvirt", "tests/tests/live/testbed"]
-            }
+            Self::Tuner => &[
+                "tests/pmu",
+                "tests/tests/live/daemon",
+                "tests/tests/live/libvirt",
+                "tests/tests/live/testbed",
+            ],
             Self::Moves => &[
                 "tests/tests/live/balance.rs",
                 "tests/tests/live/machines",
@@ -96,7 +103,14 @@ impl Area {
             Self::Packages => &["tests/tests/live/package"],
             Self::Versions => &["tests/tests/live/versions.rs"],
             Self::Kvm => &["tests/src/kvm", "xtask/src/ground/kvm"],
-            Self::Bench => &["portable"],
+            // The tuner's area shares portable/environments.sh.
+            Self::Bench => &[
+                "portable/aarch64.sh",
+                "portable/build.rs",
+                "portable/build.sh",
+                "portable/check.sh",
+                "portable/src",
+            ],
             Self::Simulator => &[],
         }
     }

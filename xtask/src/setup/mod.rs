@@ -58,7 +58,7 @@ pub(crate) enum Purpose {
     Vcluster,
     /// Ceph, a name server, and tools to build libvirt's modular daemons: testing moves
     Storage,
-    /// A compiler and an emulator for aarch64: qualify bench
+    /// A compiler and emulators for aarch64: qualify bench, qualify tuner
     Cross,
 }
 

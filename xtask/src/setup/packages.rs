@@ -67,6 +67,9 @@ const COMMON: &[Entry] = &[
     ("libc6-dev-arm64-cross", Purpose::Cross),
     ("qemu-user-static", Purpose::Cross),
     ("mmdebstrap", Purpose::Cross),
+    // A host with an emulated PMU, and its initrd.
+    ("qemu-system-arm", Purpose::Cross),
+    ("cpio", Purpose::Cross),
     // The original that trimtab-bench is measured against, and the BLAS that makes it fast.
     ("hpcc", Purpose::Hpcc),
     ("libopenblas0-pthread", Purpose::Hpcc),

@@ -46,6 +46,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
         ],
     ),
     ("trimtab-measure", &["trimtab-tests", "trimtab-store", "trimtab-stats", "trimtab-vc"]),
+    ("trimtab-pmu", &["trimtab-base"]),
     ("trimtab-sim", &["trimtab-policy", "trimtab-stats", "trimtab-vc"]),
     ("xtask", &["trimtab-stats"]),
 ];

@@ -1,0 +1,93 @@
+//! What the perf module has to count and say on the emulated host. A failed check panics, which ends the host.
+
+use crate::files::Budget;
+use crate::machine::{Guest, TURN};
+use crate::perf::{PerfSensor, Request, ThreadPerf};
+use crate::sample::PerfEvents;
+use std::path::Path;
+use std::{fs, io};
+
+const TURNS: u32 = 8;
+/// qemu's clock has 1 GHz, and run.sh gives each instruction 4 ns.
+const CYCLES_PER_INSTRUCTION: f64 = 4.0;
+/// qemu has no caches, but the event for L2 misses can be opened.
+const HARDWARE: &str = "hardware: instructions, cycles; missing: LLC misses, L2 misses";
+
+pub(crate) fn all(guest: &Guest) -> io::Result<()> {
+    let mut sensor = PerfSensor::probe(Path::new("/proc"), Path::new("/sys"), true);
+    the_advice_lifts_debians_denial(&mut sensor)?;
+    the_counts_are_true(&mut sensor, guest)?;
+    a_mediated_pmu_is_left_alone(&mut sensor, guest)
+}
+
+fn the_advice_lifts_debians_denial(sensor: &mut PerfSensor) -> io::Result<()> {
+    let denied = status(sensor);
+    assert!(denied.starts_with("off: perf_event_paranoid=3 (EACCES)"));
+    let (_, value) = denied.split_once("`sysctl kernel.perf_event_paranoid=").expect("a command");
+    fs::write("/proc/sys/kernel/perf_event_paranoid", value.trim_end_matches('`'))?;
+    assert_eq!(status(sensor), HARDWARE);
+    Ok(())
+}
+
+fn the_counts_are_true(sensor: &mut PerfSensor, guest: &Guest) -> io::Result<()> {
+    let (vcpu, outside) = (sensor.request(true, None), sensor.request(false, None));
+    let in_guest = f64::from(TURNS * TURN);
+    for (name, request, groups, instructions, tolerance) in [
+        ("in the guest", vcpu, 1, in_guest, 0.001),
+        // The kernel's work comes on top.
+        ("outside the guest", outside, 1, in_guest / 2.0, 0.05),
+        // These need twelve counters, and the PMU has seven.
+        ("multiplexed", vcpu, 6, in_guest, 0.05),
+    ] {
+        for counts in count(sensor, request, groups, guest)? {
+            let ratios = [
+                counts.instructions.expect("instructions") / instructions,
+                counts.cycles.expect("cycles") / (instructions * CYCLES_PER_INSTRUCTION),
+            ];
+            println!("{name}: instructions and cycles are {ratios:.4?} times the truth");
+            assert!(ratios.iter().all(|ratio| (ratio - 1.0).abs() <= tolerance));
+            assert_eq!((counts.llc_misses, counts.l2_misses), (None, None));
+        }
+    }
+    assert_eq!(open(sensor, outside.without_hardware()).descriptors(), 2, "a service thread");
+    Ok(())
+}
+
+/// This kernel has no mediated PMU, so only the reaction to the parameter is real.
+fn a_mediated_pmu_is_left_alone(sensor: &mut PerfSensor, guest: &Guest) -> io::Result<()> {
+    let parameters = Path::new("/sys/module/kvm_amd/parameters");
+    let set = |value| fs::write(parameters.join("enable_mediated_pmu"), value);
+    fs::create_dir_all(parameters)?;
+    set("Y\n")?;
+    let counts = count(sensor, sensor.request(true, None), 1, guest)?[0];
+    assert!(counts.instructions.is_none() && counts.context_switches.is_some(), "{counts:?}");
+    set("N\n")?;
+    assert_eq!(status(sensor), HARDWARE);
+    set("Y\n")?;
+    assert!(status(sensor).starts_with("software: the PMU is left to the guests"));
+    Ok(())
+}
+
+fn status(sensor: &mut PerfSensor) -> String {
+    sensor.refresh(Path::new("/proc"), true);
+    println!("perf: {}", sensor.text());
+    sensor.text()
+}
+
+fn open(sensor: &mut PerfSensor, request: Request) -> ThreadPerf {
+    sensor.open(1, request, &mut Budget::new(usize::MAX), 1.0).expect("the events open")
+}
+
+/// Counts the same turns with each of `groups` sets of events.
+fn count(
+    sensor: &mut PerfSensor,
+    request: Request,
+    groups: usize,
+    guest: &Guest,
+) -> io::Result<Vec<PerfEvents>> {
+    let mut all: Vec<_> = (0..groups).map(|_| open(sensor, request)).collect();
+    for _ in 0..TURNS {
+        guest.take_turn()?;
+    }
+    Ok(all.iter_mut().map(|events| events.read((None, None), true).expect("counts")).collect())
+}

@@ -1,0 +1,52 @@
+//! Process 1 of the emulated Arm host that run.sh boots. It runs the daemon's perf module against a KVM guest whose work is known.
+//!
+//! The module is compiled from the daemon's own files. Stand-ins for what it uses save building the daemon for aarch64.
+
+extern crate self as trimtab_policy;
+
+mod checks;
+mod machine;
+#[path = "../../../daemon/src/sensors/perf/mod.rs"]
+pub mod perf;
+
+use std::io;
+use trimtab_base::topology;
+
+mod sample {
+    #[derive(Clone, Copy, Debug, Default)]
+    pub(crate) struct PerfEvents {
+        pub(crate) instructions: Option<f64>,
+        pub(crate) cycles: Option<f64>,
+        pub(crate) llc_misses: Option<f64>,
+        pub(crate) l2_misses: Option<f64>,
+        pub(crate) context_switches: Option<f64>,
+        pub(crate) cpu_migrations: Option<f64>,
+    }
+}
+
+mod files {
+    /// The number of descriptors that are left.
+    pub(crate) struct Budget(usize);
+
+    impl Budget {
+        pub(crate) fn new(limit: usize) -> Self {
+            Self(limit)
+        }
+        pub(crate) fn take(&mut self, n: usize, _share: f64) -> bool {
+            self.0.checked_sub(n).inspect(|left| self.0 = *left).is_some()
+        }
+    }
+}
+
+fn main() -> io::Result<()> {
+    if std::process::id() != 1 || !cfg!(target_arch = "aarch64") {
+        return Err(io::Error::other("this program takes over its machine: start it with tests/pmu/run.sh"));
+    }
+    machine::mount()?;
+    let guest = machine::Guest::create()?;
+    machine::drop_capabilities()?;
+    println!("The host is ready.");
+    checks::all(&guest)?;
+    println!("All checks have passed.");
+    machine::power_off()
+}

@@ -12,6 +12,6 @@ pub use trimtab_tuner as tuner;
 
 pub use cluster::{health, power};
 pub use tuner::{
-    advice, config, decision, engine, family, figure, gain, host, identify, knob, knobs, knowledge, metrics,
-    model, objective, propose, rates, rules, sample, spin, trial, tuners,
+    advice, config, decision, engine, family, figure, gain, host, identify, knob, knobs, knowledge, layout,
+    locality, metrics, model, objective, propose, rates, rules, sample, spin, trial, tuners,
 };

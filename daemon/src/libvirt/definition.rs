@@ -6,7 +6,7 @@ use crate::absent::sysfs_number;
 use roxmltree::Node;
 use std::collections::BTreeSet;
 use std::path::Path;
-use trimtab_policy::sample::{Balloon, Card, Definition, VirtioDisk};
+use trimtab_policy::sample::{Balloon, Card, Definition, VirtioDisk, VirtualCell};
 
 /// Parses a `<domain>` element. Invalid values count as missing.
 pub(super) fn parse(domain: Node<'_, '_>) -> Definition {
@@ -14,6 +14,7 @@ pub(super) fn parse(domain: Node<'_, '_>) -> Definition {
     let all = |name| {
         devices.into_iter().flat_map(|node| node.children()).filter(move |node| node.has_tag_name(name))
     };
+    let cells = cells(domain);
     Definition {
         memory_kib: child(domain, "memory").and_then(kib),
         vcpus: number(child(domain, "vcpu")),
@@ -28,9 +29,10 @@ pub(super) fn parse(domain: Node<'_, '_>) -> Definition {
         card_nodes: card_nodes(domain, Path::new("/sys")),
         sockets: sockets(domain),
         is_laid_out: is_laid_out(domain),
-        has_several_cells: child(domain, "cpu")
-            .and_then(|cpu| child(cpu, "numa"))
-            .is_some_and(|numa| numa.children().filter(|node| node.has_tag_name("cell")).count() > 1),
+        has_several_cells: cells.len() > 1,
+        cells,
+        threads_per_core: threads_per_core(domain),
+        binds_memory: child(domain, "numatune").is_some(),
         hidden_vectors: vectors::hidden(domain),
         lacks_huge_pages: lacks_huge_pages(domain, Path::new("/sys")),
         has_thread_quota: ["", "emulator_", "iothread_"].map(|kind| has_quota(domain, kind)),
@@ -110,6 +112,25 @@ fn sockets(domain: Node<'_, '_>) -> Option<u32> {
         Some(topology) => topology.attribute("sockets")?.parse().ok(),
         None => number(child(domain, "vcpu")),
     }
+}
+
+fn threads_per_core(domain: Node<'_, '_>) -> Option<u32> {
+    child(child(domain, "cpu")?, "topology")?.attribute("threads")?.parse().ok()
+}
+
+/// The guest's NUMA cells. libvirt writes their lists of vCPUs and nodes as plain ranges, whatever the admin has typed.
+fn cells(domain: Node<'_, '_>) -> Vec<VirtualCell> {
+    let bindings = || child(domain, "numatune").into_iter().flat_map(|it| it.children());
+    let cell = |cell: Node<'_, '_>| {
+        let own = bindings()
+            .find(|it| it.has_tag_name("memnode") && it.attribute("cellid") == cell.attribute("id"));
+        VirtualCell {
+            vcpus: cell.attribute("cpus").and_then(|list| list.parse().ok()).unwrap_or_default(),
+            node: own.and_then(|it| it.attribute("nodeset")?.parse().ok()),
+        }
+    };
+    let numa = child(domain, "cpu").and_then(|cpu| child(cpu, "numa"));
+    numa.into_iter().flat_map(|it| it.children()).filter(|it| it.has_tag_name("cell")).map(cell).collect()
 }
 
 /// `vcpupin` does not count, because the live XML also has the pins that Trimtab has made.
@@ -311,6 +332,18 @@ mod tests {
         let with = |cells: &str| read(&format!("<domain><cpu><numa>{cells}</numa></cpu></domain>"));
         assert!(!with("<cell id='0'/> <interconnects/>").has_several_cells);
         assert!(with("<cell id='0'/> <cell id='1'/>").has_several_cells);
+    }
+
+    #[test]
+    fn cells_come_with_their_vcpus_and_their_nodes() {
+        let found = read(
+            "<domain><numatune><memnode cellid='1' mode='strict' nodeset='3'/><memnode cellid='0' nodeset='0-1'/></numatune>
+            <cpu><topology sockets='2' cores='2' threads='2'/>
+            <numa><cell id='0' cpus='0-1,4-5'/><cell id='1' cpus='2-3,6-7'/><cell id='2'/></numa></cpu></domain>",
+        );
+        let cell = |vcpus: &str, node| VirtualCell { vcpus: vcpus.parse().unwrap(), node };
+        assert_eq!(found.cells, [cell("0-1,4-5", None), cell("2-3,6-7", Some(3)), cell("", None)]);
+        assert_eq!((found.threads_per_core, found.binds_memory), (Some(2), true));
     }
 
     #[test]

@@ -89,7 +89,7 @@ impl GuestGroup {
             let path = membership(&text, controller).and_then(machine_level)?;
             Some(root.as_ref()?.join(path.trim_start_matches('/')))
         };
-        let memory = v1(&hierarchies.v1_memory, "memory").or_else(|| dir.clone());
+        let memory = memory_dir(proc_root, pid, hierarchies);
         let cpu = v1(&hierarchies.v1_cpu, "cpu").or_else(|| dir.clone());
         let root = hierarchies.v1_cpu.clone().or_else(|| hierarchies.v2.clone());
         Self {
@@ -196,6 +196,14 @@ pub(super) fn numa_stat(text: &str) -> BTreeMap<u32, u64> {
         }
     }
     nodes
+}
+
+/// The machine-level group that accounts the memory of process `pid`.
+pub(super) fn memory_dir(proc_root: &Path, pid: i32, hierarchies: &Hierarchies) -> Option<PathBuf> {
+    let v1 = hierarchies.v1_memory.as_ref().map(|root| (root, "memory"));
+    let (root, controller) = v1.or_else(|| Some((hierarchies.v2.as_ref()?, "")))?;
+    let text = memberships(proc_root, pid);
+    Some(root.join(membership(&text, controller).and_then(machine_level)?.trim_start_matches('/')))
 }
 
 /// The cgroup directory of process `pid` under `root`, or `root` itself if it is unknown.

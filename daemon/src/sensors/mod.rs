@@ -11,6 +11,7 @@ mod guest;
 mod hardware;
 mod host;
 mod links;
+mod numa;
 pub mod parse;
 pub mod perf;
 pub mod source;
@@ -39,10 +40,11 @@ use source::Source;
 use std::collections::BTreeMap;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use together::Overlap;
 use trimtab_policy::knob::Name;
 use trimtab_policy::metrics::Catalogue;
-use trimtab_policy::sample::{CpuGroups, HostSample, PsiSet, ThreadSample, Wanted};
+use trimtab_policy::sample::{CpuGroups, HostSample, Numa, PsiSet, ThreadSample, Wanted};
 use trimtab_policy::spin::SpinSample;
 use trimtab_policy::topology::CpuSet;
 use trimtab_policy::tuners::Tuner;
@@ -57,7 +59,7 @@ const SETTINGS_MS: u64 = 30_000;
 /// Context switches, CPU migrations and per-thread I/O are read in only two consecutive ticks in this time, enough for a rate. Reading I/O
 /// at every tick added two thirds to the sampling cost.
 const EXPENSIVE_MS: u64 = 30_000;
-/// Time between reads of the pluggable data sources.
+/// Time between reads of the pluggable data sources, and of the NUMA nodes' free memory.
 const READING_MS: u64 = 10_000;
 
 /// Settings of the sensors. The default reads the real host.
@@ -177,6 +179,7 @@ pub struct Sensors {
     tuners: Vec<Tuner>,
     /// Number of NUMA nodes.
     host_nodes: usize,
+    numa: Arc<Numa>,
     guests: BTreeMap<i32, Guest>,
     context: Context,
     budget: Budget,
@@ -220,6 +223,7 @@ impl Sensors {
             links: Links::default(),
             tuners: Vec::new(),
             host_nodes: 0,
+            numa: Arc::default(),
             guests: BTreeMap::new(),
             context,
             budget: config.descriptors.map_or_else(Budget::of_process, Budget::new),
@@ -269,8 +273,12 @@ impl Sensors {
         let memory = self.host.memory();
         let topology = self.topology.topology();
         self.host_nodes = topology.nodes.len();
+        if self.host_nodes > 1 && (tick - 1).is_multiple_of(self.ticks(READING_MS)) {
+            self.numa = Arc::new(numa::read(&self.config.proc_root, &self.config.sys_root, &topology));
+        }
         HostSample {
             topology,
+            numa: Arc::clone(&self.numa),
             cpu_groups: self.cpu_groups,
             cpus: self.host.cpus(),
             psi: self.host.psi(),

@@ -3,6 +3,7 @@
 //! To add one, implement [`Source`] in a new file and list it in [`all`]. Its metrics then appear on D-Bus and in `trimtabctl`. A source
 //! must not block, not even on a hung guest.
 
+mod huge_pages;
 mod memory;
 
 use std::collections::BTreeMap;
@@ -20,5 +21,5 @@ pub trait Source: Send + std::fmt::Debug {
 
 /// All sources of this version.
 pub fn all() -> Vec<Box<dyn Source>> {
-    vec![Box::new(memory::Resident)]
+    vec![Box::new(memory::Resident), Box::<huge_pages::HugePages>::default()]
 }

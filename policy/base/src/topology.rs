@@ -101,3 +101,23 @@ pub struct DiskPlace {
     /// The device of the host, `sda`, or the address of a server.
     pub device: String,
 }
+
+/// The state of the memory on a host's NUMA nodes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Numa {
+    /// Whether the kernel moves pages to the threads that use them (`kernel.numa_balancing`).
+    pub balances: bool,
+    /// The free memory of each node. The page cache does not count, since the kernel drops none of it for such a move.
+    pub free_kib: BTreeMap<u32, u64>,
+}
+
+/// A NUMA node that a guest sees.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct VirtualCell {
+    /// The numbers of its vCPUs.
+    pub vcpus: CpuSet,
+    /// The host's node, if the admin has bound the cell's memory to a single one.
+    pub node: Option<u32>,
+}

@@ -15,6 +15,7 @@ mod gang;
 mod hosts;
 mod hours;
 mod large;
+mod layout;
 mod memory;
 mod names;
 mod neighbours;

@@ -18,7 +18,7 @@ use crate::knob::{FamilyName, Knob, KnobValue};
 use crate::knobs::Knobs;
 use crate::objective::{Score, Term};
 use crate::rules::RuleSettings;
-use crate::sample::{DEFAULT_WEIGHT, Definition, GuestMeta, GuestState};
+use crate::sample::{DEFAULT_WEIGHT, Definition, GuestMeta, GuestState, Numa};
 use crate::spin::{Coupling, Spin};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -90,6 +90,8 @@ pub struct Guest {
     pub limited: bool,
     /// The fraction of its memory on each NUMA node; empty if unknown.
     pub memory: BTreeMap<u32, f64>,
+    /// The CPU on which each vCPU was last seen, by the vCPU's number.
+    pub last_cpus: BTreeMap<u32, u32>,
     /// Its free memory and signs of a shortage.
     pub memory_use: MemoryUse,
     /// The habit that its load currently matches.
@@ -295,6 +297,10 @@ pub struct Host {
     pub links: BTreeMap<String, Link>,
     /// The CPUs that are set aside for the guests' service threads; `engine/refit.rs` writes this.
     pub service_cpus: CpuSet,
+    /// Whether a layout places the busy guests, or is about to; `engine/layouts.rs` writes this.
+    pub has_layout: bool,
+    /// The state of the memory on its NUMA nodes.
+    pub numa: Arc<Numa>,
     /// Live objective over the last window.
     pub score: Score,
     /// [`Self::capacity`] over a longer time, in which bursts of other processes count little, and Trimtab's own trials not at all.

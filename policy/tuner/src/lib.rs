@@ -17,6 +17,8 @@ pub mod identify;
 pub mod knob;
 pub mod knobs;
 pub mod knowledge;
+pub mod layout;
+pub mod locality;
 pub mod metrics;
 pub mod model;
 pub mod objective;

@@ -3,7 +3,7 @@
 //! A counter that the kernel, libvirt or guest does not provide is `None`, never 0. `rates` derives rates from two
 //! samples. Recordings store these types by field name, so a field may be added, with a default, but never renamed.
 
-pub use trimtab_base::topology::{CpuGroups, DiskPlace};
+pub use trimtab_base::topology::{CpuGroups, DiskPlace, Numa, VirtualCell};
 
 use crate::figure::Figure;
 use crate::holdings::Holdings;
@@ -62,6 +62,8 @@ pub struct HostSample {
     pub health: BTreeMap<Kind, f64>,
     /// The ports by which guests reach other hosts, by name.
     pub links: BTreeMap<String, LinkSample>,
+    /// What can be done with the memory of its NUMA nodes.
+    pub numa: Arc<Numa>,
 }
 
 /// Counters of one port of the host.
@@ -311,6 +313,12 @@ pub struct Definition {
     pub is_laid_out: bool,
     /// Whether the guest sees more than one NUMA node.
     pub has_several_cells: bool,
+    /// The NUMA nodes that it sees; empty if its definition names none.
+    pub cells: Vec<VirtualCell>,
+    /// The threads of each core that it sees, if its definition says.
+    pub threads_per_core: Option<u32>,
+    /// Whether the admin has said on which nodes its memory is.
+    pub binds_memory: bool,
     /// The oldest vector instructions that the host has and its CPU model hides.
     pub hidden_vectors: Option<Vectors>,
     /// Whether the host gives its memory no huge pages, neither reserved nor transparent ones.

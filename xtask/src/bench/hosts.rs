@@ -11,7 +11,10 @@ use trimtab_stats::row::Row;
 pub(super) type Wanted = (&'static str, &'static str, Bound, &'static str);
 
 /// The name of each simulation, with its rows.
-const SIMULATIONS: [(&str, &[Wanted]); 12] = [
+const SIMULATIONS: [(&str, &[Wanted]); 15] = [
+    ("many_steady_hpc_hosts", &LAYOUT_ROWS),
+    ("many_changing_hpc_hosts", &CHANGING_ROWS),
+    ("many_hosts_of_five_writers", &WRITER_ROWS),
     ("many_unmarked_hosts", &HARM_ROWS),
     ("many_unmarked_gains", &SMALL_ROWS),
     ("many_jobs_of_32_vcpus", &WIDE_ROWS),
@@ -37,6 +40,22 @@ const ROWS: [Wanted; 4] = [
     ("hosts.low", "guests' work against untouched, 1st percentile of hosts", AtLeast(0.99), "ratio"),
     ("hosts.mean", "guests' work against untouched, mean of hosts", AtLeast(1.05), "ratio"),
     ("hosts.writes", "knob writes an hour and host", AtMost(3600.0), "1/h"),
+];
+
+const LAYOUT_ROWS: [Wanted; 3] = [
+    ("layout.of-best", "HPC hosts: gain over that of the best layout", AtLeast(0.9), "ratio"),
+    ("layout.gain", "HPC hosts: mean gain", Bound::Reported, "%"),
+    ("layout.steady-harmed", "HPC hosts: guests more than 3 % slower", AtMost(0.1), "%"),
+];
+
+const CHANGING_ROWS: [Wanted; 2] = [
+    ("layout.harmed", "guests come, go and change: those more than 3 % slower", AtMost(0.1), "%"),
+    ("layout.changing-gain", "the same: their mean gain", Bound::Reported, "%"),
+];
+
+const WRITER_ROWS: [Wanted; 2] = [
+    ("layout.writers", "five writers: cache misses saved, over the best layout", AtLeast(0.9), "ratio"),
+    ("layout.writers-spread", "the same with their memory spread", AtLeast(0.9), "ratio"),
 ];
 
 const HARM_ROWS: [Wanted; 2] = [

@@ -7,7 +7,7 @@ mod sample;
 mod scheduler;
 
 pub(crate) use draw::Draw;
-pub(crate) use large::{Changes, Constants, Large, Phases, Program, Traits, Truth};
+pub(crate) use large::{Changes, Constants, Large, Phases, Program, Traits, Truth, numa};
 
 use super::ram::Ram;
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ use trimtab_policy::family::placement::{self, EMULATOR, iothread, vcpu};
 use trimtab_policy::family::priority::{NICE, SHARES};
 use trimtab_policy::family::{memory, vcpus};
 use trimtab_policy::knob::{Knob, KnobValue, Name};
-use trimtab_policy::sample::{GuestMeta, GuestState, PerfEvents, ThreadRole};
+use trimtab_policy::sample::{GuestMeta, GuestState, Numa, PerfEvents, ThreadRole};
 use trimtab_policy::topology::{CpuSet, Topology};
 use trimtab_policy::tuners::Tuner;
 use trimtab_policy::units::GuestId;
@@ -195,6 +195,7 @@ pub(crate) struct Host {
     pub(crate) mem_total_kib: Option<u64>,
     /// The other tuners on the host.
     pub(crate) tuners: Vec<Tuner>,
+    pub(crate) numa: Arc<Numa>,
 }
 
 /// The duration of one request in ns, at `speed` bytes per second.
@@ -230,6 +231,7 @@ impl Host {
             disk_busy_until: 0,
             mem_total_kib: None,
             tuners: Vec::new(),
+            numa: Arc::default(),
         }
     }
 
@@ -379,10 +381,13 @@ impl Host {
             };
             guest.limit =
                 guest.quota.or(number(QUOTA).filter(|&us| us > 0).map(|us| us as f64 / PERIOD_US as f64));
+            let pins: BTreeMap<ThreadRole, &CpuSet> = guest
+                .knobs
+                .iter()
+                .filter_map(|(knob, value)| placement::role(*knob).zip(value.cpus()))
+                .collect();
             for thread in &mut guest.threads {
-                let placed = |knob: &Knob| placement::role(*knob) == Some(thread.role);
-                let pin =
-                    guest.knobs.iter().find(|(knob, _)| placed(knob)).and_then(|(_, value)| value.cpus());
+                let pin = pins.get(&thread.role);
                 let left = pin.map(|set| set.and(&usable)).filter(|set| !set.is_empty());
                 thread.allowed = left.unwrap_or_else(|| usable.clone());
             }

@@ -144,6 +144,12 @@ config_section! {
 config_section! {
     /// Where the guests' threads run.
     PlacementConfig at "policy.placement" {
+        /// On a host with several last-level caches or NUMA nodes, give the busy guests cores, caches and nodes of their own for as
+        /// long as they all fit (algorithms/layout.md). Off, because a few simulated guests in a thousand get slower.
+        layout: bool = false;
+        /// Let a layout send a guest away from its memory, to a node where it gets caches of its own. The kernel then moves the
+        /// memory, so this needs `kernel.numa_balancing` and room on that node. Off, because the guest is slower meanwhile.
+        move_memory: bool = false;
         /// On a host with 8 or more CPUs, try setting up to a quarter of them aside for the threads that do the guests'
         /// I/O. This changes every vCPU of every busy guest in one decision, so `policy.arbiter.changes_per_decision`
         /// must allow that many. Off, because the gain has only been simulated (algorithms/large-hosts.md).

@@ -104,6 +104,7 @@ impl Chooser {
             .any(|guest| guest.is_held_back() || host.score.term(guest.id).is_some_and(Term::is_below));
         if host.now >= self.strays.1 {
             let may = host.config.mode != Mode::Observe
+                && !host.has_layout
                 && self.knowledge.backoff_until(&host.profile, home_node::RECIPE, host.now).is_none();
             self.strays = (may && home_node::is_worthwhile(host), host.now.after_ms(STRAYS_MS));
         }

@@ -112,6 +112,7 @@ impl Engine {
                 let mode = if config.mode == was { self.core.host.config.mode } else { config.mode };
                 self.core.host.config = PolicyConfig { mode: self.core.host.config.mode, ..*config };
                 self.probations.replan();
+                self.layouts.replan();
                 self.set_mode(mode)
             }
         };
@@ -193,7 +194,8 @@ impl Engine {
             return Err(CommandError::NotInForce(id, lines.join("; ")));
         }
         self.abort_trials("an earlier decision was reverted by command");
-        self.trials.kept.remove(&id);
+        // A fitted decision may have grown since the caller read it.
+        let decision = &self.trials.kept.remove(&id).unwrap_or_else(|| decision.clone());
         self.veto(decision);
         let outcome = format!("reverted by command{BEFORE_THAT}{}", decision.outcome);
         self.trials.revert(&mut self.core, decision.clone(), &outcome, Blame::Nothing, None);

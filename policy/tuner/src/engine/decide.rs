@@ -90,7 +90,7 @@ impl Engine {
     }
 
     /// Records the proposal as advice, and returns the reason why it is not applied.
-    fn advise(&mut self, proposal: &Proposal) -> &'static str {
+    pub(super) fn advise(&mut self, proposal: &Proposal) -> &'static str {
         let (now, why) =
             (self.core.host.now, "would help, but the mode is advise, in which nothing is changed");
         let key = (proposal.profile.clone(), proposal.plan.recipe.clone());

@@ -1,7 +1,7 @@
 //! Tracks guests as they appear, restart, are renamed, stop responding or disappear.
 
 use crate::host::{Guest, Host};
-use crate::sample::{GuestSample, Sample};
+use crate::sample::{GuestSample, Sample, ThreadRole};
 use std::sync::Arc;
 use trimtab_base::units::{GuestId, MonoNs};
 
@@ -99,6 +99,11 @@ fn copy_sample(guest: &mut Guest, seen: &GuestSample, sample: &Sample) {
     if !seen.memory.is_empty() {
         let all = seen.memory.values().sum::<u64>().max(1) as f64;
         guest.memory = seen.memory.iter().map(|(&node, &bytes)| (node, bytes as f64 / all)).collect();
+    }
+    for thread in &seen.threads {
+        if let (ThreadRole::Vcpu(n), Some(cpu)) = (thread.role, thread.last_cpu) {
+            guest.last_cpus.insert(n, cpu);
+        }
     }
     guest.unresponsive_since = seen.unresponsive.then(|| guest.unresponsive_since.unwrap_or(sample.at));
     guest.seen_at = sample.at;

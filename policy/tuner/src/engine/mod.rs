@@ -29,6 +29,7 @@ mod gains;
 mod guests;
 mod habits;
 mod jobs;
+mod layouts;
 mod ledger;
 mod lending;
 mod log;
@@ -62,6 +63,7 @@ use crate::sample::{Sample, Wanted};
 use assessment::mark_disturbed;
 use guests::GuestEvent;
 use jobs::{Jobs, Local};
+use layouts::Layouts;
 use ledger::Refusal;
 use log::Log;
 use probation::Probations;
@@ -109,6 +111,7 @@ pub struct Engine {
     trials: Trials,
     probations: Probations,
     jobs: Jobs,
+    layouts: Layouts,
     /// The proposals rejected in the last search, with the reasons.
     rejected: Vec<(Proposal, Rejection)>,
     /// Lessons from the journal, kept here until the first sample provides the current time.
@@ -189,6 +192,7 @@ impl Engine {
         self.fit();
         self.refit_placement();
         self.scale_softly(&rates);
+        self.lay_out();
         self.start_loan();
         self.decide();
         Tick { rates, effects: self.flush() }
@@ -228,6 +232,7 @@ impl Engine {
             self.core.chooser.knowledge = Knowledge::load(lessons, now, &self.core.host.config.arbiter);
         }
         self.core.host.cpu_groups = sample.host.cpu_groups;
+        self.core.host.numa.clone_from(&sample.host.numa);
         self.core.host.disabled = self.core.families.disabled(&sample.host.tuners);
         self.core.host.wall = (sample.wall, sample.host.utc_offset_s);
         for (guest, event) in guests::update(&mut self.core.host, sample) {

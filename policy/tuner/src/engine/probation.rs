@@ -261,7 +261,9 @@ impl Probations {
     /// Puts a kept decision on probation, together with those that share a knob with it. `tallies` are those of its trial.
     fn admit(&mut self, core: &mut Core, trials: &Trials, id: DecisionId, mut tallies: Outcomes) {
         let kept = &trials.kept;
-        let Some(decision) = kept.get(&id) else { return };
+        let Some(decision) = kept.get(&id).filter(|it| !core.families.recipe(&it.recipe).is_computed) else {
+            return;
+        };
         let Some(family) =
             core.families.named(decision.knob).map(Family::spec).filter(|it| it.tried().is_some())
         else {

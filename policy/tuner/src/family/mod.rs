@@ -15,7 +15,7 @@ mod traits;
 pub mod vcpus;
 
 pub(crate) use placement::vcpu as vcpu_affinity;
-pub use placement::{home_node, service_cores, soft_scaling};
+pub use placement::{home_node, layout, service_cores, soft_scaling};
 pub(crate) use priority::original_weight;
 pub use recipe::Recipe;
 pub use traits::{Family, Fitted, Kind, Lent, Monitor, Spec, Throughput, Tried, Undo};

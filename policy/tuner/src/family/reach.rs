@@ -79,6 +79,7 @@ pub(crate) fn parts(host: &Host) -> Vec<Host> {
             disabled: host.disabled.clone(),
             busy: host.busy.clone(),
             service_cpus: host.service_cpus.clone(),
+            has_layout: host.has_layout,
             profile: format!("{} on {cpus}", host.profile),
             guests,
             score,

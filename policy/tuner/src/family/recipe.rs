@@ -18,6 +18,8 @@ pub struct Recipe {
     pub goes_home: bool,
     /// Whether its values follow the load, although those of its family do not.
     pub is_fitted: bool,
+    /// Whether it follows from the topology, and so has neither a trial nor a probation.
+    pub is_computed: bool,
     /// Whether it saves energy rather than time.
     pub saves_energy: bool,
     /// Whether it protects services, and so goes before any plan that leaves them out.
@@ -36,6 +38,7 @@ impl Recipe {
             spans_host: false,
             goes_home: false,
             is_fitted: false,
+            is_computed: false,
             saves_energy: false,
             protects: false,
             on_all_nodes: None,

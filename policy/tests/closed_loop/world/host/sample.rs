@@ -1,13 +1,13 @@
 //! What the sensors would read on the simulated host.
 
-use super::{Guest, Host, Priorities, Ram};
+use super::{Guest, Host, Priorities, Ram, numa};
 use std::sync::Arc;
 use trimtab_policy::family::memory;
 use trimtab_policy::figure::{Figure, FigureKind};
 use trimtab_policy::knob::KnobValue;
 use trimtab_policy::sample::{
     BlockSample, CpuGroups, CpuTimes, Definition, DiskPlace, GuestSample, HostSample, NetSample, Sample,
-    ThreadSample,
+    ThreadRole, ThreadSample, VirtualCell,
 };
 use trimtab_policy::units::{MonoNs, UnixMs};
 
@@ -43,6 +43,7 @@ impl Host {
                 cpus: cpus.collect(),
                 mem_total_kib: self.mem_total_kib,
                 tuners: self.tuners.clone(),
+                numa: Arc::clone(&self.numa),
                 mem_available_kib: self.mem_total_kib.map(|total| total.saturating_sub(taken)),
                 ..HostSample::default()
             },
@@ -106,15 +107,9 @@ impl Guest {
                 value,
                 from: MonoNs(then),
             }),
-            memory: self.memory.clone(),
+            memory: self.all_memory(),
             memory_stats: self.ram.as_ref().map(Ram::stats),
-            definition: Some(Arc::new(Definition {
-                memory_kib: self.ram.as_ref().map(|ram| ram.all),
-                vcpus: self.more_vcpus.map(|(most, _)| most),
-                is_pinned: self.ram.as_ref().is_some_and(|ram| ram.is_locked),
-                card_nodes: self.card.into_iter().collect(),
-                ..Definition::default()
-            })),
+            definition: Some(Arc::new(self.definition())),
             disks: names
                 .iter()
                 .map(|name| {
@@ -124,6 +119,30 @@ impl Guest {
                 .collect(),
             holdings: (!self.unresponsive).then(|| Arc::new(self.holdings.clone())),
             ..GuestSample::default()
+        }
+    }
+
+    pub(crate) fn all_memory(&self) -> numa::Memory {
+        let mut all = numa::Memory::new();
+        numa::memory(self).iter().flatten().for_each(|(node, bytes)| *all.entry(*node).or_default() += bytes);
+        all
+    }
+
+    fn definition(&self) -> Definition {
+        let vcpus =
+            |cell| (0..self.vcpus).filter(|n| numa::cell_of(self, ThreadRole::Vcpu(*n)) == cell).collect();
+        let kib = numa::memory(self).iter().flat_map(|it| it.values()).sum::<u64>() >> 10;
+        Definition {
+            memory_kib: self.ram.as_ref().map(|ram| ram.all).or((kib > 0).then_some(kib)),
+            vcpus: self.more_vcpus.map(|(most, _)| most),
+            is_pinned: self.card.is_some() || self.ram.as_ref().is_some_and(|ram| ram.is_locked),
+            card_nodes: self.card.into_iter().collect(),
+            has_several_cells: self.program.cells.len() > 1,
+            cells: (0..self.program.cells.len())
+                .map(|cell| VirtualCell { vcpus: vcpus(cell), node: None })
+                .collect(),
+            threads_per_core: self.program.threads_per_core,
+            ..Definition::default()
         }
     }
 

@@ -20,6 +20,11 @@ pub(crate) const REMOTE_COST: f64 = 0.2;
 
 /// The plan for as many guests as one decision may change, those that gain most first.
 pub(super) fn plan(host: &Host, seats: &Seats) -> Option<Plan> {
+    // Busy threads that never wait stay where a trial has put them, so it would show nothing. Such a host is the layout's.
+    let moves = |it: &Guest| it.finding.role.does_io() || it.finding.waits_for_cpus;
+    if host.config.placement.layout && !host.present().any(moves) {
+        return None;
+    }
     let mut strays: Vec<(&Guest, Vec<Step>, f64)> = Vec::new();
     for (id, cpus) in seats.homes(host, &CpuSet::new()) {
         let guest = host.guests.get(&id).filter(|it| it.is_counted() && host.may_tune(it, SPEC.name));

@@ -13,6 +13,7 @@
 //! | `home-node` | on the NUMA node of their card or memory, where they fit (`home_node.rs`) | same |
 //! | `service-cores` | service threads on a few cores, vCPUs on the others (`service_cores.rs`) | vCPUs on the others |
 //! | `own-cache`, `own-cores` | a guest that loses to shared caches or cores gets its own (`own_cache.rs`) | off those |
+//! | `layout` | where all busy guests fit, on cores, caches and nodes of their own (`layout.rs`) | same |
 //! | `unpin` | back to where they were before Trimtab | same |
 //!
 //! All burners are treated alike, because the kernel's group shares do not compensate for uneven pins: confining only
@@ -20,6 +21,7 @@
 //! affinity.
 
 pub mod home_node;
+pub mod layout;
 mod own_cache;
 mod packing;
 pub(crate) mod seats;
@@ -35,6 +37,7 @@ use crate::decision::Step;
 use crate::host::{Guest, Host};
 use crate::identify::{Bottleneck, GuestRole};
 use crate::knob::{Knob, KnobValue, Name};
+use crate::layout::union;
 use crate::objective::Term;
 use crate::sample::ThreadRole;
 use crate::tuners::Tuner;
@@ -58,6 +61,7 @@ pub static SPEC: Spec = Spec {
             is_fitted: true,
             ..Recipe::new(service_cores::RECIPE)
         },
+        Recipe { is_fitted: true, is_computed: true, ..Recipe::new(layout::RECIPE) },
         Recipe { spans_host: true, saves_energy: true, ..Recipe::new(soft_scaling::RECIPE) },
     ],
     ..Spec::new("placement", "cpu", Undo::AtFinalStop, Kind::Tried(&Placement))
@@ -124,8 +128,8 @@ impl Family for Placement {
 impl Tried for Placement {
     fn plans(&self, host: &Host) -> Vec<Plan> {
         let mut plans = Vec::new();
-        // While there are service cores, their refits place every thread.
-        if !host.service_cpus.is_empty() {
+        // While there are service cores or a layout, their refits place every thread.
+        if !host.service_cpus.is_empty() || host.has_layout {
             return plans;
         }
         let seats = Seats::of(host);
@@ -398,10 +402,6 @@ fn cores(host: &Host, io: &[&Guest]) -> Vec<CpuSet> {
     }
     cores.sort_by(|(a, _), (b, _)| a.0.cmp(&b.0).then(a.1.total_cmp(&b.1)).then(a.2.total_cmp(&b.2)));
     cores.into_iter().map(|(_, core)| core).collect()
-}
-
-fn union(sets: &[CpuSet]) -> CpuSet {
-    sets.iter().fold(CpuSet::new(), |all, set| all.or(set))
 }
 
 /// Steps that pin each thread role to the CPUs that `to` returns, within its original affinity. Other roles are

@@ -34,7 +34,7 @@ pub(super) fn dedicated(host: &Host) -> Vec<(&Guest, CpuSet)> {
 }
 
 /// The affinity that each vCPU had before Trimtab.
-fn vcpu_bounds(guest: &Guest) -> impl Iterator<Item = &CpuSet> {
+pub(super) fn vcpu_bounds(guest: &Guest) -> impl Iterator<Item = &CpuSet> {
     let vcpus = affinities(guest).filter(|(_, role, _)| !role.is_service());
     vcpus.filter_map(|(knob, ..)| guest.knobs.original(knob)?.cpus())
 }

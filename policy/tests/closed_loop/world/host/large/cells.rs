@@ -1,19 +1,8 @@
 //! Groups the CPUs that nothing tells apart, and spreads CPU time over the groups as the kernel's balancer does.
 
+use super::mask::{Mask, members};
 use std::collections::BTreeMap;
 use trimtab_policy::topology::{CpuSet, Topology};
-
-/// A set of cells, one bit for each.
-pub(super) type Mask = u128;
-
-/// The positions of a set's cells.
-pub(super) fn members(mut set: Mask) -> impl Iterator<Item = usize> {
-    std::iter::from_fn(move || {
-        let first = (set != 0).then(|| set.trailing_zeros() as usize)?;
-        set &= set - 1;
-        Some(first)
-    })
-}
 
 /// CPUs of one cache that are in the same affinities, as are their SMT siblings.
 #[derive(Default)]
@@ -40,7 +29,7 @@ impl Cells {
         affinities.dedup();
         affinities.sort();
         affinities.dedup();
-        let within = |cpu| affinities.iter().map(|set| set.contains(cpu)).collect::<Vec<_>>();
+        let within = |cpu| affinities.iter().map(|set| u8::from(set.contains(cpu))).collect::<Vec<_>>();
         let mut by_key: BTreeMap<_, (Cell, Option<u32>)> = BTreeMap::new();
         for cpu in &topology.cpus {
             let other = topology.cpus.iter().find(|it| it.core == cpu.core && it.cpu != cpu.cpu);
@@ -49,16 +38,20 @@ impl Cells {
             (cell.node, *sibling) = (cpu.node, other);
             cell.cpus.push(cpu.cpu);
         }
-        assert!(by_key.len() <= Mask::BITS as usize, "too many different affinities");
-        let cell_of = |cpu| by_key.values().position(|(cell, _)| cell.cpus.contains(&cpu));
+        let cpus = by_key
+            .values()
+            .enumerate()
+            .flat_map(|(at, (cell, _))| cell.cpus.iter().map(move |cpu| (*cpu, at)));
+        let positions: BTreeMap<u32, usize> = cpus.collect();
+        let cell_of = |cpu| positions.get(&cpu).copied();
         let siblings: Vec<_> = by_key.values().map(|(_, other)| other.and_then(cell_of)).collect();
         let (mut cells, mut last) = (Self { all: Vec::new(), sizes: Vec::new(), caches: Vec::new() }, None);
         for (at, (((llc, ..), (cell, _)), sibling)) in by_key.into_iter().zip(siblings).enumerate() {
             if last.replace(llc) != Some(llc) {
-                cells.caches.push((0, 0.0));
+                cells.caches.push((Mask::default(), 0.0));
             }
             let (cache, size) = (cells.caches.len() - 1, cell.cpus.len() as f64);
-            cells.caches[cache].0 |= 1 << at;
+            cells.caches[cache].0 = cells.caches[cache].0 | Mask::one(at);
             cells.caches[cache].1 += if sibling.is_some() { size / 2.0 } else { size };
             cells.sizes.push(size);
             cells.all.push(Cell { cache, sibling, ..cell });
@@ -68,7 +61,7 @@ impl Cells {
 
     pub(super) fn mask(&self, cpus: &CpuSet) -> Mask {
         let inside = self.all.iter().enumerate().filter(|(_, cell)| cpus.contains(cell.cpus[0]));
-        inside.map(|(at, _)| 1 << at).sum()
+        inside.fold(Mask::default(), |set, (at, _)| set | Mask::one(at))
     }
 
     pub(super) fn size(&self, set: Mask) -> f64 {
@@ -96,7 +89,7 @@ impl Cells {
         let vessel = |cell: usize| {
             let (size, sibling) = (self.sizes[cell], self.all[cell].sibling);
             let base = (busy[cell] + sibling.map_or(0.0, |other| busy[other])) / size;
-            let width = if sibling.is_some_and(|other| set >> other & 1 == 1) { size / 2.0 } else { size };
+            let width = if sibling.is_some_and(|other| set.contains(other)) { size / 2.0 } else { size };
             (base, width, (size - busy[cell]).max(1e-9 * size))
         };
         let vessels: Vec<(f64, f64, f64)> = members(set).map(vessel).collect();

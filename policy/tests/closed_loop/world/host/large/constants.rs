@@ -32,6 +32,10 @@ pub(crate) struct Constants {
     /// How much longer work takes with all its memory, or with its card, on another node.
     pub(crate) remote_memory: f64,
     pub(crate) remote_card: f64,
+    /// The part of the threads and pages that automatic NUMA balancing brings together; 0 if it is off.
+    pub(crate) numa_balancing: f64,
+    /// How fast it moves the pages of a cell.
+    pub(crate) pages_bytes_per_s: u64,
     /// The relative standard deviation of a second's work.
     pub(crate) work_noise: f64,
     /// That of the CPU time of a guest that waits as long as it runs.
@@ -57,6 +61,8 @@ impl Default for Constants {
             miss_cycles: 200.0,
             remote_memory: 0.2,
             remote_card: 0.28,
+            numa_balancing: 0.0,
+            pages_bytes_per_s: 1 << 30,
             work_noise: 0.017,
             cpu_noise: 0.02,
             correlation: 0.0,
@@ -66,7 +72,10 @@ impl Default for Constants {
 
 impl Constants {
     pub(crate) fn drawn(draw: &mut Draw) -> Self {
+        let numa = &mut draw.clone().fork();
         Self {
+            numa_balancing: if numa.chance(0.8) { numa.between(0.5, 0.9) } else { 0.0 },
+            pages_bytes_per_s: numa.log_between(2.5e8, 2e9) as u64,
             has_pmu: draw.chance(0.7),
             unlucky: draw.between(0.02, 0.16),
             stubborn: draw.between(0.0, 0.15),

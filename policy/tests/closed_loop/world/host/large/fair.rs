@@ -1,6 +1,6 @@
 //! Weighted max-min sharing within affinities, which is what a fair scheduler with a perfect balancer arrives at.
 
-use super::cells::{Mask, members};
+use super::mask::{Mask, members};
 
 /// Unions of overlapping affinities that are examined at most.
 const UNIONS: usize = 64;
@@ -24,18 +24,18 @@ pub(super) fn shares(claims: &[Claim], sizes: &[f64]) -> Vec<f64> {
         let fullest = sets(&open).into_iter().filter_map(full).min_by(|a, b| a.0.total_cmp(&b.0));
         let Some((level, set)) = fullest else { return got };
         open.retain_mut(|(at, claim)| {
-            claim.cells &= !set;
-            if claim.cells == 0 {
+            claim.cells = claim.cells - set;
+            if claim.cells.is_empty() {
                 got[*at] = claim.want.min(claim.weight * level);
             }
-            claim.cells != 0
+            !claim.cells.is_empty()
         });
     }
 }
 
 /// What a unit of weight gets of a set, if the claims that are confined to it want more than its size.
 fn level(open: &[(usize, Claim)], set: Mask, mut size: f64) -> Option<f64> {
-    let inside = || open.iter().map(|(_, claim)| claim).filter(|claim| claim.cells & !set == 0);
+    let inside = || open.iter().map(|(_, claim)| claim).filter(|claim| (claim.cells - set).is_empty());
     let mut weight: f64 = inside().map(|claim| claim.weight).sum();
     for claim in inside() {
         if claim.want * weight > claim.weight * size * (1.0 + 1e-9) {
@@ -56,14 +56,14 @@ fn sets(open: &[(usize, Claim)]) -> Vec<Mask> {
     while next < sets.len() && sets.len() < affinities + UNIONS {
         for other in 0..affinities {
             let (a, b) = (sets[next], sets[other]);
-            if a & b != 0 && a | b != a && a | b != b && !sets.contains(&(a | b)) {
+            if !(a & b).is_empty() && a | b != a && a | b != b && !sets.contains(&(a | b)) {
                 sets.push(a | b);
             }
         }
         next += 1;
     }
     if sets.len() >= affinities + UNIONS {
-        sets.push(sets.iter().fold(0, |all, set| all | set));
+        sets.push(sets.iter().fold(Mask::default(), |all, set| all | *set));
     }
     sets
 }

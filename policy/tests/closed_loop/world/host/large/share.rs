@@ -2,6 +2,7 @@
 
 use super::tenant::Tenant;
 use crate::world::host::{Host, Load};
+use std::collections::BTreeMap;
 
 /// What a thread gets in a second.
 #[derive(Clone, Copy, Default)]
@@ -85,6 +86,18 @@ impl Steady {
             guests: self.guests.iter().zip(&earlier.guests).map(share).collect(),
             busy: self.busy.iter().zip(&earlier.busy).map(|(now, then)| now + time * (then - now)).collect(),
         }
+    }
+
+    /// Whether the kernel would move a thread: one waits, or two share a core while another core is idle.
+    pub(super) fn is_unbalanced(&self, host: &Host) -> bool {
+        let mut cores: BTreeMap<u32, f64> = BTreeMap::new();
+        host.topology
+            .cpus
+            .iter()
+            .zip(&self.busy)
+            .for_each(|(cpu, busy)| *cores.entry(cpu.core).or_default() += busy);
+        self.guests.iter().flat_map(|it| &it.threads).any(|it| it.wait > 0.01)
+            || (cores.values().any(|busy| *busy > 1.05) && cores.values().any(|busy| *busy < 0.95))
     }
 
     pub(super) fn idle(tenants: &[Tenant], host: &Host) -> Self {

@@ -2,9 +2,11 @@
 
 pub(super) mod requests;
 
-use super::cells::{Cells, Mask, members};
+use super::cells::Cells;
 use super::constants::Constants;
 use super::fair::{self, Claim};
+use super::mask::{Mask, members};
+use super::numa;
 use super::share::{Share, Steady, ThreadShare};
 use super::tenant::Tenant;
 use crate::world::host::{Host, Load, Priorities};
@@ -31,6 +33,8 @@ pub(super) struct Flow {
     /// The work of a CPU second, and the part of that second that is lost to displaced data.
     pub(super) efficiency: f64,
     pub(super) stalled: f64,
+    /// The work of a CPU second of its slowest thread.
+    slowest: f64,
 }
 
 /// What runs on a cell, in CPUs.
@@ -71,7 +75,7 @@ pub(super) fn solve(
     let running = tenants.iter().enumerate().filter(|(n, _)| !stopped[*n]);
     let mut flows: Vec<Flow> = running.flat_map(|(n, tenant)| flows(n, tenant, cells, host.domain)).collect();
     let mut affinities: Vec<Mask> = flows.iter().map(|flow| flow.cells).collect();
-    affinities.sort_unstable_by_key(|set| (set.count_ones(), *set));
+    affinities.sort_unstable_by_key(|set| (set.len(), *set));
     affinities.dedup();
     for flow in &mut flows {
         flow.affinity = affinities.iter().position(|set| *set == flow.cells).unwrap();
@@ -118,7 +122,8 @@ fn flows(n: usize, tenant: &Tenant, cells: &Cells, domain: Priorities) -> Vec<Fl
             let each = weight(1.0 / busy as f64);
             let mut flows: Vec<Flow> = Vec::new();
             for thread in (0..threads.len()).filter(|thread| !threads[*thread].0.is_service()).take(busy) {
-                let like = flows.iter().position(|it| threads[it.threads[0]].1 == threads[thread].1);
+                let key = |at: usize| (&threads[at].1, numa::cell_of(tenant.guest, threads[at].0));
+                let like = flows.iter().position(|it| key(it.threads[0]) == key(thread));
                 let at = like.unwrap_or_else(|| {
                     flows.push(flow(thread));
                     flows.len() - 1
@@ -178,13 +183,16 @@ impl Solver<'_> {
         self.uses = uses;
     }
 
-    /// The speed of a thread on this cell, relative to one that has its core to itself.
-    fn core_speed(&self, cell: usize) -> f64 {
-        let Some(sibling) = self.cells.all[cell].sibling else { return 1.0 };
+    /// For a thread of the flow on this cell: the chance that it has to share its core, and the part of the time in which it does otherwise.
+    fn sharing(&self, flow: &Flow, cell: usize) -> (f64, f64) {
+        let Some(sibling) = self.cells.all[cell].sibling else { return (0.0, 0.0) };
         let (own, other) = (self.busy(cell).max(1e-9), self.busy(sibling));
-        let unavoidable = ((own + other - 1.0) / own).max(0.0);
-        let shared = unavoidable + self.constants.careless * (other - unavoidable);
-        1.0 - shared * (1.0 - self.constants.second_thread) / 2.0
+        // A single thread on a single core meets only what else runs there.
+        if flow.threads.len() == 1 && flow.cells == Mask::one(sibling) && self.cells.sizes[cell] == 2.0 {
+            return (0.0, (own + other - flow.run).clamp(0.0, 1.0));
+        }
+        let unavoidable = ((own + other - 1.0) / own).clamp(0.0, 1.0);
+        (unavoidable, self.constants.careless * (other - unavoidable) / (1.0 - unavoidable).max(1e-9))
     }
 
     /// Finds what each flow's CPU time is worth, given the cores, caches and nodes on which it runs.
@@ -201,39 +209,51 @@ impl Solver<'_> {
         };
         let [mut all, mut own] = [(); 2].map(|()| vec![0.0; self.cells.caches.len()]);
         fill(&self.flows, &mut all);
-        let speeds: Vec<f64> = (0..self.cells.all.len()).map(|cell| self.core_speed(cell)).collect();
+        let speed = |shared: f64| 1.0 - shared * (1.0 - self.constants.second_thread) / 2.0;
         let mut rated = Vec::with_capacity(self.flows.len());
         for flows in self.flows.chunk_by(|a, b| a.guest == b.guest) {
             fill(flows, &mut own);
             let tenant = &self.tenants[flows[0].guest];
             let traits = &tenant.guest.program.traits;
-            let is_confined = flows[0].cells.count_ones() < self.cells.all.len() as u32;
-            let factor = if is_confined { traits.confined } else { 1.0 };
+            let factor = if tenant.setting.is_confined { traits.confined } else { 1.0 };
             for flow in flows {
-                let (mut efficiency, mut stalled) = (0.0, 0.0);
+                let (mut lots, mut stalled) = (Vec::new(), 0.0);
+                let role = tenant.setting.threads[flow.threads[0]].0;
                 for (cell, part) in self.places(flow) {
                     let (cache, node) = (self.cells.all[cell].cache, self.cells.all[cell].node);
                     let others = (all[cache] - own[cache]).max(0.0);
                     let displaced = traits.sensitivity * others / (1.0 + others);
-                    let Constants { remote_memory, remote_card, .. } = *self.constants;
-                    let takes = 1.0 + displaced + tenant.remoteness(node, remote_memory, remote_card);
+                    let takes = 1.0 + displaced + numa::remoteness(tenant, role, node, self.constants);
                     let lost = if flow.is_stage { 0.0 } else { self.interrupted[cell].min(0.9) };
-                    efficiency += part * factor * speeds[cell] * (1.0 - lost) / takes;
-                    stalled += part * speeds[cell] * displaced / takes;
+                    let (always, at_times) = self.sharing(flow, cell);
+                    for (chance, shared) in [(always, 1.0), (1.0 - always, at_times)] {
+                        lots.push((part * chance, factor * speed(shared) * (1.0 - lost) / takes));
+                        stalled += part * chance * speed(shared) * displaced / takes;
+                    }
                 }
-                rated.push((efficiency, stalled));
+                let efficiency = lots.iter().map(|(chance, work)| chance * work).sum();
+                // Threads that wait change places, and so all fare alike.
+                let stays = tenant.guest.load == Load::Ranks && flow.run > 0.999 * flow.want;
+                rated.push((
+                    efficiency,
+                    stalled,
+                    if stays { least(lots, flow.threads.len()) } else { efficiency },
+                ));
             }
         }
-        self.flows.iter_mut().zip(rated).for_each(|(flow, it)| (flow.efficiency, flow.stalled) = it);
+        self.flows
+            .iter_mut()
+            .zip(rated)
+            .for_each(|(flow, it)| (flow.efficiency, flow.stalled, flow.slowest) = it);
     }
 
     /// The part of the time in which all of a guest's busy vCPUs run at once.
     fn together(&self, flows: &[Flow]) -> f64 {
         let crowds = |set: Mask| {
-            let inside = flows.iter().filter(|flow| flow.cells & !set == 0);
+            let inside = flows.iter().filter(|flow| (flow.cells - set).is_empty());
             inside.map(|flow| flow.threads.len() as f64).sum::<f64>() > self.cells.size(set)
         };
-        let all = flows.iter().fold(0, |all, flow| all | flow.cells);
+        let all = flows.iter().fold(Mask::default(), |all, flow| all | flow.cells);
         if crowds(all) || flows.iter().any(|flow| crowds(flow.cells)) {
             return 0.0;
         }
@@ -250,11 +270,12 @@ impl Solver<'_> {
     fn compute(&self, flows: &[Flow], share: &mut Share) {
         let tenant = &self.tenants[flows[0].guest];
         let sum = |of: fn(&Flow) -> f64| flows.iter().map(of).sum::<f64>();
-        let (run, work) = (sum(|flow| flow.run), sum(|flow| flow.run * flow.efficiency));
+        let work = sum(|flow| flow.run * flow.efficiency);
+        let slowest = flows.iter().map(|flow| flow.slowest).fold(f64::INFINITY, f64::min);
         let alone = sum(|flow| flow.want).min(self.host.topology.cpus.len() as f64);
         share.together = self.together(flows);
         let useful = match tenant.guest.load {
-            Load::Ranks => share.together * sum(|flow| flow.want) / run,
+            Load::Ranks => share.together * sum(|flow| flow.want) * slowest / work,
             _ => 1.0,
         };
         (share.speed, share.unspun) = (useful * work / alone, work / alone);
@@ -272,4 +293,16 @@ impl Solver<'_> {
             flow.threads.iter().for_each(|at| share.threads[*at] = thread);
         }
     }
+}
+
+/// The expected least of so many draws from these lots, each of which is a chance and a value.
+fn least(mut lots: Vec<(f64, f64)>, draws: usize) -> f64 {
+    lots.sort_by(|a, b| a.1.total_cmp(&b.1));
+    let (mut better, mut sum) = (1.0_f64, 0.0);
+    for (chance, value) in lots {
+        let rest = (better - chance).max(0.0);
+        sum += value * (better.powi(draws as i32) - rest.powi(draws as i32));
+        better = rest;
+    }
+    sum
 }

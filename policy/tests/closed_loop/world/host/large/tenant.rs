@@ -1,6 +1,8 @@
 //! A guest under one setting of its knobs, which need not be the present one.
 
+use super::numa::Memory;
 use crate::world::host::{DISK, Guest, Host};
+use std::collections::BTreeSet;
 use trimtab_policy::knob::KnobValue;
 use trimtab_policy::sample::ThreadRole;
 use trimtab_policy::topology::CpuSet;
@@ -15,12 +17,21 @@ pub(super) struct Setting {
     pub(super) disk_bytes_per_s: Option<f64>,
     /// Each thread's affinity, in the order of the guest's threads.
     pub(super) threads: Vec<(ThreadRole, CpuSet)>,
+    /// Whether a pin keeps its first vCPU from some CPU.
+    pub(super) is_confined: bool,
+    /// Where the memory of each of its NUMA cells is, and the nodes on which the cell may run. `numa::settle` finds both.
+    pub(super) cells: Vec<(Memory, BTreeSet<u32>)>,
 }
 
 impl Setting {
-    pub(super) fn of(guest: &Guest) -> Self {
+    pub(super) fn of(guest: &Guest, cpus: usize) -> Self {
         let limit = guest.knobs.get(&DISK).and_then(KnobValue::number).filter(|bytes| *bytes > 0);
         Self {
+            is_confined: guest
+                .threads
+                .iter()
+                .any(|it| it.role == ThreadRole::Vcpu(0) && it.allowed.len() < cpus),
+            cells: Vec::new(),
             weight: guest.weight,
             quota: guest.limit,
             disk_bytes_per_s: limit.map(|bytes| bytes as f64),
@@ -49,19 +60,13 @@ impl<'a> Tenant<'a> {
     pub(super) fn duty(&self) -> f64 {
         1.0 - self.guest.program.pauses
     }
-
-    /// How much longer its work takes on this node, given what remote memory and a remote card cost.
-    pub(super) fn remoteness(&self, node: u32, memory: f64, card: f64) -> f64 {
-        let all = self.guest.memory.values().sum::<u64>() as f64;
-        let here = self.guest.memory.get(&node).map_or(0.0, |it| *it as f64);
-        let remote = if all > 0.0 { 1.0 - here / all } else { 0.0 };
-        memory * remote + if self.guest.card.is_some_and(|card| card != node) { card } else { 0.0 }
-    }
 }
 
-/// Moves threads that are outside their affinity, so that sensors find them inside.
-pub(super) fn obey_affinities(guest: &mut Guest) {
-    for thread in guest.threads.iter_mut().filter(|thread| !thread.allowed.contains(thread.cpu)) {
-        thread.cpu = thread.allowed.iter().nth(thread.tid as usize % thread.allowed.len()).unwrap();
+/// Moves threads into the CPUs on which they run in this setting, so that sensors find them there.
+pub(super) fn obey_affinities(guest: &mut Guest, setting: &Setting) {
+    for (thread, (_, cpus)) in guest.threads.iter_mut().zip(&setting.threads) {
+        if !cpus.contains(thread.cpu) {
+            thread.cpu = cpus.iter().nth(thread.tid as usize % cpus.len()).unwrap();
+        }
     }
 }

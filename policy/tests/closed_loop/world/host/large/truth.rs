@@ -2,6 +2,7 @@
 
 use super::counters::factors;
 use super::fair::{self, Claim};
+use super::mask::Mask;
 use super::share::Steady;
 use super::steady::requests;
 use super::tenant::Tenant;
@@ -88,7 +89,10 @@ pub(super) fn entitled(host: &Host, tenants: &[Tenant], untouched: &Steady) -> V
 /// Shares a resource by the weights that the admin gave the guests.
 fn share_out(tenants: &[Tenant], wants: impl Iterator<Item = f64>, size: f64) -> Vec<f64> {
     let weight = |it: &Tenant| it.guest.meta.weight.map_or(it.setting.weight, |it| f64::from(it) / 1024.0);
-    let claims: Vec<Claim> =
-        tenants.iter().zip(wants).map(|(it, want)| Claim { cells: 1, weight: weight(it), want }).collect();
+    let claims: Vec<Claim> = tenants
+        .iter()
+        .zip(wants)
+        .map(|(it, want)| Claim { cells: Mask::one(0), weight: weight(it), want })
+        .collect();
     fair::shares(&claims, &[size])
 }

@@ -1,7 +1,7 @@
 //! Writers: one request at a time passes through vCPU, IOThread, emulator and device, and waits before each.
 
 use super::{Flow, Solver};
-use crate::world::host::large::cells::members;
+use crate::world::host::large::mask::members;
 use crate::world::host::large::share::{Steady, ThreadShare};
 use crate::world::host::{Guest, Host};
 use trimtab_policy::sample::ThreadRole;
@@ -94,13 +94,16 @@ impl Writer {
         let (flow, waker) = (&stages[stage], &stages[(stage + STAGES.len() - 1) % STAGES.len()]);
         let tenant = &solver.tenants[self.guest];
         // The kernel wakes a thread in the cache of its waker, if its affinity allows that.
-        let is_apart = |cell: usize| solver.cells.caches[solver.cells.all[cell].cache].0 & flow.cells == 0;
+        let is_apart =
+            |cell: usize| (solver.cells.caches[solver.cells.all[cell].cache].0 & flow.cells).is_empty();
         let fetched: f64 = solver.places(waker).filter(|(cell, _)| is_apart(*cell)).map(|it| it.1).sum();
         let run_s =
             STAGES[stage].1 * cpu_s(tenant.guest) / flow.efficiency + fetched * constants.other_cache_s;
         let mut wait_s = 0.0;
         // It looks for an idle CPU within one cache.
-        for pool in solver.cells.caches.iter().map(|(cells, _)| cells & flow.cells).filter(|it| *it != 0) {
+        for pool in
+            solver.cells.caches.iter().map(|(cells, _)| *cells & flow.cells).filter(|it| !it.is_empty())
+        {
             let [mut part, mut size, mut burning, mut weighted, mut always, mut sometimes, mut short] =
                 [0.0; 7];
             for cell in members(pool) {

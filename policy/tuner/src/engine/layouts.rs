@@ -1,0 +1,348 @@
+//! Sets a layout where the busy guests fit, and keeps it in line with them (docs/internals/algorithms/layout.md).
+//!
+//! It has no trial: Linux leaves a thread where it is when its pin is lifted, so "off" would look like "on". One decision holds all its
+//! pins, including those of guests that come later, so that undoing it undoes everything.
+
+mod watch;
+
+use super::Engine;
+use super::trials::{Blame, End};
+use crate::decision::{BEFORE_THAT, Decision, Effect, Step, Verdict};
+use crate::family::layout::{Demand, Layout, RECIPE, is_placed, matters};
+use crate::family::placement::{SPEC, role};
+use crate::family::{Plan, names};
+use crate::host::{Guest, Host};
+use crate::identify::GuestRole;
+use crate::knob::{Knob, KnobValue};
+use crate::layout::union;
+use crate::propose::Proposal;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use trimtab_base::mode::Mode;
+use trimtab_base::topology::CpuSet;
+use trimtab_base::units::{GuestId, MonoNs};
+use watch::Watch;
+
+/// The profile of its decisions. The admin's veto thus holds whatever the guests do next.
+const PROFILE: &str = "any load";
+/// The pause between two looks at the guests, and the same while the plan is only shown.
+const LOOK_MS: u64 = 2_000;
+const PREVIEW_MS: u64 = 10_000;
+/// After a start, the daemon waits this long for guests that it does not know yet.
+const STARTING_MS: u64 = 30_000;
+/// After the end of a layout, the guests must fit for this long.
+const AGAIN_MS: u64 = 20_000;
+/// A layout that has to change this often within a minute is given up.
+const RESTLESS: usize = 12;
+
+/// What the engine remembers of layouts.
+#[derive(Default)]
+pub(super) struct Layouts {
+    next_look: MonoNs,
+    /// The latest layout, or why there is none, and the demand for which it was computed.
+    planned: Option<(Result<Layout, String>, Option<Demand>)>,
+    /// Since when there has been one without a break.
+    fits_since: Option<MonoNs>,
+    has_ended: bool,
+    changed: VecDeque<MonoNs>,
+    watch: Watch,
+}
+
+impl Layouts {
+    /// Has the layout computed anew, because the configuration has changed.
+    pub(super) fn replan(&mut self) {
+        (self.planned, self.next_look) = (None, MonoNs::default());
+    }
+}
+
+impl Engine {
+    /// The layout for the busy guests, whether or not it is in force.
+    ///
+    /// # Errors
+    /// Why there is none.
+    pub fn layout(&self) -> Result<&Layout, &str> {
+        match &self.layouts.planned {
+            Some((planned, _)) => planned.as_ref().map_err(String::as_str),
+            None => Err("the guests are not known well enough yet"),
+        }
+    }
+
+    /// The decision of the layout that is in force.
+    pub fn layout_in_force(&self) -> Option<&Decision> {
+        self.trials.kept.values().find(|it| it.recipe == RECIPE)
+    }
+
+    /// Sets, changes or ends the layout.
+    pub(super) fn lay_out(&mut self) {
+        let host = &self.core.host;
+        let is_unknown = |it: &Guest| !it.knobs.is_known() || it.finding.role == GuestRole::Unknown;
+        let is_starting = self.core.started_at.is_some_and(|at| host.now.ms_since(at) < STARTING_MS);
+        if host.now < self.layouts.next_look || (is_starting && host.present().any(is_unknown)) {
+            return;
+        }
+        self.layouts.next_look =
+            host.now.after_ms(if host.config.placement.layout { LOOK_MS } else { PREVIEW_MS });
+        self.plan_layout();
+        let (now, mode) = (self.core.host.now, self.core.host.config.mode);
+        let is_on = self.core.host.config.placement.layout;
+        let fits = is_on && self.layout().is_ok_and(|layout| !layout.is_empty());
+        self.core.host.has_layout = fits;
+        self.layouts.fits_since = fits.then(|| self.layouts.fits_since.unwrap_or(now));
+        if is_on && !fits {
+            self.drop_stray_pins();
+        }
+        match self.layout().map_err(str::to_owned) {
+            Err(why) => self.end_layout(&why, Blame::Nothing),
+            Ok(_) if !is_on => self.end_layout("policy.placement.layout is off", Blame::Nothing),
+            Ok(_) if self.layout_in_force().is_none() => self.begin_layout(),
+            Ok(_) if mode != Mode::Enforce => self.end_layout("the mode is not enforce", Blame::Nothing),
+            Ok(_) => self.refit_layout(),
+        }
+    }
+
+    /// Removes the pins that no decision owns. A guest may have brought those of a layout from another host, where they had room.
+    fn drop_stray_pins(&mut self) {
+        let decisions =
+            self.trials.kept.values().chain(self.open_decisions()).filter(|it| it.knob == SPEC.name);
+        let owned: BTreeSet<GuestId> = decisions.flat_map(|it| &it.changes).map(|it| it.guest).collect();
+        let usable = self.core.host.cpus();
+        let strays = self.core.host.present().filter(|it| is_placed(it) && !owned.contains(&it.id));
+        let steps: Vec<Step> = strays.flat_map(|guest| towards(guest, None, &usable)).collect();
+        for step in steps.chunk_by(|a, b| a.guest == b.guest).map(|own| &own[0]) {
+            let text = format!("{} loses pins that belong to no decision of this host", step.guest_name);
+            self.core.log.note(Some(step.guest), text);
+        }
+        self.write_layout(&steps);
+    }
+
+    fn plan_layout(&mut self) {
+        let host = &self.core.host;
+        let rests = self.core.chooser.knowledge.backoff_until(PROFILE, RECIPE, host.now);
+        let demand = if !matters(host) {
+            Err("all cores share one cache and one NUMA node".to_owned())
+        } else if !host.service_cpus.is_empty() {
+            Err("service cores are in force".to_owned())
+        } else if let Some(until) = rests {
+            Err(format!("the last one was taken back, and the next waits until {}", host.time_of(until)))
+        } else {
+            Demand::of(host, &self.layouts.watch.stuck)
+        };
+        let earlier = self.layouts.planned.as_ref().and_then(|(_, demand)| demand.as_ref());
+        if demand.as_ref().ok().zip(earlier).is_some_and(|(now, then)| now.is_like(then)) {
+            return;
+        }
+        let within_limit = |layout: Layout| match layout.values().map(BTreeMap::len).sum::<usize>() {
+            pins if pins > host.max_changes() => {
+                Err(format!("its {pins} pins are more than policy.arbiter.changes_per_decision allows"))
+            }
+            _ => Ok(layout),
+        };
+        self.layouts.planned = Some(match demand {
+            Ok(demand) => (demand.layout(host).and_then(within_limit), Some(demand)),
+            Err(why) => (Err(why), None),
+        });
+    }
+
+    fn begin_layout(&mut self) {
+        let (host, config) = (&self.core.host, &self.core.host.config);
+        let hold_ms = config.arbiter.hold_ms.max(if self.layouts.has_ended { AGAIN_MS } else { 0 });
+        let Ok(layout) = self.layout() else { return };
+        let guests = || layout.keys().filter_map(|id| host.guests.get(id));
+        let must_wait = config.mode == Mode::Observe
+            || self.core.paused
+            || self.layouts.fits_since.is_none_or(|since| host.now.ms_since(since) < hold_ms)
+            || self.is_trying()
+            || self.core.chooser.why_rate_limited(host.now, &config.arbiter).is_some()
+            || guests().any(|guest| !host.may_tune(guest, SPEC.name));
+        let Some(largest) = guests().max_by_key(|it| it.vcpus).filter(|_| !must_wait) else { return };
+        let is_tried = |it: &&Decision| {
+            it.knob == SPEC.name
+                && !self.core.families.recipe(&it.recipe).saves_energy
+                && it.changes.iter().any(|step| host.held(step).is_some())
+        };
+        let tried = self.probations.decisions(&self.trials).find(is_tried).map(|it| it.id);
+        if let Some(id) = tried {
+            let why = "the busy guests fit on the cores, and get a layout";
+            return self.probations.dismiss(&mut self.core, &mut self.trials, id, why);
+        }
+        let steps = self.layout_steps(layout);
+        let changes = changes(host, layout.keys().copied(), &steps);
+        if changes.is_empty() {
+            return;
+        }
+        let what = format!(
+            "The busy guests fit on the cores, so {} get their own: near their memory, and in as few shared caches as possible",
+            names(guests())
+        );
+        let plan = Plan::new(&SPEC, RECIPE, largest.id, changes, what);
+        let proposal = Proposal {
+            profile: PROFILE.to_owned(),
+            ..Proposal::without_gain(host, plan, host.score.clone())
+        };
+        if config.mode == Mode::Advise {
+            self.advise(&proposal);
+            return;
+        }
+        let decision = Decision {
+            verdict: Verdict::Accepted,
+            outcome: "accepted: computed from the topology, and watched; its gain in speed is not measured"
+                .to_owned(),
+            closed: Some(self.core.log.wall),
+            ..self.core.log.decide(&self.core.host, &proposal)
+        };
+        self.core.chooser.decided(self.core.host.now);
+        self.core.log.effects.push(Effect::Record(decision.clone()));
+        self.trials.kept.insert(decision.id, decision);
+        self.write_layout(&steps);
+    }
+
+    fn refit_layout(&mut self) {
+        // Halfway through a change, vCPUs meet on a core and wait.
+        for step in self.trials.kept.values().filter(|it| it.recipe == RECIPE).flat_map(|it| &it.changes) {
+            if self.core.ledger.is_in_flight(step.guest) {
+                self.layouts.watch.moved(&self.core.host, step.guest);
+            }
+        }
+        for (guest, text) in self.layouts.watch.look(&self.core.host) {
+            self.core.log.note(Some(guest), text);
+        }
+        let host = &self.core.host;
+        let (Ok(layout), Some(decision)) = (self.layout(), self.layout_in_force()) else { return };
+        let steps = self.layout_steps(layout);
+        if steps.is_empty() {
+            return;
+        }
+        if self.core.paused && steps.iter().any(|it| !is_back(host, it)) {
+            return self.end_layout("it is outdated, and Trimtab is paused", Blame::Nothing);
+        }
+        let guests = layout.keys().copied().chain(decision.changes.iter().map(|it| it.guest));
+        let decision = Decision { changes: changes(host, guests, &steps), ..decision.clone() };
+        let moved: BTreeSet<GuestId> = steps.iter().map(|it| it.guest).collect();
+        let text = format!(
+            "layout: {} pins of {} change, to suit the guests that are busy now",
+            steps.len(),
+            names(moved.iter().filter_map(|id| host.guests.get(id)))
+        );
+        self.layouts.changed.retain(|at| host.now.ms_since(*at) < 60_000);
+        self.layouts.changed.push_back(host.now);
+        if self.layouts.changed.len() >= RESTLESS {
+            return self.end_layout("the guests' loads change too often", Blame::Recipe);
+        }
+        if decision.changes.is_empty() {
+            return self.end_layout("none of its pins is left", Blame::Nothing);
+        }
+        let end = End::interrupted("the layout changes");
+        self.trials.end(&mut self.core, |trial| moved.iter().any(|id| trial.concerns(*id)), &end);
+        self.core.log.note(None, text);
+        self.core.log.effects.push(Effect::Record(decision.clone()));
+        self.trials.kept.insert(decision.id, decision);
+        self.write_layout(&steps);
+    }
+
+    /// The steps that lead to the layout. An idle guest keeps its pins until another needs one of its cores.
+    fn layout_steps(&self, layout: &Layout) -> Vec<Step> {
+        let host = &self.core.host;
+        let is_vcpu = |knob: &Knob| role(*knob).is_some_and(|it| !it.is_service());
+        let earlier: BTreeSet<GuestId> =
+            self.layout_in_force().iter().flat_map(|it| &it.changes).map(|it| it.guest).collect();
+        let taken = std::cell::LazyCell::new(|| {
+            union(layout.values().flatten().filter(|(knob, _)| is_vcpu(knob)).map(|(_, cpus)| cpus))
+        });
+        // The cores that guests should leave, and cannot for now.
+        let mut blocked = CpuSet::new();
+        for guest in host.present().filter(|it| layout.contains_key(&it.id)) {
+            let may_tune = host.may_tune(guest, SPEC.name);
+            let is_stuck = |knob: Knob| {
+                !self.core.ledger.is_pending(host, guest, knob)
+                    && (!may_tune || guest.knobs.goal(knob).is_some())
+            };
+            let outdated = guest.knobs.all_held().filter(|(knob, it)| {
+                it.set.cpus() != layout[&guest.id].get(knob)
+                    && it.set != it.original
+                    && is_vcpu(knob)
+                    && is_stuck(**knob)
+            });
+            blocked = blocked.or(&union(outdated.filter_map(|(_, it)| it.set.cpus())));
+        }
+        let (usable, mut steps) = (host.cpus(), Vec::new());
+        for guest in host.present().filter(|it| layout.contains_key(&it.id) || earlier.contains(&it.id)) {
+            let is_in_the_way = || {
+                let held = guest.knobs.all_held().filter(|(knob, _)| is_vcpu(knob));
+                held.filter_map(|(_, it)| it.set.cpus()).any(|cpus| !cpus.and(&taken).is_empty())
+            };
+            let pins = match layout.get(&guest.id) {
+                Some(_) if self.layouts.watch.is_loose(host, guest.id) => None,
+                Some(pins) if host.may_tune(guest, SPEC.name) => {
+                    Some(pins).filter(|it| blocked.is_empty() || union(it.values()).and(&blocked).is_empty())
+                }
+                None if is_in_the_way() => None,
+                _ => continue,
+            };
+            steps.extend(towards(guest, pins, &usable));
+        }
+        // Those who give cores up go first.
+        steps.sort_by_key(|it| !earlier.contains(&it.guest));
+        steps
+    }
+
+    fn write_layout(&mut self, steps: &[Step]) {
+        for step in steps {
+            self.layouts.watch.moved(&self.core.host, step.guest);
+            if is_back(&self.core.host, step) {
+                self.core.ledger.put_back(&mut self.core.host, step.guest, step.knob, &step.to);
+            } else {
+                self.core.ledger.fit(&mut self.core.host, std::slice::from_ref(step));
+            }
+        }
+    }
+
+    fn end_layout(&mut self, why: &str, blame: Blame) {
+        let kept: Vec<_> = self.trials.kept.extract_if(.., |_, it| it.recipe == RECIPE).collect();
+        for (_, decision) in kept {
+            self.trials.end_all(&mut self.core, &End::interrupted("the layout ends"));
+            let outcome = format!("reverted: {why}{BEFORE_THAT}{}", decision.outcome);
+            self.trials.revert(&mut self.core, decision, &outcome, blame, None);
+            (self.layouts.has_ended, self.layouts.fits_since) = (true, None);
+            self.layouts.changed.clear();
+        }
+    }
+}
+
+fn is_back(host: &Host, step: &Step) -> bool {
+    host.held(step).is_some_and(|held| held.original == step.to)
+}
+
+/// The steps to these pins, and to the originals of the guest's other affinities, unless they are under way.
+fn towards<'a>(
+    guest: &'a Guest,
+    pins: Option<&'a BTreeMap<Knob, CpuSet>>,
+    usable: &'a CpuSet,
+) -> impl Iterator<Item = Step> + 'a {
+    guest.knobs.values.iter().filter(|(_, value)| value.cpus().is_some()).filter_map(move |(&knob, now)| {
+        let original = guest.knobs.original(knob)?.cpus()?;
+        let to = pins.and_then(|it| it.get(&knob)).filter(|it| it.is_subset(original)).unwrap_or(original);
+        let coming = guest.knobs.goal(knob).unwrap_or(now).cpus()?;
+        let is_due = coming != to && coming.and(usable) != to.and(usable);
+        is_due.then(|| Step { to: KnobValue::Cpus(to.clone()), ..unchanged(guest, knob, now) })
+    })
+}
+
+fn unchanged(guest: &Guest, knob: Knob, value: &KnobValue) -> Step {
+    Step { guest: guest.id, guest_name: guest.name.clone(), knob, from: value.clone(), to: value.clone() }
+}
+
+/// What the decision records: each affinity of these guests that will differ from its original after the steps.
+fn changes(host: &Host, guests: impl Iterator<Item = GuestId>, steps: &[Step]) -> Vec<Step> {
+    let coming: BTreeMap<_, _> = steps.iter().map(|it| ((it.guest, it.knob), &it.to)).collect();
+    let mut changes = Vec::new();
+    for guest in guests.collect::<BTreeSet<_>>().iter().filter_map(|id| host.guests.get(id)) {
+        // The knob of an unplugged vCPU is still held, but has no value.
+        let knobs: BTreeSet<&Knob> =
+            guest.knobs.values.keys().chain(guest.knobs.all_held().map(|it| it.0)).collect();
+        changes.extend(knobs.into_iter().filter_map(|&knob| {
+            let from = guest.knobs.original(knob).filter(|it| it.cpus().is_some())?;
+            let to = coming.get(&(guest.id, knob)).copied().or_else(|| guest.knobs.lasting(knob))?;
+            (from != to).then(|| Step { to: to.clone(), ..unchanged(guest, knob, from) })
+        }));
+    }
+    changes
+}

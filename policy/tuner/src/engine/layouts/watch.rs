@@ -1,0 +1,112 @@
+//! Watches the guests of a layout: whether they wait for CPUs, and whether their memory follows them.
+
+use crate::family::layout::is_placed;
+use crate::host::{Guest, Host};
+use crate::knowledge::backoff_ms;
+use crate::locality::local_memory;
+use std::collections::{BTreeMap, BTreeSet};
+use trimtab_base::units::{GuestId, MonoNs};
+
+/// A guest is set free if one of its vCPUs waits for this part of the time, since a job advances with its slowest rank.
+const WAITING: f64 = 0.03;
+/// Threads that do I/O also wait for each other, so they must wait for this part of their run time as well.
+const SERVICE_WAITING: f64 = 0.25;
+/// Freedom helps only if this many CPUs are idle.
+const IDLE_CPUS: f64 = 0.5;
+/// Less local memory than this has to grow by `PROGRESS` in each `PATIENCE_MS`.
+const LOCAL: f64 = 0.75;
+const PROGRESS: f64 = 0.02;
+const PATIENCE_MS: u64 = 180_000;
+
+/// What has been seen of one guest.
+#[derive(Default)]
+struct Seen {
+    pid: Option<i32>,
+    moved_at: MonoNs,
+    /// How often it was set free, and until when.
+    loose: (u32, MonoNs),
+    /// Its local memory when that last grew, and the time.
+    local: Option<(f64, MonoNs)>,
+}
+
+#[derive(Default)]
+pub(super) struct Watch {
+    guests: BTreeMap<GuestId, Seen>,
+    /// The guests whose memory the kernel has not brought to their vCPUs.
+    pub(super) stuck: BTreeSet<GuestId>,
+}
+
+impl Watch {
+    /// Whether the guest goes without pins for now. Its cores stay free for it.
+    pub(super) fn is_loose(&self, host: &Host, id: GuestId) -> bool {
+        self.guests.get(&id).is_some_and(|seen| host.now < seen.loose.1)
+    }
+
+    /// Notes that the guest's pins change, so that its waits so far say nothing about the new ones.
+    pub(super) fn moved(&mut self, host: &Host, id: GuestId) {
+        if let Some(guest) = host.guests.get(&id) {
+            self.of(guest).moved_at = host.now;
+        }
+    }
+
+    fn of(&mut self, guest: &Guest) -> &mut Seen {
+        self.guests.entry(guest.id).or_insert_with(|| Seen { pid: guest.pid, ..Seen::default() })
+    }
+
+    /// Looks at each pinned guest, and returns notes for the journal.
+    pub(super) fn look(&mut self, host: &Host) -> Vec<(GuestId, String)> {
+        self.guests.retain(|id, seen| host.guests.get(id).is_some_and(|guest| guest.pid == seen.pid));
+        self.stuck.retain(|id| self.guests.contains_key(id));
+        let idle: f64 = host.busy.values().map(|busy| 1.0 - busy).sum();
+        let mut notes = Vec::new();
+        for guest in host.present() {
+            let (name, is_loose) = (&guest.name, self.is_loose(host, guest.id));
+            let seen = self.of(guest);
+            if is_loose || !guest.finding.role.is_active() || !is_placed(guest) {
+                seen.local = None;
+                continue;
+            }
+            let is_settled =
+                host.now.ms_since(seen.moved_at) > host.config.identify.window_ms + host.tick_ms();
+            if let Some(wait) = longest_wait(guest).filter(|_| is_settled && idle >= IDLE_CPUS) {
+                let config = &host.config.arbiter;
+                let is_forgiven = host.now.ms_since(seen.loose.1) > config.backoff_max_ms;
+                let times = if is_forgiven { 1 } else { seen.loose.0 + 1 };
+                seen.loose = (times, host.now.after_ms(backoff_ms(times, config)));
+                let (wait, until) = (100.0 * wait, host.time_of(seen.loose.1));
+                notes.push((guest.id, format!(
+                    "a thread of {name} waits {wait:.0} % of the time while {idle:.1} CPUs are idle, so it goes without pins until {until}"
+                )));
+            }
+            if seen.is_stuck(host, guest) && self.stuck.insert(guest.id) {
+                notes.push((
+                    guest.id,
+                    format!("the memory of {name} does not follow its vCPUs, so they follow it"),
+                ));
+            }
+        }
+        notes
+    }
+}
+
+impl Seen {
+    fn is_stuck(&mut self, host: &Host, guest: &Guest) -> bool {
+        let local = host.numa.balances.then(|| local_memory(host, guest)).flatten().filter(|it| *it < LOCAL);
+        self.local = local.map(|now| {
+            self.local.filter(|(then, _)| (now - then).abs() < PROGRESS).unwrap_or((now, host.now))
+        });
+        self.local.is_some_and(|(_, since)| host.now.ms_since(since) >= PATIENCE_MS)
+    }
+}
+
+/// The longest wait of the guest's threads, if it is too long. A quota shows as waiting, but no other CPU would end that.
+fn longest_wait(guest: &Guest) -> Option<f64> {
+    let features = &guest.finding.features;
+    let too_long = features.roles.iter().filter(|it| {
+        it.wait >= WAITING + features.throttled * it.run / features.run.max(1e-9)
+            && ((!it.role.is_service() && !guest.finding.role.does_io())
+                || it.wanted() > 0.9
+                || it.wait >= SERVICE_WAITING * it.run)
+    });
+    too_long.map(|it| it.wait).max_by(f64::total_cmp)
+}

@@ -1,0 +1,156 @@
+//! Computes where the threads of guests belong on a host that has room for all of them (docs/internals/algorithms/layout.md).
+//!
+//! [`compute`] decides in turn how many cores each cell gets, on which NUMA nodes, in which caches, and which core each vCPU takes.
+
+mod caches;
+mod machine;
+mod nodes;
+mod pins;
+mod risk;
+
+use crate::sample::Numa;
+use machine::Machine;
+use nodes::Care;
+use std::collections::{BTreeMap, BTreeSet};
+use trimtab_base::topology::{CpuSet, Topology};
+
+/// Where cores are shared, rounding leaves each cell at least this part of its even share of them.
+const ROUNDED: f64 = 0.97;
+/// How often the nodes are shared out until no guest is at risk.
+const ATTEMPTS: usize = 16;
+
+/// The host, as far as a layout depends on it.
+#[derive(Clone, Copy, Debug)]
+pub struct Site<'a> {
+    /// Its CPUs, caches and nodes.
+    pub topology: &'a Topology,
+    /// The CPUs that may be handed out.
+    pub open: &'a CpuSet,
+    /// What its kernel does with memory, and how much is free.
+    pub numa: &'a Numa,
+    /// Whether a cell may be sent away from its memory, so that it gets caches of its own.
+    pub moves_memory: bool,
+}
+
+/// One NUMA cell of a guest. A guest without cells is a single one.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Cell {
+    /// A number that the cells of one guest have in common.
+    pub guest: usize,
+    /// Where each vCPU is now: its pin, or the CPU on which it last ran. The set is empty if that is unknown.
+    pub vcpus: Vec<CpuSet>,
+    /// Whether those are the pins of an earlier layout.
+    pub is_placed: bool,
+    /// How many consecutive vCPUs the guest takes for the threads of one core; 0 counts as 1.
+    pub threads_per_core: usize,
+    /// The number of vCPUs that have work.
+    pub busy: usize,
+    /// The CPUs that the vCPUs want.
+    pub load: f64,
+    /// The CPUs that its share of the guest's emulator, I/O and vhost threads want.
+    pub service: f64,
+    /// The part of its memory on each node; empty if that is unknown.
+    pub memory: BTreeMap<u32, f64>,
+    /// The size of its memory, if the kernel can move that.
+    pub movable_kib: Option<u64>,
+    /// Whether it has not yet worked for long enough to repay such a move.
+    pub is_young: bool,
+    /// The nodes on which its admin does not let it run.
+    pub barred: BTreeSet<u32>,
+}
+
+impl Cell {
+    /// Whether its busy vCPUs rest now and then, so that the kernel keeps choosing new CPUs for them.
+    pub(crate) fn sleeps(&self) -> bool {
+        self.load < 0.9 * self.busy as f64
+    }
+
+    /// Whether its work keeps passing between vCPUs and service threads, each of which then needs any idle CPU at once.
+    pub(crate) fn does_io(&self) -> bool {
+        self.sleeps() && self.service > 0.25 * self.load
+    }
+
+    fn cpus(&self) -> CpuSet {
+        union(&self.vcpus)
+    }
+}
+
+/// The affinities of one cell.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Pins {
+    /// Those of its vCPUs, in their order.
+    pub vcpus: Vec<CpuSet>,
+    /// The CPUs for emulator, I/O and vhost threads; `None` if no cores are spare for them.
+    pub service: Option<CpuSet>,
+}
+
+/// Why there is no layout.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Misfit {
+    /// The guests compete for cores.
+    #[error("the busy guests do not fit on the cores")]
+    Full,
+    /// Whoever got the slow cores would lose.
+    #[error("the host's cores differ in speed")]
+    UnevenCores,
+    /// The guest of this number might get slower.
+    #[error("a guest would be further from its memory, or more exposed to one neighbour in its cache")]
+    Risky(usize),
+}
+
+/// The cores that each cell has in each cache, as `[cell][cache]`.
+type Counts = Vec<Vec<usize>>;
+
+/// The pins of each cell, in the order of `cells`.
+///
+/// # Errors
+/// The kernel should place these guests.
+pub fn compute(site: Site<'_>, cells: &[Cell]) -> Result<Vec<Pins>, Misfit> {
+    if site.open.iter().any(|cpu| site.topology.slow.contains_key(&cpu)) {
+        return Err(Misfit::UnevenCores);
+    }
+    let machine = Machine::of(site);
+    let needs = needs(&machine, cells).ok_or(Misfit::Full)?;
+    let (mut care, mut attempts) = (vec![Care::Usual; cells.len()], 0);
+    loop {
+        let shares = nodes::share_out(site, &machine, cells, &needs, &care).ok_or(Misfit::Full)?;
+        let counts = caches::share_out(&machine, cells, &shares);
+        let (pooled, at_risk) = risk::assess(site, &machine, cells, &shares, &counts);
+        let Some(at) = at_risk else { return Ok(pins::of(&machine, cells, &counts, &pooled)) };
+        attempts += 1;
+        if attempts == ATTEMPTS || !nodes::protect(at, &shares, &mut care) {
+            return Err(Misfit::Risky(cells[at].guest));
+        }
+    }
+}
+
+/// The cores of each cell: one for each vCPU if there are enough, or else one for each busy vCPU, or else an even share.
+fn needs(machine: &Machine, cells: &[Cell]) -> Option<Vec<usize>> {
+    let (cores, busy) = (machine.cores(), cells.iter().map(|cell| cell.busy).sum::<usize>());
+    // A vCPU that sleeps leaves its core to the sibling, and only the kernel can follow that.
+    if busy > cores && cells.iter().any(Cell::sleeps) {
+        return None;
+    }
+    let part = if busy > cores { ROUNDED * cores as f64 / busy as f64 } else { 1.0 };
+    let least = |cell: &Cell| {
+        ((part * cell.busy as f64).ceil() as usize).max(cell.vcpus.len().div_ceil(machine.threads))
+    };
+    let mut needs: Vec<usize> = cells.iter().map(least).collect();
+    for _ in 0..cores.checked_sub(needs.iter().sum())? {
+        let crowding = |at: &usize| cells[*at].busy as f64 / needs[*at] as f64;
+        let short = (0..cells.len()).filter(|at| needs[*at] < cells[*at].vcpus.len());
+        let Some(at) = best(short, crowding) else { break };
+        needs[at] += 1;
+    }
+    Some(needs)
+}
+
+/// The first item with the highest score.
+fn best<T>(items: impl Iterator<Item = T>, score: impl Fn(&T) -> f64) -> Option<T> {
+    items.map(|item| (score(&item), item)).min_by(|a, b| b.0.total_cmp(&a.0)).map(|(_, item)| item)
+}
+
+/// The CPUs that are in any of these sets.
+pub(crate) fn union<'a>(sets: impl IntoIterator<Item = &'a CpuSet>) -> CpuSet {
+    sets.into_iter().fold(CpuSet::new(), |all, set| all.or(set))
+}

@@ -90,6 +90,8 @@ export class Daemon {
         this.host = "this host";
         /** @type {Cluster} */
         this.cluster = { State: "alone", Admission: "open" };
+        /** @type {Layout} */
+        this.layout = { cores: [] };
         /** @type {Move[]} */
         this.moves = [];
         /** @type {Map<number, Decision>} By id. */
@@ -138,6 +140,7 @@ export class Daemon {
         });
         on({ interface: MANAGER, member: "DecisionChanged", path: PATH }, (_path, id, decision) => {
             this.decisions.set(id, unwrap(decision));
+            this.loadLayout();
             this.changed();
         });
         return client;
@@ -182,15 +185,21 @@ export class Daemon {
         return counters;
     }
 
+    async loadLayout() {
+        const [layout] = await this.call("Layout", "").catch(() => []);
+        this.layout = layout ? unwrap(layout) : { cores: [] };
+    }
+
     async loadMoves() {
         const [moves] = await this.client.call(CLUSTER_PATH, CLUSTER, "Moves", [{}], { type: "a{sv}" }).catch(() => [[]]);
         this.moves = moves.map(unwrap);
         this.changed();
     }
 
-    /** Fetches the data that has no signal: notes, and other hosts' guests. A host that does not reply keeps its old list. */
+    /** Fetches the data that has no signal: notes, the layout, and other hosts' guests. A host that does not reply keeps its old list. */
     poll() {
         this.polledAt = Date.now();
+        this.loadLayout();
         this.queryJournal("Notes", NOTES).then(notes => {
             this.notes = notes;
             this.changed();

@@ -4,6 +4,7 @@ import { Chart } from "./chart.js";
 import { ClusterCard } from "./cluster.js";
 import { Daemon, HOUR, STEP } from "./daemon.js";
 import { Rows, fill, h, setText, show } from "./dom.js";
+import { LayoutCard } from "./layout.js";
 import { DecisionRow, GuestRow } from "./rows.js";
 import { MODES, VERDICTS, count, localTime, heldBack, percent } from "./text.js";
 import "./theme.js";
@@ -137,6 +138,7 @@ const guests = new Rows(h("ul", { class: "guests" }), () => new GuestRow(daemon)
 const noDecisions = h("p", { class: "empty" });
 const decisions = new Rows(h("ul", { class: "decisions" }), () => new DecisionRow(undo));
 const cluster = new ClusterCard(proposeAdmission);
+const layout = new LayoutCard();
 const noNotes = h("p", { class: "empty" }, "Nothing to remark.");
 const notes = h("ul", { class: "notes" });
 
@@ -151,6 +153,7 @@ const content = h("div", {},
         h("div", { class: "heading" }, h("h2", {}, "Guests"), filter),
         columns,
         noGuests, guests.parent),
+    layout.element,
     cluster.element,
     h("div", { class: "two" },
         h("section", { class: "card" }, h("h2", {}, "Decisions"), noDecisions, decisions.parent),
@@ -270,6 +273,7 @@ function draw() {
     const events = recentEvents(all, past, now);
     drawHost(all, events, now);
     drawGuests(all, events, now);
+    layout.update(daemon.layout);
     const peers = [...daemon.peers.values()];
     cluster.update({ host: daemon.host, cluster: daemon.cluster, peers, off: manager.HostsOff ?? [], guests: all, moves: daemon.moves, allowed });
     decisions.update(past.map(decision => [decision.id, { decision, allowed }]));

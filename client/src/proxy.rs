@@ -7,8 +7,8 @@ pub use trimtab_policy::cluster::migration::{MOVED, NO_CERTIFICATE, expand_uri};
 pub use trimtab_policy::decision::BEFORE_THAT;
 
 use crate::records::{
-    CpuLoadRecord, DecisionRecord, EvacuationRecord, MigrationRecord, NoteRecord, PeerRecord, PlanRecord,
-    SpeedRecord,
+    CpuLoadRecord, DecisionRecord, EvacuationRecord, LayoutRecord, MigrationRecord, NoteRecord, PeerRecord,
+    PlanRecord, SpeedRecord,
 };
 use std::collections::{BTreeMap, HashMap};
 use zbus::{OwnedObjectPath, Variant};
@@ -128,6 +128,9 @@ pub trait Manager {
 
     /// The guests' demand on each usable CPU.
     fn cpu_loads(&self) -> Result<Vec<CpuLoadRecord>, Error>;
+
+    /// The cores with the guests on them, as they are and as planned.
+    fn layout(&self) -> Result<LayoutRecord, Error>;
 
     /// Recommended changes to the definition of a guest (name or UUID): reason and XML.
     fn advice(&self, guest: &str) -> Result<Vec<(String, String)>, Error>;

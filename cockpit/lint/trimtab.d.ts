@@ -48,6 +48,22 @@ interface Guest {
     NotTuned?: string;
 }
 
+interface Core {
+    socket: number;
+    node: number;
+    cache: number;
+    cpus: string;
+    now: string[];
+    planned: string[];
+    sidecore: boolean;
+}
+
+interface Layout {
+    decision?: number;
+    why_none?: string;
+    cores: Core[];
+}
+
 interface Gain {
     mean: number;
     low: number;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use trimtab_client::figure::Reading;
-use trimtab_client::records::{GuestRecord, ManagerRecord, NoteRecord, SpeedRecord};
+use trimtab_client::records::{GuestRecord, LayoutRecord, ManagerRecord, NoteRecord, SpeedRecord};
 use trimtab_policy::advice::Advice;
 use trimtab_policy::cluster::peer::HostId;
 use trimtab_policy::cluster::plan::{Guest, MovePlan};
@@ -125,6 +125,8 @@ pub enum Request {
     Speeds(Filter, Reply<Vec<SpeedRecord>>),
     /// Demand on each usable CPU, per guest. Computed on request because it is too expensive for every tick.
     CpuUses(Reply<Vec<CpuUse>>),
+    /// The cores with the guests on them.
+    Layout(Reply<LayoutRecord>),
     /// Why nothing is being done about a guest's bottleneck.
     WhyNothing(GuestId, Reply<Option<String>>),
     /// Recommended changes to a guest's XML that need a restart.

@@ -33,6 +33,8 @@ impl GuestRecord {
             sent_bytes_per_s: self.sent_bytes_per_s.map(f64::round),
             speed: self.speed.map(share),
             lost: self.lost.as_ref().map(LostRecord::rounded),
+            remote_memory: self.remote_memory.map(share),
+            shared_cores: self.shared_cores.map(share),
             gain: self.gain.as_ref().map(GainRecord::rounded),
             ..self.clone()
         }

@@ -96,6 +96,7 @@ impl ControlLoop {
             }
             Request::WhyNothing(guest, reply) => drop(reply.send(Ok(self.engine.why_nothing(guest)))),
             Request::CpuUses(reply) => drop(reply.send(Ok(self.engine.cpu_uses()))),
+            Request::Layout(reply) => drop(reply.send(Ok(super::layout::record(&self.engine)))),
             Request::Advice(guest, reply) => {
                 let found = self.engine.host().guests.get(&guest).filter(|guest| guest.definition.is_some());
                 let answer = found.map(|guest| advice::of(self.engine.host(), guest));

@@ -12,6 +12,7 @@ use trimtab_policy::cluster::view::HostOff;
 use trimtab_policy::decision::HeldKnob;
 use trimtab_policy::host::Guest;
 use trimtab_policy::knob::Knob;
+use trimtab_policy::locality::local_memory;
 use trimtab_policy::metrics::of_guest;
 use trimtab_policy::rates::GuestRates;
 use trimtab_policy::sample::DEFAULT_WEIGHT;
@@ -85,6 +86,7 @@ impl ControlLoop {
         let known = self.engine.host().guests.get(&id);
         let found = known.map(|known| &known.finding);
         let value = |name: &str| of_guest(name, self.rates.guests.get(&id)?, found?);
+        let busy = known.filter(|known| known.finding.speed.is_some());
         let held = known.into_iter().flat_map(|known| known.knobs.all_held());
         let going_back = known.into_iter().flat_map(|known| known.knobs.going_back());
         GuestRecord {
@@ -105,6 +107,10 @@ impl ControlLoop {
             sent_bytes_per_s: value("net_sent_bytes_per_s"),
             speed: value("speed"),
             lost: found.filter(|f| f.speed.is_some()).map(|f| f.lost.into()),
+            remote_memory: busy
+                .and_then(|it| local_memory(self.engine.host(), it))
+                .map(|local| (1.0 - local).max(0.0)),
+            shared_cores: busy.map(|it| it.finding.features.shared_cores),
             gain: self.gains.of(id).map(Into::into),
             figure: guest.feed.as_ref().map(|feed| feed.record()),
             bottleneck: found.map(|f| f.bottleneck.to_string()).unwrap_or_default(),

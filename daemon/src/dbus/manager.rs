@@ -14,7 +14,8 @@ use trimtab_client::figure::Reading;
 use trimtab_client::proxy::{Error, MAX_DECISIONS, MAX_POINTS};
 use trimtab_client::records::round::share;
 use trimtab_client::records::{
-    CpuLoadRecord, DecisionRecord, GuestRecord, ManagerRecord, NoteRecord, Property, SpeedRecord,
+    CpuLoadRecord, DecisionRecord, GuestRecord, LayoutRecord, ManagerRecord, NoteRecord, Property,
+    SpeedRecord,
 };
 use trimtab_policy::identify::Finding;
 use trimtab_policy::metrics::Metric;
@@ -267,6 +268,16 @@ impl Manager {
         let uses = ask(&self.shared.handle, QUICK, Request::CpuUses).await?;
         let view = self.view();
         Ok(uses.iter().map(|of| cpu_load(of, &view)).collect())
+    }
+
+    /// The cores with the guests on them, as they are and as planned. Keys: decision (t: that of the layout, missing unless it is in
+    /// force), why_none (s: why no layout is planned, or missing), cores (aa{sv}). Keys of each core: socket, node and cache (u), cpus
+    /// (s: its threads), now (as: names of the busy guests of which a vCPU was last seen on it), planned (as: those whose vCPUs the
+    /// layout lets use it), sidecore (b: the layout leaves it to emulator, I/O and vhost threads).
+    /// Errors: Failed.
+    #[zbus(out_args("layout"))]
+    async fn layout(&self) -> Result<LayoutRecord, Error> {
+        ask(&self.shared.handle, QUICK, Request::Layout).await
     }
 
     /// Recommended changes to the definition of a guest (UUID or name), which need a restart: the reason and the XML of each. Trimtab

@@ -47,9 +47,10 @@ fn without_ages(text: &str) -> String {
 }
 
 /// Golden files: the arguments, and the name of the file.
-const READS: [(&[&str], &str); 17] = [
+const READS: [(&[&str], &str); 18] = [
     (&["status"], "status"),
     (&["guests"], "guests"),
+    (&["layout"], "layout"),
     (&["guest", "writer"], "guest-writer"),
     (&["guest", "burner"], "guest-burner"),
     (&["advice", "writer"], "advice-writer"),

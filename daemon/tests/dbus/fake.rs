@@ -1,5 +1,6 @@
 //! A scripted control loop behind a `Handle`: two guests, three decisions, and every request noted.
 
+mod layout;
 mod rates;
 
 use rates::rates;
@@ -180,6 +181,7 @@ fn answer_query(request: Request, view: &View, note: impl Fn(String)) {
                     priority would push writer below its floor.";
             let _ = reply.send(Ok((guest == id(BURNER)).then(|| why.to_owned())));
         }
+        Request::Layout(reply) => drop(reply.send(Ok(layout::record()))),
         Request::CpuUses(reply) => {
             let _ = reply.send(Ok(cpu_uses()));
         }
@@ -343,6 +345,8 @@ pub(crate) fn writer() -> GuestRecord {
         cpu_cores: Some(0.31),
         run_delay: Some(0.4201),
         wait_per_slice_ms: Some(0.650_2),
+        remote_memory: Some(0.480_2),
+        shared_cores: Some(0.25),
         write_bytes_per_s: Some(123_456_789.4),
         read_bytes_per_s: Some(0.0),
         received_bytes_per_s: Some(150_000.0),

@@ -62,7 +62,12 @@ pub(crate) enum Command {
     /// Show the state of the daemon and its host, the guests' gains, and the demand on each CPU
     Status,
     /// List the guests with their usage and bottlenecks
+    ///
+    /// SPEED and the columns with a ~ are estimates. REMOTE is the memory on other NUMA nodes than the vCPUs, and SHARED is the CPU time
+    /// in which another thread ran on the same core.
     Guests,
+    /// Draw the sockets, caches and cores with the guests on them, as they are and as planned
+    Layout,
     /// Show one guest: rates, bottleneck, gain, knobs and their originals
     Guest {
         /// Name or UUID

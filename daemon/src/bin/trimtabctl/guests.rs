@@ -37,6 +37,8 @@ fn table(guests: &[GuestRecord]) -> Table {
         ("RUN-DELAY %", Right),
         ("WAIT ms", Right),
         ("SPEED %", Right),
+        ("~REMOTE %", Right),
+        ("~SHARED %", Right),
         ("READ MB/s", Right),
         ("WRITE MB/s", Right),
         ("RECV MB/s", Right),
@@ -54,6 +56,8 @@ fn table(guests: &[GuestRecord]) -> Table {
             percent(g.run_delay).into(),
             number(g.wait_per_slice_ms, 2).into(),
             percent(g.speed).into(),
+            percent(g.remote_memory).into(),
+            percent(g.shared_cores).into(),
             mb_per_s(g.read_bytes_per_s).into(),
             mb_per_s(g.write_bytes_per_s).into(),
             mb_per_s(g.received_bytes_per_s).into(),
@@ -123,6 +127,7 @@ fn summary(g: &GuestRecord, counters: &BTreeMap<String, f64>) -> Vec<(&'static s
         ("Speed", format!("{} % of running alone (estimated)", percent(g.speed))),
         ("Figure", or_absent(g.figure.as_ref().map(crate::figure::describe))),
         ("Loses", or_absent(g.lost.as_ref().map(losses))),
+        ("Locality", locality(g, counters)),
         ("Bottleneck", g.bottleneck.clone()),
         ("Gain", gain.unwrap_or_else(|| "no trial has measured it".to_owned())),
         ("Profile", g.profile.clone()),
@@ -190,6 +195,20 @@ fn losses(lost: &LostRecord) -> String {
     let parts: Vec<String> =
         parts.iter().map(|(part, to)| format!("{} % to {to}", percent(Some(*part)))).collect();
     if parts.is_empty() { "nothing".to_owned() } else { parts.join(", ") }
+}
+
+/// What can be observed of the guest's place on the host, one fact in a line.
+fn locality(g: &GuestRecord, counters: &BTreeMap<String, f64>) -> String {
+    let parts = [
+        (g.remote_memory, "of its memory is on other NUMA nodes (estimated; not part of Speed)"),
+        (g.shared_cores, "of its CPU time is on shared cores (estimated)"),
+        (counters.get("huge_pages").copied(), "of its memory is in huge pages"),
+    ];
+    let known = parts
+        .iter()
+        .filter(|(part, _)| part.is_some())
+        .map(|(part, of)| format!("{} % {of}", percent(*part)));
+    or_absent(known.reduce(|all, line| format!("{all}\n{:14}{line}", "")))
 }
 
 /// Where the guest's CPU time goes. Only KVM tells the guest's own code from the hypervisor's.

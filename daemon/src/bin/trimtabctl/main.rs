@@ -17,6 +17,7 @@ mod golden;
 mod guests;
 mod history;
 mod json;
+mod layout;
 mod manual;
 mod metrics;
 mod moves;
@@ -59,6 +60,7 @@ async fn run(cli: &Cli, output: &Output) -> Result<(), Failure> {
     match &cli.command {
         Command::Status => status::show(&connect().await?, output, &cli.bus).await,
         Command::Guests => guests::list(&connect().await?, output).await,
+        Command::Layout => layout::show(&connect().await?, output).await,
         Command::Guest { guest } => guests::show(&connect().await?, output, guest).await,
         Command::Decisions(wanted) => decisions::list(&connect().await?, output, wanted).await,
         Command::Notes(wanted) => notes::list(&connect().await?, output, wanted).await,

@@ -16,7 +16,7 @@ const UNDISTURBED_S: u64 = 90;
 const LENT_MIB: f64 = 10.0;
 
 /// Adds settings with the command `apply`. They hold until it is run again.
-fn configure(host: &Host, settings: &str, apply: &str) -> Result<()> {
+pub(super) fn configure(host: &Host, settings: &str, apply: &str) -> Result<()> {
     let file = "/etc/trimtab/config.d/60-test.toml";
     host.run(&format!("echo '{settings}' > {file}; {apply}; rm {file}")).map(drop)
 }

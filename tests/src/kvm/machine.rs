@@ -28,6 +28,11 @@ const KERNEL_OPTIONS: &str = "root=/dev/vda rw console=ttyS0 mitigations=off";
 const CARD: &str = "-device intel-iommu,intremap=on -device pcie-root-port,id=root1,chassis=1 \
     -netdev hubport,id=wire,hubid=0 -device igb,bus=root1,netdev=wire,romfile=";
 const IOMMU_OPTIONS: &str = "intel_iommu=on iommu=pt";
+/// Two sockets of three cores with two threads, each a NUMA node with half of the memory. The first core stays idle.
+const NUMA: &str = "-smp 12,sockets=2,cores=3,threads=2 \
+    -object memory-backend-ram,id=m0,size=2G -numa node,memdev=m0,cpus=0-5 \
+    -object memory-backend-ram,id=m1,size=2G -numa node,memdev=m1,cpus=6-11";
+const IDLE_FIRST_CORE: &str = "isolcpus=0-1 irqaffinity=2-11";
 /// What a kernel prints when it is no longer sound.
 const KERNEL_FAULTS: [&str; 6] =
     ["Kernel panic", "Oops:", "BUG:", "general protection fault", "detected stall", "blocked for more than"];
@@ -38,6 +43,8 @@ pub(super) enum Model {
     Plain,
     /// With a network card that has SR-IOV.
     Card,
+    /// With two NUMA nodes and SMT.
+    Numa,
     /// The first or second of two machines with one CPU each. They have a cable between them, a SCSI disk that both see, and one each
     /// of their own. The cable's driver, e1000, is not loaded.
     Paired(u8),
@@ -49,6 +56,7 @@ impl Model {
         match self {
             Self::Plain => ("-smp 3".to_owned(), IDLE_FIRST_CPU.to_owned()),
             Self::Card => (format!("-smp 3 {CARD}"), format!("{IDLE_FIRST_CPU} {IOMMU_OPTIONS}")),
+            Self::Numa => (NUMA.to_owned(), IDLE_FIRST_CORE.to_owned()),
             Self::Paired(n) => {
                 let (id, other) =
                     (format!("7e57ed00-0000-4000-8000-00000000000{n}"), Self::Paired(1 - n).dir());

@@ -7,6 +7,7 @@ mod cards;
 mod families;
 mod guest;
 mod host;
+mod layout;
 mod machine;
 mod packages;
 mod pair;
@@ -53,6 +54,8 @@ pub enum Test {
     Cluster,
     /// Nodes get functions of a network card, and give them back. Runs only if named, since the host needs an IOMMU for it
     Cards,
+    /// Two guests get cores of their own, near their memory. Runs only if named, since the host needs two NUMA nodes for it
+    Layout,
     /// Purging the packages restores the guests and leaves nothing behind
     Purge,
 }
@@ -62,8 +65,19 @@ impl Test {
     fn guests(self) -> &'static [Guest] {
         match self {
             Self::Idle | Self::Writer | Self::Polling | Self::Memory | Self::Vcpus => &guest::ALL,
-            Self::Job | Self::Status | Self::Spinning | Self::Top | Self::Purge => &[JOB, BURNER],
+            Self::Job | Self::Status | Self::Spinning | Self::Top | Self::Layout | Self::Purge => {
+                &[JOB, BURNER]
+            }
             Self::Cluster | Self::Cards => &[],
+        }
+    }
+
+    /// The machine that it needs, unless the plain one will do.
+    fn model(self) -> Option<Model> {
+        match self {
+            Self::Cards => Some(Model::Card),
+            Self::Layout => Some(Model::Numa),
+            _ => None,
         }
     }
 
@@ -80,6 +94,7 @@ impl Test {
             Self::Vcpus => families::vcpus(host),
             Self::Cluster => packages::cluster(host),
             Self::Cards => cards::cards(host),
+            Self::Layout => layout::layout(host),
             Self::Purge => packages::purge(host),
         }
     }
@@ -132,7 +147,7 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         );
     }
     let image = &options.image;
-    let model = if options.tests.contains(&Test::Cards) { Model::Card } else { Model::Plain };
+    let model = options.tests.iter().find_map(|test| test.model()).unwrap_or(Model::Plain);
     println!("{} the host", if options.resume { "Resuming" } else { "Booting" });
     let machine = if options.resume {
         Machine::resume(image, options.keep, model)
@@ -173,7 +188,7 @@ fn prepare(host: &Host, options: &Options) -> Result<(), Fault> {
 /// Runs the chosen tests until the ground fails. A failure of Trimtab counts more than a later one of the ground.
 fn test(host: &Host, options: &Options) -> Option<Fault> {
     let is_chosen = |test: &&Test| {
-        options.tests.contains(test) || (options.tests.is_empty() && !options.shell && **test != Test::Cards)
+        options.tests.contains(test) || (options.tests.is_empty() && !options.shell && test.model().is_none())
     };
     let (mut passed, mut failed, mut first) = (0, 0, None);
     for test in Test::value_variants().iter().filter(is_chosen) {

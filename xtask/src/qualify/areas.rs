@@ -71,6 +71,7 @@ impl Area {
             Self::Kvm => &[
                 Script("cargo xtask ground kvm"),
                 Script("cargo xtask ground kvm -- cards"),
+                Script("cargo xtask ground kvm -- layout"),
                 Script("cargo xtask ground kvm -- --storage"),
             ],
         }

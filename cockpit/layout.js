@@ -33,7 +33,7 @@ function picture(cores, names, when) {
     /** @param {Core} core */
     const draw = core => {
         const guests = core[when];
-        const title = `CPUs ${core.cpus}${guests.length ? ": " : ""}${guests.join(", ")}`;
+        const title = `CPUs ${core.cpus.join(",")}${guests.length ? ": " : ""}${guests.join(", ")}`;
         if (guests.length > 1)
             return square("*", "shared", title);
         return guests.length ? guestSquare(names.indexOf(guests[0]), title) : square(when === "planned" && core.sidecore ? "+" : "", "", title);

@@ -52,7 +52,7 @@ interface Core {
     socket: number;
     node: number;
     cache: number;
-    cpus: string;
+    cpus: number[];
     now: string[];
     planned: string[];
     sidecore: boolean;

@@ -23,8 +23,8 @@ record! {
         pub node: u32,
         /// Its last-level cache, named after the first CPU in it.
         pub cache: u32,
-        /// Its threads, in the kernel's list format.
-        pub cpus: String,
+        /// The CPU numbers of its threads.
+        pub cpus: Vec<u32>,
         /// The names of the busy guests of which a vCPU was last seen on it.
         pub now: Vec<String>,
         /// The names of the guests whose vCPUs the layout lets use it.

@@ -3,7 +3,7 @@
 use crate::records::{CoreRecord, LayoutRecord};
 use std::collections::BTreeMap;
 use trimtab_policy::engine::Engine;
-use trimtab_policy::family::placement::role;
+use trimtab_policy::family::layout::is_vcpu;
 use trimtab_policy::host::Guest;
 use trimtab_policy::locality::vcpu_cpus;
 use trimtab_policy::topology::CpuSet;
@@ -12,7 +12,7 @@ pub(super) fn record(engine: &Engine) -> LayoutRecord {
     let (host, layout) = (engine.host(), engine.layout());
     let planned = |guest: &Guest, is_service: bool| -> CpuSet {
         let pins = layout.ok().and_then(|it| it.get(&guest.id)).into_iter().flatten();
-        let pins = pins.filter(|(knob, _)| role(**knob).is_some_and(|it| it.is_service() == is_service));
+        let pins = pins.filter(|(knob, _)| is_vcpu(knob) != is_service);
         pins.fold(CpuSet::new(), |all, (_, cpus)| all.or(cpus))
     };
     let each = |cpus: &dyn Fn(&Guest) -> CpuSet| -> BTreeMap<&str, CpuSet> {
@@ -31,7 +31,7 @@ pub(super) fn record(engine: &Engine) -> LayoutRecord {
             here.map(|(name, _)| (*name).to_owned()).collect()
         });
         let sidecore = planned.is_empty() && !serving.is_empty();
-        CoreRecord { socket, node, cache, cpus: cpus.to_string(), now, planned, sidecore }
+        CoreRecord { socket, node, cache, cpus: cpus.iter().collect(), now, planned, sidecore }
     };
     let why_none = layout.map_or_else(Some, |it| it.is_empty().then_some("no busy guest needs a place"));
     LayoutRecord {

@@ -272,7 +272,7 @@ impl Manager {
 
     /// The cores with the guests on them, as they are and as planned. Keys: decision (t: that of the layout, missing unless it is in
     /// force), why_none (s: why no layout is planned, or missing), cores (aa{sv}). Keys of each core: socket, node and cache (u), cpus
-    /// (s: its threads), now (as: names of the busy guests of which a vCPU was last seen on it), planned (as: those whose vCPUs the
+    /// (au: its threads), now (as: names of the busy guests of which a vCPU was last seen on it), planned (as: those whose vCPUs the
     /// layout lets use it), sidecore (b: the layout leaves it to emulator, I/O and vhost threads).
     /// Errors: Failed.
     #[zbus(out_args("layout"))]

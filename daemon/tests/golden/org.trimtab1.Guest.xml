@@ -55,6 +55,12 @@
     <property name="Lost" type="a{sv}" access="read">
       <annotation name="org.gtk.GDBus.DocString" value="The part of its speed that it loses to each resource, 0 to 1, rounded to 0.001; missing if Speed is. Keys: cpu, quota, disk, memory, cache, network (all d). Waits can overlap, so the parts need not add up."/>
     </property>
+    <property name="RemoteMemory" type="d" access="read">
+      <annotation name="org.gtk.GDBus.DocString" value="An estimate of the part of its memory that is on other NUMA nodes than its vCPUs, 0 to 1, rounded to 0.001. It is a lower bound if they are on several. Missing while the guest is idle, on a host with one node, and if its memory cannot be located."/>
+    </property>
+    <property name="SharedCores" type="d" access="read">
+      <annotation name="org.gtk.GDBus.DocString" value="An estimate of the part of its CPU time in which another thread ran on the same core, beyond what it would cause alone, 0 to 1, rounded to 0.001; missing if Speed is."/>
+    </property>
     <property name="Gain" type="a{sv}" access="read">
       <annotation name="org.gtk.GDBus.DocString" value="Its work under Trimtab relative to untouched, with failed trials and probation as cost; missing until a trial has measured it. Keys: mean (d: 0.1 is 10 % more), low and high (d: the 95 % confidence interval), all rounded to 0.001; since (x: its first trial, in ms since the Unix epoch), seconds (d: the time since then in which it worked and the daemon ran)."/>
     </property>

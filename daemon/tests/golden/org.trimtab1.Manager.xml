@@ -71,6 +71,10 @@
       <arg name="loads" type="aa{sv}" direction="out"/>
       <annotation name="org.gtk.GDBus.DocString" value="The guests' demand on each usable CPU, ordered by CPU number. Keys: cpu (u), demand (d: in CPUs, with threads balanced within their affinities; 2 means two threads that are always runnable), idle (d: idle fraction smoothed over about three seconds, 0 to 1, missing if unknown), over_committed (b: demand clearly exceeds capacity), has_room (b: there is substantial spare capacity), guests (a(ssd): UUID, name and demand of each guest, highest first). Errors: Failed."/>
     </method>
+    <method name="Layout">
+      <arg name="layout" type="a{sv}" direction="out"/>
+      <annotation name="org.gtk.GDBus.DocString" value="The cores with the guests on them, as they are and as planned. Keys: decision (t: that of the layout, missing unless it is in force), why_none (s: why no layout is planned, or missing), cores (aa{sv}). Keys of each core: socket, node and cache (u), cpus (au: its threads), now (as: names of the busy guests of which a vCPU was last seen on it), planned (as: those whose vCPUs the layout lets use it), sidecore (b: the layout leaves it to emulator, I/O and vhost threads). Errors: Failed."/>
+    </method>
     <method name="Advice">
       <arg name="guest" type="s" direction="in"/>
       <arg name="advice" type="a(ss)" direction="out"/>

@@ -22,7 +22,7 @@ struct Layout {
 #[derive(Deserialize)]
 struct Core {
     node: u32,
-    cpus: CpuSet,
+    cpus: Vec<u32>,
     planned: Vec<String>,
 }
 
@@ -53,7 +53,8 @@ fn place(host: &Host, guest: Guest) -> Result<Option<u32>> {
     layout.cores.retain(|core| core.planned == [guest.name]);
     let [first, second] = &layout.cores[..] else { return Ok(None) };
     ensure!(first.cpus.len() == 2, "the host has no SMT");
-    let is_there = affinities(host, guest, "CPU ")? == [first.cpus.clone(), second.cpus.clone()].into();
+    let is_there = affinities(host, guest, "CPU ")?
+        == [first, second].map(|it| it.cpus.iter().copied().collect::<CpuSet>()).into();
     Ok((is_there && first.node == second.node).then_some(first.node))
 }
 

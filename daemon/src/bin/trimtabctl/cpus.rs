@@ -78,7 +78,7 @@ fn guests(group: &Group<'_>) -> String {
 }
 
 /// Formats ascending CPU numbers in the kernel's list format, e.g. `0-3,8`.
-fn list(cpus: impl Iterator<Item = u32>) -> String {
+pub(crate) fn list(cpus: impl Iterator<Item = u32>) -> String {
     let mut ranges: Vec<(u32, u32)> = Vec::new();
     for cpu in cpus {
         match ranges.last_mut() {

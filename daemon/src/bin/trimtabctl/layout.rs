@@ -6,7 +6,6 @@ use crate::table::{Align, Table};
 use std::collections::{BTreeMap, BTreeSet};
 use trimtab_client::Client;
 use trimtab_client::records::{CoreRecord, LayoutRecord};
-use trimtab_policy::topology::CpuSet;
 
 /// A larger cache takes several lines, so that the picture fits into 80 columns.
 const CORES_PER_LINE: usize = 16;
@@ -40,13 +39,12 @@ fn render(layout: &LayoutRecord, output: &Output) -> String {
     for cache in layout.cores.chunk_by(|a, b| (a.node, a.cache) == (b.node, b.cache)) {
         for cores in cache.chunks(CORES_PER_LINE) {
             let CoreRecord { socket, node, cache, .. } = cores[0];
-            let cpus =
-                cores.iter().filter_map(|it| it.cpus.parse().ok()).fold(CpuSet::new(), |all, it| all.or(&it));
+            let cpus: BTreeSet<u32> = cores.iter().flat_map(|it| &it.cpus).copied().collect();
+            let cpus = crate::cpus::list(cpus.into_iter());
             let now: String = cores.iter().map(|it| letter(&it.now, '.')).collect();
             let planned = cores.iter().map(|it| letter(&it.planned, if it.sidecore { '+' } else { '.' }));
             let planned = if layout.why_none.is_some() { "-".to_owned() } else { planned.collect() };
-            let cells =
-                [socket.to_string(), node.to_string(), cache.to_string(), cpus.to_string(), now, planned];
+            let cells = [socket.to_string(), node.to_string(), cache.to_string(), cpus, now, planned];
             table.row(cells.map(Into::into).into());
         }
     }

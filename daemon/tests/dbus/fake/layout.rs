@@ -10,7 +10,7 @@ pub(super) fn record() -> LayoutRecord {
         socket: n / 4,
         node: n / 4,
         cache: n / 4 * 4,
-        cpus: format!("{n},{}", n + 8),
+        cpus: vec![n, n + 8],
         now: names(now[n as usize]),
         planned: names(planned[n as usize]),
         sidecore: (4..6).contains(&n),

@@ -8,8 +8,7 @@ mod watch;
 use super::Engine;
 use super::trials::{Blame, End};
 use crate::decision::{BEFORE_THAT, Decision, Effect, Step, Verdict};
-use crate::family::layout::{Demand, Layout, RECIPE, is_placed, matters};
-use crate::family::placement::{SPEC, role};
+use crate::family::layout::{Demand, FAMILY, Layout, RECIPE, is_placed, is_vcpu, matters};
 use crate::family::{Plan, names};
 use crate::host::{Guest, Host};
 use crate::identify::GuestRole;
@@ -102,7 +101,7 @@ impl Engine {
     /// Removes the pins that no decision owns. A guest may have brought those of a layout from another host, where they had room.
     fn drop_stray_pins(&mut self) {
         let decisions =
-            self.trials.kept.values().chain(self.open_decisions()).filter(|it| it.knob == SPEC.name);
+            self.trials.kept.values().chain(self.open_decisions()).filter(|it| it.knob == FAMILY.name);
         let owned: BTreeSet<GuestId> = decisions.flat_map(|it| &it.changes).map(|it| it.guest).collect();
         let usable = self.core.host.cpus();
         let strays = self.core.host.present().filter(|it| is_placed(it) && !owned.contains(&it.id));
@@ -152,10 +151,10 @@ impl Engine {
             || self.layouts.fits_since.is_none_or(|since| host.now.ms_since(since) < hold_ms)
             || self.is_trying()
             || self.core.chooser.why_rate_limited(host.now, &config.arbiter).is_some()
-            || guests().any(|guest| !host.may_tune(guest, SPEC.name));
+            || guests().any(|guest| !host.may_tune(guest, FAMILY.name));
         let Some(largest) = guests().max_by_key(|it| it.vcpus).filter(|_| !must_wait) else { return };
         let is_tried = |it: &&Decision| {
-            it.knob == SPEC.name
+            it.knob == FAMILY.name
                 && !self.core.families.recipe(&it.recipe).saves_energy
                 && it.changes.iter().any(|step| host.held(step).is_some())
         };
@@ -173,7 +172,7 @@ impl Engine {
             "The busy guests fit on the cores, so {} get their own: near their memory, and in as few shared caches as possible",
             names(guests())
         );
-        let plan = Plan::new(&SPEC, RECIPE, largest.id, changes, what);
+        let plan = Plan::new(FAMILY, RECIPE, largest.id, changes, what);
         let proposal = Proposal {
             profile: PROFILE.to_owned(),
             ..Proposal::without_gain(host, plan, host.score.clone())
@@ -241,7 +240,6 @@ impl Engine {
     /// The steps that lead to the layout. An idle guest keeps its pins until another needs one of its cores.
     fn layout_steps(&self, layout: &Layout) -> Vec<Step> {
         let host = &self.core.host;
-        let is_vcpu = |knob: &Knob| role(*knob).is_some_and(|it| !it.is_service());
         let earlier: BTreeSet<GuestId> =
             self.layout_in_force().iter().flat_map(|it| &it.changes).map(|it| it.guest).collect();
         let taken = std::cell::LazyCell::new(|| {
@@ -250,7 +248,7 @@ impl Engine {
         // The cores that guests should leave, and cannot for now.
         let mut blocked = CpuSet::new();
         for guest in host.present().filter(|it| layout.contains_key(&it.id)) {
-            let may_tune = host.may_tune(guest, SPEC.name);
+            let may_tune = host.may_tune(guest, FAMILY.name);
             let is_stuck = |knob: Knob| {
                 !self.core.ledger.is_pending(host, guest, knob)
                     && (!may_tune || guest.knobs.goal(knob).is_some())
@@ -271,7 +269,7 @@ impl Engine {
             };
             let pins = match layout.get(&guest.id) {
                 Some(_) if self.layouts.watch.is_loose(host, guest.id) => None,
-                Some(pins) if host.may_tune(guest, SPEC.name) => {
+                Some(pins) if host.may_tune(guest, FAMILY.name) => {
                     Some(pins).filter(|it| blocked.is_empty() || union(it.values()).and(&blocked).is_empty())
                 }
                 None if is_in_the_way() => None,

@@ -4,6 +4,7 @@
 
 use super::seats::{Seats, vcpu_bounds};
 use super::{SPEC, affinities, vcpu};
+use crate::family::Spec;
 use crate::host::{Guest, Host};
 use crate::identify::features::RoleLoad;
 use crate::knob::{Knob, KnobValue};
@@ -15,6 +16,8 @@ use trimtab_base::units::GuestId;
 
 /// The recipe's name.
 pub const RECIPE: &str = "layout";
+/// The family whose decision a layout is.
+pub(crate) static FAMILY: &Spec = &SPEC;
 
 /// A guest gets a place once it wants this many CPUs, and keeps it down to half as many. A vCPU is busy likewise.
 const BUSY: f64 = 0.15;
@@ -50,7 +53,12 @@ pub(crate) fn matters(host: &Host) -> bool {
 
 /// Whether Trimtab has pinned any of the guest's vCPUs.
 pub(crate) fn is_placed(guest: &Guest) -> bool {
-    guest.knobs.all_held().any(|(knob, _)| matches!(super::role(*knob), Some(ThreadRole::Vcpu(_))))
+    guest.knobs.all_held().any(|(knob, _)| is_vcpu(knob))
+}
+
+/// Whether the knob is the affinity of a vCPU.
+pub fn is_vcpu(knob: &Knob) -> bool {
+    matches!(super::role(*knob), Some(ThreadRole::Vcpu(_)))
 }
 
 fn wanted(guest: &Guest) -> f64 {

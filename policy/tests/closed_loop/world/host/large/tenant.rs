@@ -1,8 +1,7 @@
 //! A guest under one setting of its knobs, which need not be the present one.
 
-use super::numa::Memory;
 use crate::world::host::{DISK, Guest, Host};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use trimtab_policy::knob::KnobValue;
 use trimtab_policy::sample::ThreadRole;
 use trimtab_policy::topology::CpuSet;
@@ -20,7 +19,7 @@ pub(super) struct Setting {
     /// Whether a pin keeps its first vCPU from some CPU.
     pub(super) is_confined: bool,
     /// Where the memory of each of its NUMA cells is, and the nodes on which the cell may run. `numa::settle` finds both.
-    pub(super) cells: Vec<(Memory, BTreeSet<u32>)>,
+    pub(super) cells: Vec<(BTreeMap<u32, u64>, BTreeSet<u32>)>,
 }
 
 impl Setting {

@@ -66,7 +66,9 @@ pub fn of_recording(input: impl Read) -> Result<Report, RecordingError> {
             Entry::Lessons(_) | Entry::Decision(_) => {}
         }
     }
-    Ok(Report { cut_off, ..examination.report(reader.header().clone()) })
+    let mut report = Report { cut_off, ..examination.report(reader.header().clone()) };
+    super::commands::unname(&mut report.losses);
+    Ok(report)
 }
 
 impl Examination {

@@ -1,6 +1,7 @@
 //! A look at a host without a daemon: the daemon's sensors, engine and advice, but nothing that could write (docs/guide/CHECKUP.md).
 
 mod command_line;
+mod commands;
 mod domain;
 mod examination;
 mod options;
@@ -9,5 +10,6 @@ mod processes;
 mod tests;
 mod watch;
 
+pub use commands::withhold_outdated;
 pub use examination::{Report, of_recording};
 pub use watch::{INTERVAL, Watch};

@@ -182,7 +182,9 @@ impl Watch {
     }
 
     /// What was found.
-    pub fn report(self) -> Report {
-        self.examination.report(self.header)
+    pub async fn report(self) -> Report {
+        let mut report = self.examination.report(self.header);
+        super::commands::withhold_outdated(&mut report.losses).await;
+        report
     }
 }

@@ -48,6 +48,7 @@ pub(super) fn parse(domain: Node<'_, '_>) -> Definition {
         boot_disk: devices::boot_disk(domain),
         flushing_disks: devices::flushing_disks(domain),
         one_queue_disks: devices::one_queue_disks(domain),
+        vhost_user_disks: devices::vhost_user_disks(domain),
         scsi_without_thread: devices::scsi_without_thread(domain),
         io_thread_polls: devices::io_thread_polls(domain),
         emulated_macs: all("interface").filter(is_emulated_card).filter_map(devices::mac).collect(),

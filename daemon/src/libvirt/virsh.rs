@@ -2,6 +2,7 @@
 
 use super::{GuestStats, stats};
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::process::Stdio;
 use std::time::Duration;
 use trimtab_policy::units::GuestId;
@@ -40,22 +41,28 @@ pub(crate) async fn versions() -> Result<String, &'static str> {
 }
 
 /// The name and the live XML of those of these guests that libvirt runs.
-pub(crate) async fn domains(ids: &[GuestId]) -> BTreeMap<GuestId, (String, String)> {
-    let running = |xml: &str| {
+pub(crate) async fn domains(ids: &[impl Display]) -> BTreeMap<GuestId, (String, String)> {
+    dump(ids, true).await
+}
+
+/// The same with the XML of their next start.
+pub(crate) async fn stored_domains(ids: &[impl Display]) -> BTreeMap<GuestId, (String, String)> {
+    dump(ids, false).await
+}
+
+async fn dump(ids: &[impl Display], is_live: bool) -> BTreeMap<GuestId, (String, String)> {
+    let option = if is_live { "" } else { " --inactive" };
+    let named = |xml: &str| {
         let document = roxmltree::Document::parse(xml).ok()?;
-        let domain = Some(document.root_element()).filter(|it| it.has_attribute("id"))?;
+        let domain = Some(document.root_element()).filter(|it| it.has_attribute("id") == is_live)?;
         let text = |name| super::child(domain, name)?.text();
         Some((text("uuid")?.parse().ok()?, (text("name")?.to_owned(), xml.to_owned())))
     };
     let mut all = BTreeMap::new();
     for ids in ids.chunks(COMMANDS_PER_CALL) {
-        let commands = Vec::from_iter(ids.iter().map(|id| format!("dumpxml {id}"))).join("; ");
+        let commands = Vec::from_iter(ids.iter().map(|id| format!("dumpxml {id}{option}"))).join("; ");
         all.extend(
-            run(&commands, LIMIT)
-                .await
-                .unwrap_or_default()
-                .split_inclusive("\n</domain>")
-                .filter_map(running),
+            run(&commands, LIMIT).await.unwrap_or_default().split_inclusive("\n</domain>").filter_map(named),
         );
     }
     all

@@ -36,7 +36,10 @@ impl Names {
             _ if text.is_empty() => return String::new(),
             // The slots of a guest's disks, such as `vda`, which the names of its knobs repeat.
             ("BlockSample", "name") | (_, "target") | ("Disks", _) => return text.to_owned(),
-            ("Definition", "emulated_disks" | "boot_disk" | "flushing_disks" | "one_queue_disks") => {
+            (
+                "Definition",
+                "emulated_disks" | "boot_disk" | "flushing_disks" | "one_queue_disks" | "vhost_user_disks",
+            ) => {
                 return text.to_owned();
             }
             // Trimtab's own words.

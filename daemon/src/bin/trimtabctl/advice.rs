@@ -12,7 +12,11 @@ pub(crate) const WIDTH: usize = 100;
 const INDENT: usize = 12;
 
 /// What has to be known about the commands that begin like this.
-const NOTES: [(&str, &str); 3] = [
+const NOTES: [(&str, &str); 4] = [
+    (
+        "virt-xml \"$GUEST\"",
+        "Set GUEST to the guest's real name. The commands fit only as long as its definition is the one that was recorded.",
+    ),
     (
         "virt-xml",
         "Run virt-xml as root. Its changes hold once the guest has been shut down and started again. To be able to undo them, first \
@@ -27,7 +31,8 @@ const NOTES: [(&str, &str); 3] = [
 
 /// Prints what a guest loses.
 pub(crate) async fn show(client: &Client, output: &Output, guest: &str) -> Result<(), Failure> {
-    let losses = client.read(client.manager().losses(guest)).await?;
+    let mut losses = client.read(client.manager().losses(guest)).await?;
+    trimtabd::checkup::withhold_outdated(&mut losses).await;
     output.print(&losses, |output| {
         if losses.is_empty() {
             "Nothing found.".to_owned()

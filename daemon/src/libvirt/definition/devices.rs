@@ -66,6 +66,10 @@ pub(super) fn one_queue_disks(domain: Node<'_, '_>) -> Vec<String> {
     served_by_qemu.filter(|it| attribute(*it, "driver", "queues") == Some("1")).filter_map(target).collect()
 }
 
+pub(super) fn vhost_user_disks(domain: Node<'_, '_>) -> Vec<String> {
+    disks(domain).filter(|it| it.attribute("type") == Some("vhostuser")).filter_map(target).collect()
+}
+
 pub(super) fn scsi_without_thread(domain: Node<'_, '_>) -> Vec<u32> {
     let has_disk = |index: &&str| {
         disks(domain).any(|it| {

@@ -36,7 +36,10 @@ fn emulated(case: Case) -> Option<Advice> {
     definition.emulated_disks.first()?;
     let letters = || 'a'..='z';
     let longer = letters().flat_map(|first| letters().map(move |second| format!("vd{first}{second}")));
-    let is_free = |name: &String| definition.disks.iter().all(|disk| disk.target != *name);
+    let is_free = |name: &String| {
+        definition.disks.iter().all(|disk| disk.target != *name)
+            && !definition.vhost_user_disks.contains(name)
+    };
     let free = letters().map(|letter| format!("vd{letter}")).chain(longer).filter(is_free);
     let (ids, making) = threads(definition);
     let (mut edits, mut xml) = (Vec::from_iter(making), Vec::new());

@@ -183,3 +183,11 @@ fn no_command_is_given_where_its_effect_is_unknown() {
         host([guest("a", &[ALL; 2], |it| it.has_reserved_pages = true), guest("b", &["0"], netbooted)]);
     assert_eq!((kinds(&host), script(&host).as_str()), (vec!["pinning", "emulated-disk"], ""));
 }
+
+#[test]
+fn a_disk_does_not_get_the_name_of_one_that_another_process_serves() {
+    let script = script(&host([guest("a", &["0"], |it| {
+        (it.emulated_disks, it.vhost_user_disks) = (vec!["hda".to_owned()], vec!["vda".to_owned()]);
+    })]));
+    assert!(script.contains("target=hda --disk target.dev=vdb,"), "{script}");
+}

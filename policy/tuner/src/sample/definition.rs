@@ -67,6 +67,8 @@ pub struct Definition {
     pub flushing_disks: BTreeMap<String, bool>,
     /// The virtio disks that are set to a single queue.
     pub one_queue_disks: Vec<String>,
+    /// The virtio disks that another process serves, and that `disks` therefore leaves out.
+    pub vhost_user_disks: Vec<String>,
     /// The indexes of the virtio-scsi controllers that have disks but no IOThread.
     pub scsi_without_thread: Vec<u32>,
     /// The ids of its IOThreads, each with whether it polls.

@@ -87,6 +87,11 @@ fn live_a_guest_boots_after_its_cures_and_the_daemon_advises_the_same() {
     let advised = own(&serde_json::from_str(&site.ctl(0, &["--json", "advice", "slow"]).unwrap()).unwrap());
     assert_eq!(BTreeSet::from_iter(commands(&advised).lines()), commands(&found).lines().collect());
 
+    shell(site.host(0), "virsh dumpxml --inactive slow > /run/slow.xml; virsh setmaxmem slow 1G --config");
+    assert_eq!(commands(&losses(site.host(0), "")), "", "a change waits for the next start");
+    assert!(!site.ctl(0, &["advice", "slow"]).unwrap().contains("virt-xml"));
+    shell(site.host(0), "virsh define /run/slow.xml");
+
     cure(&guest, &commands(&found));
     assert_eq!(guest.shell("echo /dev/vd?").unwrap().trim(), "/dev/vda /dev/vdb /dev/vdc");
     assert_eq!(kinds(&losses(site.host(0), "")), [].into());
@@ -181,5 +186,7 @@ fn live_a_checkup_changes_nothing_and_gives_no_secret_away() {
         (report["system"].clone(), Vec::from_iter(report["losses"].as_array().unwrap().iter().map(sized)))
     });
     assert_eq!(here, elsewhere);
+    let text = shell(host, &as_nobody("--from /run/out/rec"));
+    assert!(text.contains("virt-xml \"$GUEST\" --edit") && !text.contains("virt-xml guest"), "{text}");
     site.down().unwrap();
 }

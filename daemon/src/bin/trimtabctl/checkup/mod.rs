@@ -121,5 +121,5 @@ async fn watch(args: &CheckupArgs) -> Result<(Report, Option<io::Result<NamedTem
         }
     }
     bar.finish_and_clear();
-    Ok((watch.report(), recording.map(|writer| writer?.finish())))
+    Ok((watch.report().await, recording.map(|writer| writer?.finish())))
 }

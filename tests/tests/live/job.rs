@@ -23,7 +23,9 @@ fn heavy_a_job_takes_turns_on_two_hosts_and_all_go_back_after_each_fault() {
     stage.site.daemons[1].restart_with(&start).unwrap();
     stage.burn(true).unwrap();
     stage.mode("enforce").unwrap();
-    let kept = stage.until_kept().unwrap().expect("a change is kept on both hosts");
+    let kept = stage.until_kept().unwrap();
+    let decisions = || Vec::from_iter(stage.site.daemons.iter().map(|it| it.decisions().unwrap()));
+    let kept = kept.unwrap_or_else(|| panic!("no change is kept on both hosts: {:#?}", decisions()));
     assert!(kept.iter().all(|it| it.outcome.contains("all 2 hosts of job")), "{kept:?}");
 
     let goes_back = |stage: &Stage, fault: &str, strike: &dyn Fn()| {

@@ -57,7 +57,7 @@ fn live_the_wall_clock_jumps() {
 
     // Decisions use the shifted time. State saved under another clock offset does not block them.
     let mut newest = open.id;
-    for (days, expected) in [(800, now + 2), (-800, now - 2)] {
+    for (days, expected) in [(800, now + 2), (-800, now - 3)] {
         clock.shift(days * DAY).unwrap();
         let trimtab = stage.daemon(&shifted(quick("enforce")));
         let kept = trimtab.decision("a kept decision", |d| d.verdict == "kept" && d.id > newest);

@@ -463,6 +463,9 @@ pub struct Status {
     /// When the host's latest sign of failing hardware began, in ms since the Unix epoch.
     #[serde(default, skip_serializing_if = "is_default")]
     pub sign: Option<i64>,
+    /// The size of the largest node whose memory the host is writing or reading, or is about to.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub copying_mib: u64,
 }
 
 #[cfg(test)]

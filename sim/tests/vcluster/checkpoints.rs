@@ -307,3 +307,18 @@ async fn a_host_that_is_cut_off_while_its_node_stops_for_a_checkpoint_ends_that_
     assert!(site.world.lock().domains().all(|(host, _)| host != SECOND), "it keeps its node");
     assert!(is_back(&mut site, 0, 2 * MINUTE).await);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_long_checkpoint_outlasts_missed_polls() {
+    let mut site = protected(1, 3600).await;
+    site.slow_copies(3 * MINUTE);
+    site.call("a", Call::Checkpoint);
+    for _ in 0..7 {
+        site.run_for(MINUTE / 3).await;
+        site.world.lock().network.cut(SECOND);
+        site.run_for(MINUTE / 6).await;
+        heal(&mut site);
+    }
+    let now = checkpoints(&site);
+    assert_eq!((now.whole.len(), now.failure, now.restarts), (2, None, 0));
+}

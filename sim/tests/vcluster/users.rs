@@ -1,5 +1,6 @@
 //! What one user's clusters may cost another's, without any fault.
 
+use crate::checkpoints::{MINUTE, advances};
 use crate::site::{Site, request};
 use crate::story::{FIRST, SECOND, SPARE};
 use crate::world::World;
@@ -51,5 +52,22 @@ async fn starts_at_one_moment_on_two_hosts_do_not_both_get_the_quota() {
         let is_refused =
             |it: &Result<_, Error>| it.as_ref().is_err_and(|why| why.to_string().contains("quota"));
         assert!(is_refused(&both.0) || is_refused(&both.1), "seed {seed}: {both:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_small_job_runs_on_while_a_large_node_is_written() {
+    for wish in [Call::Checkpoint, Call::Park] {
+        let (mut site, mut large) = (one_large_host(1).await, request("large", 2, 1));
+        large.shape.memory_mib = 4096;
+        site.start(FIRST, large).await;
+        site.start(FIRST, request("a", 1, 1)).await;
+        site.reach("large", None, &|site| site.runs("large") && site.runs("a")).await;
+        site.slow_copies(MINUTE);
+        site.call("large", wish);
+        site.run_for(MINUTE / 6).await;
+        site.call("a", Call::Checkpoint);
+        assert!(!site.run_until(3 * MINUTE / 2, &|site| !site.runs("a")).await, "it stands still");
+        advances(&mut site, None).await;
     }
 }

@@ -178,6 +178,17 @@ impl Entry {
         self.goal() != Goal::Running || may_leave || kept > 0 || self.allocation.epoch.is_some()
     }
 
+    /// Whether a node is in the queue of copies, or waits to be. One whose copies keep failing holds nobody up.
+    fn is_copying(&self) -> bool {
+        let waits = |index| match (self.state(index), self.goal()) {
+            (Some(NodeState::Paused), Goal::Copied(_)) => !self.confirmed.contains(&index),
+            (Some(NodeState::Paused), Goal::Saved) => true,
+            (Some(NodeState::Saved), Goal::Paused) => !self.status.needs_boot,
+            _ => false,
+        };
+        self.status.error.is_none() && self.status.fault.is_none() && (0..self.uuids.len()).any(waits)
+    }
+
     fn is_open(&self) -> bool {
         !self.ending && !self.discarding
     }
@@ -387,7 +398,12 @@ impl Allocations {
         let entry = self.all.get_mut(cluster).filter(|entry| entry.is_open())?;
         (entry.polled_ms, entry.is_adopted) = (now_ms, false);
         let entry = self.all.get(cluster)?;
-        Some(Status { is_lent: self.is_lent(entry), ..entry.report() })
+        let copied = self.entries().filter(|it| it.is_copying()).map(|it| it.allocation.shape.memory_mib);
+        Some(Status {
+            is_lent: self.is_lent(entry),
+            copying_mib: copied.max().unwrap_or(0),
+            ..entry.report()
+        })
     }
 
     /// Changes an allocation, if it still exists.

@@ -4,9 +4,9 @@
 
 use super::cluster::Cluster;
 use super::intent::Protection;
-use super::parking::{is_reached, problem};
+use super::parking::{failure, is_reached};
 use super::polling::Reports;
-use super::time::Now;
+use super::time::{Now, Timer};
 use crate::error::{Error, Result};
 use crate::order::{Epoch, Goal};
 use crate::record::{Checkpoint, NodeState, Record, Stage};
@@ -22,10 +22,15 @@ const ALARM_MARGIN_S: u64 = 60;
 /// How much longer than its nodes' clocks a cluster's lifetime is taken to stand still for a checkpoint.
 const DRIFT_S: u64 = 2;
 
+/// The longest that a checkpoint is put off for other clusters. At most a quarter of the lifetime that is left.
+const MAX_DELAY: Duration = Duration::from_secs(3600);
+
 /// When the next checkpoint of a cluster is due.
 #[derive(Default)]
 pub(crate) struct Schedule {
     due: Option<Duration>,
+    /// One is wanted.
+    put_off: Timer,
     /// The signs of failing hardware that have had their checkpoint, each by its host and beginning.
     signs: BTreeSet<(String, i64)>,
 }
@@ -33,6 +38,10 @@ pub(crate) struct Schedule {
 impl Schedule {
     /// Asks for a checkpoint if it is time, or if one of the cluster's hosts shows a new sign.
     pub(crate) fn advance(&mut self, cluster: &mut Cluster, reports: &Reports, now: Now) {
+        let (record, would_queue) = (cluster.record(), would_queue(cluster, reports));
+        let left = Duration::from_secs(record.until.unwrap_or(u64::MAX).saturating_sub(now.unix_s));
+        let is_overdue = self.put_off.has_lasted(now, record.checkpoints.is_wanted, MAX_DELAY.min(left / 4));
+        cluster.would_queue = would_queue && !is_overdue;
         let checkpoints = &cluster.record().checkpoints;
         let every_s = cluster.request.checkpoint_every_s.filter(|_| cluster.intent.has_job);
         let after = |seconds: u64| now.uptime.saturating_add(Duration::from_secs(seconds));
@@ -84,7 +93,7 @@ pub(crate) fn check_useful(cluster: &Cluster, now: Now) -> Result<()> {
 pub(crate) fn is_due(cluster: &Cluster) -> bool {
     let is_quiet =
         cluster.is(Stage::Ready) && cluster.intent.moving.is_none() && cluster.intent.park.is_none();
-    is_quiet && cluster.record().checkpoints.is_wanted
+    is_quiet && !cluster.would_queue && cluster.record().checkpoints.is_wanted
 }
 
 /// What a cluster's first checkpoint begins with.
@@ -113,6 +122,14 @@ pub(crate) fn drop_damaged(cluster: &mut Cluster, damaged: &[u32]) {
     cluster.update(|record| record.checkpoints.whole.retain(|it| !damaged.contains(&it.id)));
 }
 
+/// Whether its nodes would stand still behind the copy of a larger one. Smaller ones are not waited for, so that all get their turn.
+fn would_queue(cluster: &Cluster, reports: &Reports) -> bool {
+    let own_mib = cluster.record().shape.memory_mib;
+    let own = || reports.statuses.iter().filter(|(host, _)| cluster.is_on(host)).map(|(_, status)| status);
+    // On failing hardware, an early place in the queue counts for more.
+    own().any(|it| it.copying_mib > own_mib) && own().all(|it| it.sign.is_none())
+}
+
 /// Stops the nodes for the checkpoint `id`, if it is still due. Returns whether it has begun.
 pub(crate) fn begin(cluster: &mut Cluster, id: u32, now: Now) -> bool {
     let left_s = cluster.record().until.map(|until| until.saturating_sub(now.unix_s));
@@ -125,13 +142,13 @@ pub(crate) fn begin(cluster: &mut Cluster, id: u32, now: Now) -> bool {
 }
 
 /// Takes the next step once all hosts have taken the last one. After any failure the nodes go on: libvirt copies none again before it
-/// has run.
+/// has run. Silence is no failure, since the copies fill the links; `polling` decides when a host is lost.
 pub(crate) fn step(cluster: &mut Cluster, reports: &Reports, now: Now) {
     let Some(checkpoint) = cluster.intent.protection.as_ref().and_then(|it| it.checkpoint) else { return };
     let (record, goal) = (cluster.record(), cluster.intent.goal);
     let down = record.nodes.iter().find(|node| node.state == NodeState::Down);
     let problem =
-        down.map(|node| format!("{} is down", node.name)).or_else(|| problem(record, goal, reports));
+        down.map(|node| format!("{} is down", node.name)).or_else(|| failure(record, goal, reports));
     match (goal, problem) {
         (Goal::Paused | Goal::Copied(_), Some(why)) => abort(cluster, why),
         _ if !is_reached(record, goal, reports) => {}

@@ -65,6 +65,9 @@ pub(crate) struct Cluster {
     /// Its job has been cut short, and the nodes are no longer needed.
     #[serde(skip)]
     pub(super) is_released: bool,
+    /// A checkpoint would have to wait for another cluster's copies.
+    #[serde(skip)]
+    pub(super) would_queue: bool,
 }
 
 /// The nodes that are or were on one host, in the order of [`crate::order::Allocation::nodes`].
@@ -113,6 +116,7 @@ impl Cluster {
             tenure: Tenure::default(),
             fetched: None,
             is_released: false,
+            would_queue: false,
         }
     }
 

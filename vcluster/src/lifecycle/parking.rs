@@ -224,14 +224,16 @@ pub(crate) fn rehouse(
 
 /// Why a host with nodes does not get to the goal, if any says so or is silent.
 pub(super) fn problem(record: &Record, goal: Goal, reports: &Reports) -> Option<String> {
+    let silent = record.nodes.iter().find(|node| !reports.statuses.contains_key(&node.host));
+    failure(record, goal, reports).or(silent.map(|node| format!("{} does not answer", node.host)))
+}
+
+/// The same only if one says so.
+pub(super) fn failure(record: &Record, goal: Goal, reports: &Reports) -> Option<String> {
     let hosts: BTreeSet<&String> = record.nodes.iter().map(|node| &node.host).collect();
-    hosts.into_iter().find_map(|host| match reports.statuses.get(host) {
-        None => Some(format!("{host} does not answer")),
-        Some(status) => status
-            .error
-            .as_ref()
-            .filter(|_| status.directive.goal == goal)
-            .map(|why| format!("{host}: {why}")),
+    hosts.into_iter().find_map(|host| {
+        let status = reports.statuses.get(host).filter(|it| it.directive.goal == goal)?;
+        Some(format!("{host}: {}", status.error.as_ref()?))
     })
 }
 

@@ -12,7 +12,7 @@ use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::path::Path;
 use std::time::Duration;
 use tokio::io::AsyncRead;
-use tokio::net::{TcpStream, UnixListener};
+use tokio::net::{TcpSocket, UnixListener};
 use tokio::process::Command;
 use tokio::task::JoinHandle;
 use trimtab_client::host::{Cpu, host_cpu, random};
@@ -87,7 +87,9 @@ impl System for Linux {
     }
 
     async fn answers(&self, node: Ipv4Addr) -> bool {
-        matches!(tokio::time::timeout(PROBE_TIMEOUT, TcpStream::connect((node, 22))).await, Ok(Ok(_)))
+        // For want of a descriptor, an old node must not be taken for dead.
+        let Ok(socket) = TcpSocket::new_v4() else { return true };
+        matches!(tokio::time::timeout(PROBE_TIMEOUT, socket.connect((node, 22).into())).await, Ok(Ok(_)))
     }
 
     fn user(&self, uid: u32) -> Result<User> {

@@ -4,7 +4,10 @@
 //! takes no member with `..`, strips a leading `/`, and makes links that could lead out only at the end. After that, a path in the root is
 //! resolved only by openat2(2) with `RESOLVE_IN_ROOT`.
 
+mod container;
+
 use crate::error::{Context as _, Result};
+use container::ESSENTIAL;
 use rustix::fs::{self as at, AtFlags, Mode, OFlags, ResolveFlags};
 use rustix::io::Errno;
 use std::collections::BTreeMap;
@@ -14,15 +17,12 @@ use std::io::{self, Read as _};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 use tempfile::TempDir;
 
 /// The files of the kit that give way to the root's own.
 const DEFAULTS: [&str; 3] = ["etc/passwd", "etc/group", "etc/nsswitch.conf"];
 /// Where a root may have its programs.
 const PROGRAM_DIRS: [&str; 4] = ["usr/bin", "usr/sbin", "bin", "sbin"];
-/// A root has at least one of these, and cannot do without those that it has.
-const ESSENTIAL: [&str; 4] = ["bin", "etc", "lib", "usr"];
 /// The most that is read of a text file in the root.
 const MAX_TEXT_BYTES: u64 = 64 << 20;
 
@@ -48,22 +48,22 @@ pub(super) struct Changes {
 pub(super) struct Root {
     work: TempDir,
     top: OwnedFd,
+    /// The shell commands that set the variables of its container.
+    environment: String,
 }
 
 impl Root {
-    /// Copies a directory or tar archive to a new directory in `parent`, without owners, devices, extended attributes and setuid bits.
+    /// Copies a directory, archive or container to a new directory in `parent`, without owners, devices, extended attributes and setuid bits.
     pub(super) fn unpack(source: &Path, parent: &Path, private: Private) -> Result<(Self, Changes)> {
         let unpack = || {
             let work =
                 tempfile::Builder::new().permissions(Permissions::from_mode(0o700)).tempdir_in(parent)?;
             let dir = work.path().join("root");
-            fs::create_dir(&dir)?;
-            extract(source, &dir)?;
+            let environment = container::unpack(source, work.path(), &dir)?;
             fs::set_permissions(&dir, Permissions::from_mode(0o755))?;
-            if ESSENTIAL.iter().all(|name| dir.join(name).symlink_metadata().is_err()) {
+            if !container::is_root(&dir) {
                 return Err(io::Error::other(
-                    "no bin, etc, lib or usr at its top, so it is no root file system; \
-                     for a container, use 'docker export' or 'podman export', not 'save'",
+                    "no bin, etc, lib or usr at its top, so it is no root file system",
                 ));
             }
             let mut changes = Changes::default();
@@ -73,7 +73,7 @@ impl Root {
                     format!("not every user may read its /{name}; change that, or use --publish-private");
                 return Err(io::Error::other(why));
             }
-            Ok((Self { top: File::open(&dir)?.into(), work }, changes))
+            Ok((Self { top: File::open(&dir)?.into(), work, environment }, changes))
         };
         unpack().context(source.display())
     }
@@ -101,6 +101,14 @@ impl Root {
         self.add_dir(kit, Path::new(""))?;
         if !self.has("bin/sh") {
             self.link(Path::new("bin/sh"), Path::new("/usr/bin/busybox")).context("/bin/sh in the image")?;
+        }
+        if !self.environment.is_empty() {
+            // image/profile.sh reads it.
+            self.make_dir(Path::new("etc/trimtab-vc"), 0o755)
+                .and_then(|()| {
+                    self.write(Path::new("etc/trimtab-vc/environment"), self.environment.as_bytes(), 0o644)
+                })
+                .context("/etc/trimtab-vc in the image")?;
         }
         // rc gives users the first shell, and dropbear lets root in only if its shell is listed.
         let passwd = self.text("etc/passwd");
@@ -203,28 +211,6 @@ impl Root {
         io::Write::write_all(&mut file, bytes)?;
         file.set_permissions(Permissions::from_mode(mode))
     }
-}
-
-/// Unpacks an archive, compressed or not, or copies a directory in the same way.
-fn extract(source: &Path, dir: &Path) -> io::Result<()> {
-    let tar = || {
-        let mut tar = Command::new("tar");
-        tar.env_remove("TAR_OPTIONS");
-        tar
-    };
-    let mut unpack = tar();
-    unpack.args(["-x", "--force-local", "--no-same-owner", "--same-permissions", "-C"]).arg(dir).arg("-f");
-    let is_done = if source.is_dir() {
-        let mut pack =
-            tar().args(["-c", "-f", "-", "."]).current_dir(source).stdout(Stdio::piped()).spawn()?;
-        let unpacked = unpack.arg("-").stdin(pack.stdout.take().ok_or(Errno::PIPE)?).status();
-        // It holds the pipe open.
-        drop(unpack);
-        pack.wait()?.success() & unpacked?.success()
-    } else {
-        unpack.arg(source).stdin(Stdio::null()).status()?.success()
-    };
-    if is_done { Ok(()) } else { Err(io::Error::other("it cannot be unpacked; see the messages above")) }
 }
 
 /// Takes from a directory of the root all that an image must not have. No link is followed.

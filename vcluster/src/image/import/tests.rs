@@ -2,6 +2,7 @@
 
 use super::*;
 use proptest::prelude::*;
+use std::process::Command;
 use tar::EntryType::{self, Directory, Fifo, Link, Regular, Symlink};
 
 /// Kind, path, mode, and content or target. `OUT` stands for a directory outside.

@@ -19,7 +19,7 @@ pub fn images() -> Result<PathBuf> {
     make(&dir)?;
     let lock = File::create(dir.join("lock")).map_err(Error::io("make a lock"))?;
     lock.lock().map_err(Error::io("lock"))?;
-    let recipe = ["build.sh", "init", "rc"].map(|name| {
+    let recipe = ["build.sh", "init", "rc", "agent.sh", "one-dir.sh", "profile.sh"].map(|name| {
         let file = format!("{}/../vcluster/image/{name}", env!("CARGO_MANIFEST_DIR"));
         fs::read_to_string(&file).map_err(Error::io(file))
     });

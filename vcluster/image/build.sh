@@ -18,11 +18,15 @@ mkdir -p "$out"/work/{deb,files}; trap 'rm -rf "$out/work"' EXIT
 say() { echo "$*" >&2; }
 usr_tree() { # creates a merged-/usr layout
   mkdir -p "$1"/usr/{bin,sbin,lib,lib64}; local d; for d in bin sbin lib lib64; do ln -sfn "usr/$d" "$1/$d"; done; }
+logged() { # WHAT COMMAND...: runs a command, and shows the end of its output if it fails
+  "${@:2}" > "$out/work/log" 2>&1 || { tail -n 25 "$out/work/log" >&2; say "$1"; exit 1; }; }
+resolve() { # finds packages and all that they depend on
+  logged "apt cannot install these packages; check their names with apt-cache search: $*" \
+    apt-get install --simulate --no-install-recommends -o Dir::State::status=/dev/null "$@"; }
 fetch() { # unpacks packages and all that they depend on into $P, and lists them
-  apt-get install --simulate --no-install-recommends -o Dir::State::status=/dev/null "$@" | sed -nE 's/^Inst ([^ ]+) \(([^ ]+).*/\1 \2/p' > "$out/work/list"
-  [ -s "$out/work/list" ] || { say "apt cannot find the packages: $*"; exit 1; }
+  resolve "$@"; sed -nE 's/^Inst ([^ ]+) \(([^ ]+).*/\1 \2/p' "$out/work/log" > "$out/work/list"
   say "downloading $(wc -l < "$out/work/list") packages"
-  (cd "$out/work/deb" && apt-get download -q -o APT::Sandbox::User=root $(cut -d' ' -f1 "$out/work/list") >"$out/work/apt.log" 2>&1) || { cat "$out/work/apt.log" >&2; exit 1; }
+  (cd "$out/work/deb" && logged "the download has failed; try apt-get update" apt-get download -q -o APT::Sandbox::User=root $(cut -d' ' -f1 "$out/work/list"))
   usr_tree "$P"; local d
   for d in "$out"/work/deb/*.deb; do
     local n; n=$(basename "$d"); dpkg-deb --fsys-tarfile "$d" | tar -xv --keep-directory-symlink -C "$P" > "$out/work/files/${n%%_*}"; rm "$d"
@@ -43,6 +47,9 @@ needs mksquashfs squashfs-tools 'every image'
 [[ $kernel != *-generic ]] || needs zstd zstd "Ubuntu's kernel"
 [ -n "$kernel" ] || { say "apt knows neither linux-image-cloud-amd64 nor linux-image-virtual: apt-get update"; exit 1; }
 modules=${kernel/image/modules}; apt-cache show "$modules" >/dev/null 2>&1 || modules=
+IFS=:; for f in ${ADD:-}; do
+  ! ldd "$f" 2>/dev/null | grep 'not found' >&2 || { say "$f needs libraries that this machine does not find"; exit 1; }
+done; unset IFS
 case $kind in
   small)
     fetch slurmd slurm-client openmpi-bin dropbear-bin busybox-static bash kmod $verbs; usr_tree "$R"
@@ -58,7 +65,7 @@ case $kind in
     fi
     put $(cd "$P" && find "$lib/pmix2" -name '*.so')
     install -D "$P/$lib/ld-linux-x86-64.so.2" "$R/usr/lib64/ld-linux-x86-64.so.2"
-    (cd "$P" && cp -r --parents usr/share/{openmpi,prte,pmix2} "$R" 2>/dev/null) || :
+    (cd "$P" && cp -r --parents usr/share/{openmpi,prte,pmix2} "$lib/pmix2/share" "$R" 2>/dev/null) || :
     for f in slurmd slurmstepd; do ln -sf "$f-wlm" "$R/usr/sbin/$f"; done
     for f in mpirun mpiexec; do ln -sf "$run" "$R/usr/bin/$f"; done
     # List only the packages that contributed a program or library.
@@ -67,13 +74,14 @@ case $kind in
       ! sed -E 's,^\./(bin|sbin|lib|lib64)/,./usr/\1/,' "$out/work/files/$name" | grep -qFxf "$out/work/have" || echo "$name $version"
     done < "$out/work/list" > "$out/work/in"; mv "$out/work/in" "$out/work/list";;
   debian)
-    needs mmdebstrap mmdebstrap --packages
+    needs mmdebstrap mmdebstrap --packages; resolve "$@"
     cat /etc/apt/sources.list /etc/apt/sources.list.d/*.list 2>/dev/null > "$out/work/sources.list" || :
     include="slurmd,openmpi-bin,dropbear-bin,busybox-static,munge,iproute2,libpmix-dev,${verbs:+rdma-core,ucx-utils,${verbs// /,},}$(IFS=,; echo "$*")"
     exclude=(); for d in doc man locale info; do exclude+=("--dpkgopt=path-exclude=/usr/share/$d/*"); done
     . /etc/os-release
-    mmdebstrap --quiet --variant=minbase --include="$include" "${exclude[@]}" --dpkgopt='path-exclude=/usr/include/*' \
-      --aptopt='Apt::Install-Recommends "false"' "$VERSION_CODENAME" "$R" "$out/work/sources.list" /etc/apt/sources.list.d/*.sources >&2
+    say "installing a system with $(grep -c ^Inst "$out/work/log") or more packages"
+  logged "mmdebstrap has failed" mmdebstrap --verbose --variant=minbase --include="$include" "${exclude[@]}" \
+      --aptopt='Apt::Install-Recommends "false"' "$VERSION_CODENAME" "$R" "$out/work/sources.list" /etc/apt/sources.list.d/*.sources
     fetch busybox-static kmod
     dpkg-query --admindir="$R/var/lib/dpkg" -W -f '${Package} ${Version}\n' > "$out/work/list"
     rm -rf "$R"/var/{cache/apt,lib/apt/lists}/* "$R"/etc/hostname;;
@@ -97,8 +105,9 @@ IFS=:; for f in ${ADD:-}; do
 done; unset IFS
 
 # Make the root bootable: busybox is init and runs rc.
-mkdir -p "$R"/{proc,sys,dev,run,tmp,root,etc/slurm,etc/munge,etc/openmpi,var/lib,var/log,var/spool}; chmod 1777 "$R/tmp"
-install "$here/rc" "$R/etc/rc"
+mkdir -p "$R"/{proc,sys,dev,run,tmp,root,etc/slurm,etc/munge,etc/openmpi,var/lib,var/log,var/spool,var/tmp}; chmod 1777 "$R"/{,var/}tmp
+install "$here/rc" "$R/etc/rc"; install -D -t "$R/usr/lib/trimtab-vc" "$here"/{agent,one-dir}
+install -D -m 644 "$here/profile.sh" "$R/etc/profile.d/trimtab-vc.sh"
 printf '%s\n' '::sysinit:/etc/rc' '::respawn:/etc/rc slurmd' '::ctrlaltdel:/usr/bin/busybox poweroff -f' > "$R/etc/inittab"
 [ -e "$R/bin/sh" ] || ln -s ../usr/bin/busybox "$R/bin/sh"
 shell=/bin/bash; [ -e "$R$shell" ] || shell=/bin/sh
@@ -124,11 +133,19 @@ done
   for d in ./*.deb; do dpkg-deb --fsys-tarfile "$d" | tar -x --keep-directory-symlink -C "$P"; done)
 version=$(ls "$P/usr/lib/modules"); install -m 644 "$P/boot/vmlinuz-$version" "$out/vmlinuz"
 mkdir -p "$I"/{bin,modules,proc,sys,dev,lower,upper,root}; cp "$P/usr/bin/busybox" "$I/bin"; install "$here/init" "$I/init"
+unpacked() { case $1 in *.xz) "$P/usr/bin/busybox" xzcat "$1";; *.zst) zstd -dcq "$1";; *) cat "$1";; esac; }
 n=10; for m in virtio_ring virtio virtio_pci_modern_dev virtio_pci_legacy_dev virtio_pci virtio_blk failover net_failover virtio_net squashfs overlay qemu_fw_cfg button virtio_balloon fuse virtiofs crc16 crc32c_generic mbcache jbd2 ext4; do
   f=$(find "$P/usr/lib/modules/$version" -name "$m.ko*"); [ -n "$f" ] || continue      # built in
-  n=$((n+1)); case $f in *.xz) "$P/usr/bin/busybox" xzcat "$f";; *.zst) zstd -dcq "$f";; *) cat "$f";; esac > "$I/modules/$n-$m.ko"
+  n=$((n+1)); unpacked "$f" > "$I/modules/$n-$m.ko"
 done
 kmod() { loader --argv0 "$1" "$P/usr/bin/kmod" "${@:2}"; }
+# For one-dir: the modules of NFS, and the order in which to load them.
+M=$R/usr/lib/trimtab-vc/modules; mkdir -p "$M"
+with_dependencies() {
+  local f d; f=$(find "$P/usr/lib/modules/$version" -name "${1//[-_]/[-_]}.ko*"); [ -n "$f" ] || return 0      # built in
+  for d in $(kmod modinfo -F depends "$f" | tr ,- ' _'); do with_dependencies "$d"; done
+  [ -e "$M/$1.ko" ] || unpacked "$f" > "$M/$1.ko"; echo "$1"; }
+for m in nfsd nfsv4; do with_dependencies $m > "$M/$m.order"; done
 if [ -n "${DRIVERS:-}" ]; then
   from=$P/usr/lib/modules/$version to=$R/usr/lib/modules/$version
   take() { # copies modules and those that they need

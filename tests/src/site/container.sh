@@ -6,7 +6,7 @@ inside() {
   work=$1 base=$2 r=$1/root; shift 2; mount --make-rprivate /
   mkdir -p "$work"/{upper,work,root}; mount -t overlay -o "lowerdir=$base,upperdir=$work/upper,workdir=$work/work" node "$r"
   mount -t proc proc "$r/proc"; mount -t sysfs sysfs "$r/sys"
-  mount -t tmpfs -o mode=755 dev "$r/dev"; mkdir "$r"/dev/{pts,shm}; ln -s pts/ptmx "$r/dev/ptmx"; ln -s /proc/self/fd "$r/dev/fd"
+  mount -t tmpfs -o mode=755 dev "$r/dev"; mkdir "$r"/dev/{pts,shm}; ln -s pts/ptmx "$r/dev/ptmx"
   for d in null zero full random urandom tty; do touch "$r/dev/$d"; mount --bind "/dev/$d" "$r/dev/$d"; done
   touch "$r/dev/console"; mount --bind "$work/console" "$r/dev/console"
   mount -t tmpfs firmware "$r/sys/firmware"; f=$r/sys/firmware/qemu_fw_cfg/by_name/opt/trimtab; mkdir -p "$f"; mount --bind "$work/fw" "$f"

@@ -24,6 +24,9 @@ pub(super) const FILTER: &str = include_str!("filter.xml");
 /// sends nothing else unasked that passes the filter, and bridges would go on looking for its MAC where an earlier node has moved it.
 const ANNOUNCE: &str = "sysctl.net.ipv4.conf.all.arp_notify=1";
 
+/// qemu's default with the rest of x86-64-v2, which RHEL 9 and NumPy need, and the timer of Debian's GROMACS.
+const EMULATED_CPU: &str = "<cpu check='none'><model>qemu64</model><feature name='ssse3'/><feature name='sse4.1'/>\
+    <feature name='sse4.2'/><feature name='popcnt'/><feature name='rdtscp'/>";
 /// The most queues of a tap (`MAX_TAP_QUEUES` in drivers/net/tun.c).
 const MAX_QUEUES: u32 = 256;
 pub(super) const USUAL_MTU: u32 = 1500;
@@ -73,8 +76,11 @@ pub(super) struct Node<'a> {
 pub(super) fn domain(node: &Node<'_>, image: &Image, images: &dyn Images) -> String {
     let blob = |blob| escape(images.path(blob));
     let dir = escape(node.dir);
-    let (kind, cpu) =
-        if node.config.accel.is_kvm() { ("kvm", "<cpu mode='host-passthrough'>") } else { ("qemu", "<cpu>") };
+    let (kind, cpu) = if node.config.accel.is_kvm() {
+        ("kvm", "<cpu mode='host-passthrough'>")
+    } else {
+        ("qemu", EMULATED_CPU)
+    };
     let (cpuset, numa) = node.numa.as_ref().map_or_else(Default::default, |NumaNode { id, cpus, .. }| {
         // With `strict`, the guest would be killed when that NUMA node runs out of memory.
         let memory = format!("<numatune><memory mode='preferred' nodeset='{id}'/></numatune>");

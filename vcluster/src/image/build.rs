@@ -13,10 +13,13 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The build script and the boot scripts that it installs.
-const SCRIPTS: [(&str, &str); 3] = [
+const SCRIPTS: [(&str, &str); 6] = [
     ("build.sh", include_str!("../../image/build.sh")),
     ("init", include_str!("../../image/init")),
     ("rc", include_str!("../../image/rc")),
+    ("agent", include_str!("../../image/agent.sh")),
+    ("one-dir", include_str!("../../image/one-dir.sh")),
+    ("profile.sh", include_str!("../../image/profile.sh")),
 ];
 
 /// What to build an image from.
@@ -26,7 +29,7 @@ pub enum Source {
     Small,
     /// A full Debian system with these additional packages.
     Packages(Vec<String>),
-    /// An existing root file system: a directory or tar archive.
+    /// An existing root file system: a directory, a tar archive, or the image of a container.
     Root(PathBuf, Private),
 }
 

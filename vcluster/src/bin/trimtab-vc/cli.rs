@@ -19,6 +19,7 @@ Exit status:
 
 Examples:
   trimtab-vc run -n 4 --vcpus 2 --mem 1G --in input.txt -- ./app input.txt
+  trimtab-vc run -n 4 --ntasks-per-node 2 -c 8 --script --out results -- ./job.sh
   trimtab-vc run -n 4 --name long --detach --for 14d --may-park --out results -- ./app
   trimtab-vc attach long --out results
   trimtab-vc run -n 16 --checkpoint-every 1h --out results -- ./app
@@ -42,7 +43,7 @@ pub(crate) struct Cli {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Start a cluster, run a program on it as mpirun does, and leave nothing behind
-    Run(RunArgs),
+    Run(Box<RunArgs>),
     /// Show a job's output from where it was, wait for its end, and remove its cluster; Ctrl-C ends the job, Ctrl-\ leaves it
     Attach {
         /// Name of the cluster
@@ -134,9 +135,9 @@ pub(crate) struct ClusterArgs {
     /// Number of nodes
     #[arg(short = 'n', long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     nodes: u32,
-    /// vCPUs, and therefore ranks, per node
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
-    vcpus: u32,
+    /// vCPUs per node [default: 1, or as many as the ranks of `run` need]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) vcpus: Option<u32>,
     /// Memory of each node, such as 512M or 4G
     #[arg(long = "mem", value_name = "SIZE", default_value = "1G", value_parser = mebibytes)]
     memory_mib: u64,
@@ -169,7 +170,7 @@ pub(crate) struct ClusterArgs {
 impl ClusterArgs {
     /// Builds the request for trimtab-vcd.
     pub(crate) fn request(&self, name: Option<String>, lifetime_s: Option<u64>) -> Request {
-        let shape = Shape { vcpus: self.vcpus, memory_mib: self.memory_mib };
+        let shape = Shape { vcpus: self.vcpus.unwrap_or(1), memory_mib: self.memory_mib };
         let image = self.needs.as_ref().unwrap_or(&self.image).clone();
         let Self { pack, may_park, urgent, .. } = *self;
         let (devices, scratch_mib) = (self.devices.iter().copied().collect(), self.scratch_mib.unwrap_or(0));
@@ -254,6 +255,21 @@ pub(crate) struct RunArgs {
     /// Name of the job's cluster [default: run- and a random number]
     #[arg(long, value_parser = image::name)]
     pub(crate) name: Option<String>,
+    /// Ranks on each node [default: one for each vCPU, or for each --cpus-per-task of them]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1024))]
+    pub(crate) ntasks_per_node: Option<u32>,
+    /// vCPUs, and therefore OpenMP threads, of each rank [default: an equal share of its node's]
+    #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1024))]
+    pub(crate) cpus_per_task: Option<u32>,
+    /// Run PROGRAM only once, as sbatch does; a bare mpirun in it uses all nodes. Implies --one-dir
+    #[arg(long)]
+    pub(crate) script: bool,
+    /// Start the ranks with this program of the nodes [default: the mpirun that belongs to PROGRAM's MPI]
+    #[arg(long, value_name = "PROGRAM", conflicts_with = "script")]
+    pub(crate) mpirun: Option<String>,
+    /// Let all nodes work in one directory, as MPI-IO needs. The first node keeps its files
+    #[arg(long)]
+    pub(crate) one_dir: bool,
     /// Return as soon as the job runs; see `attach`
     #[arg(long)]
     pub(crate) detach: bool,
@@ -318,11 +334,11 @@ pub(crate) enum ImageCommand {
         #[arg(long)]
         drivers: bool,
     },
-    /// Build an image from an existing root file system
+    /// Build an image from a container or an existing root file system
     Import {
         /// Image name
         name: String,
-        /// Directory or tar archive
+        /// Directory, tar archive, OCI or Docker archive, SIF file of Apptainer, or squashfs
         root: PathBuf,
         /// Also take the files that not every user of that root may read; anybody can read them in the image
         #[arg(long)]

@@ -4,7 +4,7 @@ use crate::cli::UpArgs;
 use crate::client::{Client, age, parked_text, restarted_text, time_left};
 use crate::job;
 use crate::output::{Failure, Output};
-use crate::ssh::{AS_ROOT, Ssh, quoted};
+use crate::ssh::{Ssh, logged_in, quoted};
 use nix::unistd::User;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -111,7 +111,7 @@ pub(crate) async fn ssh(
         [] => "exec \"$SHELL\" -l".to_owned(),
         words => quoted(words.iter().map(|word| word.to_string_lossy())),
     };
-    login.arg(format!("export {AS_ROOT}; {what}"));
+    login.arg(logged_in(&what));
     let status = tokio::select! {
         status = login.status() => status.map_err(|error| format!("ssh: {error}"))?,
         why = client.wait_for_end(name) => return Err(why),

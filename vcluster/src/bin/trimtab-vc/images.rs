@@ -4,7 +4,7 @@ use crate::cli::ImageCommand;
 use crate::client::Client;
 use crate::job;
 use crate::output::{Failure, Output};
-use crate::ssh::{AS_ROOT, Ssh};
+use crate::ssh::{Ssh, logged_in};
 use std::path::Path;
 use std::process::Stdio;
 use trimtab_cli::table::table;
@@ -58,7 +58,7 @@ pub(crate) async fn run(
 /// Checks that a bare mpirun starts ranks on every node. Its exit status is not enough: it is also 0 if only the first node was used.
 async fn check_mpirun(output: &Output, record: &Record, ssh: &Ssh) -> Result<u8, Failure> {
     let address = record.nodes.first().and_then(|node| node.address).ok_or_else(|| "no node".to_owned())?;
-    let line = format!("command -v mpirun >/dev/null || exec echo none; {AS_ROOT} mpirun hostname");
+    let line = logged_in("command -v mpirun >/dev/null || exec echo none; mpirun hostname");
     let ran = ssh.command(address, false).arg(&line).stdin(Stdio::null()).output().await.context("ssh")?;
     let (out, error) = (String::from_utf8_lossy(&ran.stdout), String::from_utf8_lossy(&ran.stderr));
     let used_all = record.nodes.iter().all(|node| out.lines().any(|line| line == node.name));

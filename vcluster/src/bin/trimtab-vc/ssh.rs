@@ -13,6 +13,14 @@ use trimtab_vc::record::Record;
 /// Lets Open MPI run as root, the only user on most nodes.
 pub(crate) const AS_ROOT: &str = "OMPI_ALLOW_RUN_AS_ROOT=1 OMPI_ALLOW_RUN_AS_ROOT_CONFIRM=1";
 
+/// The file that sets the environment of jobs and logins (image/profile.sh). Images of 0.2.0 lack it.
+pub(crate) const PROFILE: &str = "/etc/profile.d/trimtab-vc.sh";
+
+/// The shell commands that run `line` in the environment of a login.
+pub(crate) fn logged_in(line: &str) -> String {
+    format!("export {AS_ROOT}; [ ! -e {PROFILE} ] || . {PROFILE}; {line}")
+}
+
 /// The ssh credentials for one cluster.
 pub(crate) struct Ssh {
     key: File,

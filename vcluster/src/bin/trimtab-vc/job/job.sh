@@ -1,6 +1,6 @@
 # shellcheck shell=dash
 # Keeps a job on its nodes, so that it does not depend on any connection. Runs in busybox's shell, in its own directory. On the first node:
-#   start DIR FETCH WAIT   runs mpirun in DIR. FETCH is 1 if the job's files are to be fetched; its input ends unless `input` comes within WAIT s
+#   start DIR FETCH WAIT   runs launch.sh in DIR. FETCH is 1 if the job's files are to be fetched; its input ends unless `input` comes within WAIT s
 #   input                  passes standard input to the job
 #   follow [marks]         sends its output, as `STREAM CHUNK OFFSET LENGTH` and these bytes; each must be answered with a line. With `marks`,
 #                          the last answer follows LENGTH, so that the follower sees when the node has gone back to a checkpoint. Ends with
@@ -20,6 +20,12 @@ limit() {
 }
 
 if [ "$1" = rank ]; then
+  # Started by the other family's mpirun, or by one of its own, each rank would silently be a job by itself. These values make it fail.
+  export HYDRA_HOST_FILE=a_script_that_calls_mpirun_needs_--script
+  if [ "${PMIX_RANK:-}" ]; then export PMI_PORT=this_program_needs_the_mpirun_of_MPICH
+  else export PMIX_MCA_bfrops=this_program_needs_the_mpirun_of_Open_MPI; fi
+fi
+if [ "$1" = rank ] || [ "$1" = script ]; then
   : > "$here/pid.$$"; [ ! -e "$here/stopped" ] || exit 143
   # shellcheck disable=SC1091 # settings.rs writes it
   . "$here/rank.sh"
@@ -62,6 +68,30 @@ signal_ranks() {
   [ "$is_left" ]
 }
 
+is_script() { grep -q "^job_is_script='true'" plan.sh; }
+
+# Signals a script, and those of its processes that catch the signal. With a `tee` behind mpirun, the ranks would die, too.
+signal_script() {
+  for f in pid.*; do
+    # Each line has a pid, and then the fields of proc_pid_stat(5) from the third on.
+    sed 's/ (.*) / /' /proc/[0-9]*/stat | awk -v script="${f#pid.}" -v bit=$((1 << ($(kill -l "$1") - 1))) \
+      '$1 == script || $4 == script && int($33 / bit) % 2 { print $1 }' | xargs -r kill "-$1"
+  done 2>/dev/null
+}
+
+# The processes that keep the job's output open.
+writers() {
+  # shellcheck disable=SC3013 # busybox has -ef
+  for f in /proc/[0-9]*/fd/[12]; do if [ "$f" -ef out.pipe ] || [ "$f" -ef err.pipe ]; then f=${f#/proc/}; echo "${f%%/*}"; fi; done
+}
+
+# Ends what a script has left running. Ranks keep their grace, and a `tee` gets the time to finish.
+end_leftovers() {
+  while [ -d stopped ] && signal_ranks 0; do sleep 1; done
+  for _ in 1 2 3 4 5 6 7 8 9 10; do signal_ranks 0 || [ "$(writers)" ] || return 0; sleep 1; done
+  signal_ranks KILL; writers | xargs -r kill -KILL; return 1
+}
+
 now() { read -r seconds _ < /proc/uptime; echo "${seconds%.*}"; }
 
 case $1 in
@@ -74,7 +104,7 @@ case $1 in
     : > rang; exec busybox sh "$0" stop;;
   stop)
     read -r signal grace < ending; [ "${2:-$grace}" -ge "$grace" ] || grace=$2
-    end=$(($(now) + grace)); ! mkdir stopped 2>/dev/null || signal_ranks "$signal"
+    end=$(($(now) + grace)); ! mkdir stopped 2>/dev/null || if is_script; then signal_script "$signal"; else signal_ranks "$signal"; fi
     while [ "$(now)" -lt "$end" ] && signal_ranks 0; do sleep .2; done
     signal_ranks KILL; :;;
   start)
@@ -84,12 +114,16 @@ case $1 in
     for stream in out err; do echo 0 0 0:0:0 0:0 > $stream.sent; done
     # Holds the job's input open until `input` takes over.
     setsid sleep "$3" < /dev/null > in.pipe 2>/dev/null & echo $! > holder
-    setsid busybox sh "$0" run "$1" < /dev/null > /dev/null 2>&1 &;;
+    # The second setsid forks. After `&`, a job script could not trap SIGINT.
+    setsid setsid busybox sh "$0" run "$1" < /dev/null > /dev/null 2>&1;;
   run)
     spool out < out.pipe & spool err < err.pipe &
-    # shellcheck disable=SC1091 # settings.rs writes it
-    (. ./mpirun.sh && cd "$2" && exec mpirun /usr/bin/busybox sh "$0" rank) < in.pipe > out.pipe 2> err.pipe
-    status=$?; wait; [ $status -ne 0 ] || [ ! -L lost ] || status=1
+    exec 3> err.pipe
+    busybox sh "$here/launch.sh" "$2" < in.pipe > out.pipe 2>&3 3>&-
+    status=$?
+    ! is_script || end_leftovers || echo 'trimtab-vc: what the script has left running was killed' >&3
+    exec 3>&-
+    wait; [ $status -ne 0 ] || [ ! -L lost ] || status=1
     # The alarm of another node may ring a little earlier.
     if [ -e rang ] || { [ $status -ne 0 ] && [ -e due ] && [ $(($(cat due) - $(now))) -le 5 ]; }; then ln -s 1 late; fi
     [ ! -d stopped ] || ln -s 1 cut

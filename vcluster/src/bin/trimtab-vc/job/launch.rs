@@ -2,13 +2,14 @@
 
 use super::input::{Input, header};
 use super::nodes::{AT_ONCE, Nodes};
+use super::ranks::Ranks;
 use super::settings::Settings;
-use super::{alarm, spool};
+use super::{alarm, hints, spool};
 use crate::cli::RunArgs;
 use crate::output::Failure;
-use crate::ssh::{AS_ROOT, quoted};
+use crate::ssh::{AS_ROOT, PROFILE, logged_in, quoted};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::io::{self, BufWriter, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,6 +19,10 @@ use trimtab_vc::record::{NodeRecord, Request};
 
 /// The job's working directory on each node, unless the user's own is shared.
 pub(super) const DIR: &str = "/tmp/job";
+/// Where all nodes see the first node's [`DIR`], with `--one-dir`. A fetch thus finds each file once, and does not depend on NFS.
+const ONE_DIR: &str = "/tmp/work";
+/// image/one-dir.sh on a node.
+const ONE_DIR_SCRIPT: &str = "/usr/lib/trimtab-vc/one-dir";
 /// The file on each node that names the program if we copied it into [`DIR`].
 pub(super) const COPIED: &str = "/tmp/trimtab-program";
 /// The time between signal and end, unless `--grace` says otherwise; Slurm's KillWait.
@@ -32,11 +37,12 @@ pub(super) struct Launch<'a> {
     local: Option<PathBuf>,
     input: Input,
     settings: Settings,
+    ranks: Option<Ranks>,
     pub(super) grace_s: u64,
 }
 
 impl<'a> Launch<'a> {
-    pub(super) fn new(args: &'a RunArgs, request: &Request) -> Result<Self, Failure> {
+    pub(super) fn new(args: &'a RunArgs, request: &Request, ranks: Option<Ranks>) -> Result<Self, Failure> {
         let lifetime_s = request.lifetime_s;
         let word = args.program.first().ok_or_else(|| "no program".to_owned())?;
         let word = word.to_str().ok_or_else(|| format!("{} is not valid UTF-8", word.display()))?;
@@ -47,6 +53,9 @@ impl<'a> Launch<'a> {
             std::env::split_paths(&path).map(|dir| dir.join(word)).find(|file| file.is_file())
         } else if Path::new(word).is_dir() {
             return Err(format!("{word} is a directory").into());
+        } else if word.starts_with('/') && Path::new(word).try_exists().is_ok_and(|exists| !exists) {
+            // The image may have it.
+            None
         } else {
             input.clone().add_program(Path::new(word))?;
             Some(PathBuf::from(word))
@@ -64,31 +73,75 @@ impl<'a> Launch<'a> {
             local,
             input,
             settings: Settings::new(std::env::vars_os(), &args.env)?,
+            ranks,
             grace_s,
         })
     }
 
-    /// Copies to each node what the job needs there. `shared` is its directory, if that is the user's own.
+    /// The job's working directory. `shared` is the user's own, if the nodes have it.
+    fn dir<'b>(&self, shared: Option<&'b str>) -> &'b str {
+        shared.unwrap_or(if self.has_one_dir(shared) { ONE_DIR } else { DIR })
+    }
+
+    fn has_one_dir(&self, shared: Option<&str>) -> bool {
+        shared.is_none() && (self.args.one_dir || self.args.script)
+    }
+
+    /// Warnings about options that the job seems to need.
+    pub(super) fn hints(&self, nodes: Nodes<'_>, shared: Option<&str>) -> impl Iterator<Item = String> {
+        let has_separate_dirs = self.dir(shared) == DIR && nodes.record.nodes.len() > 1;
+        let own = self.local.as_deref().filter(|_| !self.args.script && self.word.contains('/'));
+        let cpus = self.ranks.map_or(1, |it| it.cpus_each);
+        let threads = self.settings.threads().filter(|threads| *threads > cpus && !self.args.script);
+        let crowded = threads.map(|it| format!("OMP_NUM_THREADS is {it}, but --cpus-per-task is {cpus}"));
+        own.and_then(|it| hints::about(it, has_separate_dirs)).map(str::to_owned).into_iter().chain(crowded)
+    }
+
+    /// The shell variables that tell launch.sh what to start.
+    fn plan(&self, program: &OsStr) -> Vec<u8> {
+        let number = |of: fn(Ranks) -> u32| self.ranks.map(|it| of(it).to_string()).unwrap_or_default();
+        let all = [
+            ("program", program.to_string_lossy().into_owned()),
+            ("profile", PROFILE.to_owned()),
+            ("mpirun", self.args.mpirun.clone().unwrap_or_default()),
+            ("is_script", self.args.script.to_string()),
+            ("ranks", number(|it| it.per_node)),
+            ("cpus", number(|it| it.cpus_each)),
+        ];
+        all.map(|(name, value)| format!("job_{name}={}\n", quoted([value]))).concat().into_bytes()
+    }
+
+    /// Copies to each node what the job needs there.
     pub(super) async fn copy(&self, nodes: Nodes<'_>, shared: Option<&str>) -> Result<(), Failure> {
-        let mut input = if shared.is_some() { Input::default() } else { self.input.clone() };
+        if self.has_one_dir(shared) {
+            make_one_dir(nodes).await?;
+        }
+        let input = |is_needed: bool| if is_needed { self.input.clone() } else { Input::default() };
+        // For the first node, and for the others.
+        let mut inputs = [input(shared.is_none()), input(shared.is_none() && !self.has_one_dir(shared))];
         let (mut program, mut files) = (OsString::from(self.word), Vec::new());
         if let Some(local) = self.missing(nodes, shared).await? {
             let name = local.file_name().unwrap_or_default();
-            input.add_program(local)?;
-            program = Path::new(DIR).join(name).into();
+            inputs.iter_mut().try_for_each(|input| input.add_program(local))?;
+            program = Path::new(if self.has_one_dir(shared) { ONE_DIR } else { DIR }).join(name).into();
             files.push((COPIED.to_owned(), name.as_encoded_bytes().to_vec()));
         }
-        input.check_size(nodes.record.shape.memory_mib, nodes.record.scratch_mib)?;
+        inputs[0].check_size(nodes.record.shape.memory_mib, nodes.record.scratch_mib)?;
         let command = [&*program].into_iter().chain(self.args.program[1..].iter().map(OsString::as_os_str));
         let own = [
             ("job.sh", include_bytes!("job.sh").to_vec()),
+            ("launch.sh", include_bytes!("launch.sh").to_vec()),
+            ("plan.sh", self.plan(&program)),
+            ("variables.sh", self.settings.variables()),
             ("mpirun.sh", self.settings.for_mpirun()),
             ("rank.sh", self.settings.for_rank(command)),
             ("ending", format!("{} {}\n", self.args.signal, self.grace_s).into_bytes()),
         ];
         files.extend(own.map(|(name, bytes)| (format!("{}/{name}", spool::DIR), bytes)));
-        let load = Arc::new(Load { files, input });
-        let copies = stream::iter(&nodes.record.nodes).map(|node| send(nodes, node, load.clone()));
+        let loads = inputs.map(|input| Arc::new(Load { files: files.clone(), input }));
+        let copies = stream::iter(&nodes.record.nodes)
+            .enumerate()
+            .map(|(at, node)| send(nodes, node, loads[at.min(1)].clone()));
         copies.buffer_unordered(AT_ONCE).try_collect().await
     }
 
@@ -96,27 +149,49 @@ impl<'a> Launch<'a> {
     async fn missing(&self, nodes: Nodes<'_>, shared: Option<&str>) -> Result<Option<&Path>, Failure> {
         // A path is valid on the nodes only if the directory is shared.
         let may_be_there = shared.is_some() || !self.word.contains('/');
-        if self.local.is_some() && may_be_there {
+        let must_be_there = self.local.is_none() && self.word.contains('/');
+        if self.local.is_some() && may_be_there || must_be_there {
             let (dir, word) = (quoted([shared.unwrap_or(DIR)]), quoted([self.word]));
-            let look = format!("cd {dir} 2>/dev/null; command -v {word} || :");
-            if !nodes.ask(nodes.first()?, &look).await?.is_empty() {
+            let path =
+                self.settings.path().map(|it| format!("PATH={}:$PATH;", quoted([it]))).unwrap_or_default();
+            let look = logged_in(&format!("cd {dir} 2>/dev/null; {path} command -v {word}; echo \" $?\""));
+            if nodes.ask(nodes.first()?, &look).await?.ends_with(b" 0\n") {
                 return Ok(None);
+            } else if must_be_there {
+                return Err(format!("{} is neither on this machine nor on the nodes", self.word).into());
             }
         }
         Ok(self.local.as_deref())
     }
 
-    /// Starts one rank per vCPU.
+    /// Starts the ranks, or the script.
     pub(super) async fn start(&self, nodes: Nodes<'_>, shared: Option<&str>) -> Result<(), Failure> {
         alarm::set(nodes, self.grace_s).await?;
         let fetch = if self.args.out.is_some() { "1" } else { "0" };
-        let arguments =
-            quoted([shared.unwrap_or(DIR), fetch, if self.args.takes_input() { "60" } else { "0" }]);
+        let arguments = quoted([self.dir(shared), fetch, if self.args.takes_input() { "60" } else { "0" }]);
         nodes
             .ask(nodes.first()?, &format!("{AS_ROOT} {} {arguments}", spool::script("start")))
             .await
             .map(drop)
     }
+}
+
+/// Has the first node serve its directory to all.
+async fn make_one_dir(nodes: Nodes<'_>) -> Result<(), Failure> {
+    let (first, all) = (nodes.first()?, &nodes.record.nodes);
+    if all.len() == 1 {
+        return nodes.ask(first, &format!("ln -sfn {DIR} {ONE_DIR}")).await.map(drop);
+    }
+    let serve = format!("[ -e {ONE_DIR_SCRIPT} ] || exec echo old; {ONE_DIR_SCRIPT} serve {DIR}");
+    if nodes.ask(first, &serve).await? == b"old\n" {
+        let image = &nodes.record.image;
+        return Err(format!(
+            "the image {image} is too old for one directory; the admin has to build it again"
+        )
+        .into());
+    }
+    let mount = async |node| nodes.ask(node, &format!("{ONE_DIR_SCRIPT} mount {ONE_DIR}")).await.map(drop);
+    stream::iter(all).map(mount).buffer_unordered(AT_ONCE).try_collect().await
 }
 
 /// What each node gets.

@@ -2,11 +2,13 @@
 
 mod alarm;
 mod attend;
+mod hints;
 mod input;
 pub(crate) mod keeper;
 mod launch;
 mod lines;
 mod nodes;
+mod ranks;
 mod results;
 mod settings;
 mod shared;
@@ -21,6 +23,7 @@ use crate::ssh::{Ssh, quoted};
 use attend::{Job, Role};
 use launch::Launch;
 use nodes::Nodes;
+use ranks::Ranks;
 use results::Results;
 use rustix::fs::FileType;
 use signals::Signals;
@@ -36,13 +39,8 @@ const DETACHED_LIFETIME_S: u64 = 8 * 3600;
 pub(crate) async fn run(bus: &Bus, output: &Output, args: &RunArgs) -> Result<u8, Failure> {
     let (lifetime_s, out) =
         (args.lifetime_s.or(args.detach.then_some(DETACHED_LIFETIME_S)), args.out.as_deref());
-    let mut request = args.cluster.request(args.name.clone(), lifetime_s);
-    // That a job names no directory tells trimtab-vcd that its files are on its nodes.
-    if out.is_none() {
-        request.dir = std::env::current_dir().ok();
-    }
-    request.checkpoint_every_s = args.checkpoint_every_s;
-    let launch = Launch::new(args, &request)?;
+    let (request, ranks) = request(args, lifetime_s)?;
+    let launch = Launch::new(args, &request, ranks)?;
     let client = Client::connect(bus).await?;
     note_limits(output, &request);
     if args.cluster.dry_run {
@@ -54,6 +52,7 @@ pub(crate) async fn run(bus: &Bus, output: &Output, args: &RunArgs) -> Result<u8
         if let Some(dir) = shared {
             shared::check(nodes, dir).await?;
         }
+        launch.hints(nodes, shared).for_each(|hint| output.note(&hint));
         output.progress(record, &format!("{name}: copying files"));
         client.despite_parking(output, name, async || launch.copy(nodes, shared).await).await?;
         // Parking puts off the time limit.
@@ -82,6 +81,19 @@ pub(crate) async fn run(bus: &Bus, output: &Output, args: &RunArgs) -> Result<u8
     let job = Job { client: &client, output, nodes: Nodes { record: &record, ssh: &ssh }, out };
     let role = if lifetime_s.is_some() { Role::Timed } else { Role::Tied };
     job.attend(&mut signals, role, args.takes_input()).await
+}
+
+/// The cluster that a job needs, and its ranks.
+fn request(args: &RunArgs, lifetime_s: Option<u64>) -> Result<(Request, Option<Ranks>), Failure> {
+    let mut request = args.cluster.request(args.name.clone(), lifetime_s);
+    // That a job names no directory tells trimtab-vcd that its files are on its nodes.
+    if args.out.is_none() {
+        request.dir = std::env::current_dir().ok();
+    }
+    request.checkpoint_every_s = args.checkpoint_every_s;
+    let ranks = Ranks::of(args.cluster.vcpus, args.ntasks_per_node, args.cpus_per_task)?;
+    request.shape.vcpus = ranks.map_or(request.shape.vcpus, |it| it.vcpus);
+    Ok((request, ranks))
 }
 
 fn check_writable(dir: &Path) -> Result<(), Failure> {
@@ -158,6 +170,15 @@ pub(crate) fn note_local_locks(output: &Output, record: &Record) {
 pub(crate) fn note_limits(output: &Output, request: &Request) {
     if let Some(tie) = request.tie() {
         output.note(&format!("{tie}, so they cannot move, be parked or take checkpoints"));
+    }
+    if let Some(every_s) = request.checkpoint_every_s {
+        let gib = f64::from(request.nodes) * request.shape.memory_mib as f64 / 1024.0;
+        output.note(&format!(
+            "each checkpoint writes up to {gib:.1} GiB, and two are kept. If the storage takes 1 GiB/s, the job stands still for up to \
+             {:.0} s each time, which makes it {:.1} % longer",
+            gib.ceil(),
+            100.0 * gib / every_s as f64
+        ));
     }
     let stdin = rustix::fs::fstat(std::io::stdin()).map(|it| FileType::from_raw_mode(it.st_mode));
     if request.checkpoint_every_s.is_some() && matches!(stdin, Ok(FileType::Fifo | FileType::RegularFile)) {

@@ -67,7 +67,22 @@ impl Settings {
         Ok(Self { variables, umask: own_umask })
     }
 
-    /// Shell commands that prepare for mpirun.
+    /// The number of threads that the job tells OpenMP to start.
+    pub(super) fn threads(&self) -> Option<u32> {
+        self.variables.get("OMP_NUM_THREADS")?.to_str()?.parse().ok()
+    }
+
+    /// The job's PATH, if `--env` gives one.
+    pub(super) fn path(&self) -> Option<&str> {
+        self.variables.get("PATH")?.to_str()
+    }
+
+    /// Shell commands that set all variables.
+    pub(super) fn variables(&self) -> Vec<u8> {
+        self.exports(|_| true)
+    }
+
+    /// Shell commands that prepare for the system's mpirun, which a job's libraries could break.
     pub(super) fn for_mpirun(&self) -> Vec<u8> {
         self.exports(|name| OF_MPI.iter().any(|prefix| name.starts_with(prefix)))
     }
@@ -80,7 +95,7 @@ impl Settings {
         };
         let mut text =
             format!("umask {:03o}\n{}", self.umask.bits(), LIMITS.map(limit).concat()).into_bytes();
-        text.extend(self.exports(|_| true));
+        text.extend(self.variables());
         // busybox's shell would prefer its own applets to the image's programs.
         text.extend(br#"exec /bin/sh -c 'exec "$0" "$@"'"#);
         text.extend(command.flat_map(|word| [b" ".to_vec(), quoted(word)].concat()));

@@ -1,0 +1,60 @@
+# shellcheck shell=dash disable=SC1090,SC1091,SC2154,SC2030,SC2031 # launch.rs writes the files that this reads, and plan.sh sets job_*
+# launch.sh DIR: runs on the first node, and becomes the job's mpirun or its script. Its variables must not collide with the job's.
+job_files=${0%/*}; . "$job_files/plan.sh"; cd "$1" || exit
+fail() { echo "trimtab-vc: $*" >&2; exit 125; }
+needs_profile() { [ -e "$job_profile" ] || fail "this image is too old for $1; the admin has to build it again"; }
+
+# The variables of the image. Apptainer's are a script, which may need the image's own shell.
+if [ -e "$job_profile" ]; then
+  # shellcheck disable=SC2016 # that shell expands it
+  job_exports=$("$(head -n 1 /etc/shells)" -c '. "$0" >&2; exec /usr/bin/busybox sh -c "export -p"' "$job_profile" < /dev/null) ||
+    fail "the image's environment cannot be set"
+  eval "$job_exports"
+fi
+awk '$2 != "localhost" { print $2 }' /etc/hosts > "$job_files/nodes"
+export TRIMTAB_NODEFILE="$job_files/nodes" TRIMTAB_NTASKS_PER_NODE="${job_ranks:-$(nproc)}" TRIMTAB_CPUS_PER_TASK="${job_cpus:-1}"
+export TRIMTAB_NTASKS=$(($(wc -l < "$TRIMTAB_NODEFILE") * TRIMTAB_NTASKS_PER_NODE))
+if [ "$job_ranks" ]; then
+  needs_profile '--ntasks-per-node and --cpus-per-task'
+  sed "s/\$/:$job_ranks/" "$TRIMTAB_NODEFILE" > "$job_files/hydra-hosts"
+  sed "s/\$/ slots=$job_ranks/" "$TRIMTAB_NODEFILE" > "$job_files/slots"
+  export OMPI_MCA_orte_default_hostfile="$job_files/slots" PRTE_MCA_prte_default_hostfile="$job_files/slots"
+  export HYDRA_HOST_FILE="$job_files/hydra-hosts" I_MPI_HYDRA_HOST_FILE="$job_files/hydra-hosts"
+  export HYDRA_BINDING="core:$job_cpus" I_MPI_PIN_DOMAIN="$job_cpus" OMP_NUM_THREADS="$job_cpus"
+fi
+if "$job_is_script"; then
+  needs_profile --script
+  # Open MPI 5 takes several cores for a rank only on its command line, and would otherwise put all threads on one.
+  [ "$TRIMTAB_CPUS_PER_TASK" = 1 ] || export OMPI_MCA_hwloc_base_binding_policy=none PRTE_MCA_hwloc_default_binding_policy=none
+  # Opening /dev/stdin would block on a named pipe whose writer has gone.
+  # shellcheck disable=SC3001 # busybox has it
+  exec setsid /usr/bin/busybox sh "$job_files/job.sh" script < <(exec cat 2> /dev/null)
+fi
+export HYDRA_BINDING="${HYDRA_BINDING:-core}"
+
+# Prints the mpirun that is installed with the program's MPI library, or else with the program, or else the first in the job's PATH.
+find_mpirun() {
+  job_path=$PATH; . "$job_files/variables.sh"; PATH=$PATH:$job_path
+  [ -z "$job_mpirun" ] || { which "$job_mpirun"; return; }
+  program=$(which "$job_program") loader=/lib64/ld-linux-x86-64.so.2; file=$(readlink -f "$program")
+  library=$($loader --verify "$file" && $loader --list "$file" | sed -nE 's/^\s*libmpi(ch)?\.so\S* => (\/.*) \(0x.*/\2/p' | head -n 1)
+  case $library in
+  '') name=mpirun; case $program in /bin/*|/usr/bin/*) ;; */bin/*) PATH=${program%/*}:$PATH;; esac;;
+  *.so.[24]0) name=mpirun.openmpi;;
+  *) name=mpiexec.hydra;;
+  esac
+  for dir in ${library:+"${library%/*}/../bin" "${library%/*}/../../bin"}; do
+    ! dir=$(realpath "$dir") || ! { which "$dir/$name" || which "$dir/mpirun"; } || return 0
+  done
+  which $name || which mpirun || which mpiexec
+}
+job_found=$(find_mpirun 2> /dev/null) || { echo "trimtab-vc: the nodes have no ${job_mpirun:-mpirun}" >&2; exit 127; }
+# Without the profile, only the image's own Open MPI knows the other nodes. It can start the programs of another Open MPI, too.
+[ -e "$job_profile" ] || [ "$job_mpirun" ] || job_found=$(which mpirun || echo "$job_found")
+case $(readlink -f "$job_found") in *hydra*) needs_profile MPICH;; esac
+case $job_found in /bin/*|/usr/bin/*) . "$job_files/mpirun.sh";; *) . "$job_files/variables.sh";; esac
+# Open MPI takes a full path as a prefix, and puts that first in the ranks' PATH and LD_LIBRARY_PATH.
+[ "$(which "${job_found##*/}")" != "$job_found" ] || job_found=${job_found##*/}
+set --
+if [ "$job_ranks" ] && "$job_found" --version < /dev/null 2>&1 | grep -qE 'Open MPI|OpenRTE'; then set -- --map-by "ppr:$job_ranks:node:pe=$job_cpus"; fi
+exec "$job_found" "$@" /usr/bin/busybox sh "$job_files/job.sh" rank

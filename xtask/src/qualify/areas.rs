@@ -16,7 +16,7 @@ pub(super) enum Area {
     Tuner,
     /// Clusters of hosts: moves, balance, health and power
     Moves,
-    /// Virtual clusters and their jobs
+    /// Virtual clusters and their jobs (needs micromamba)
     Vcluster,
     /// Virtual nodes under Slurm
     Slurm,
@@ -58,7 +58,7 @@ impl Area {
                 Script("tests/pmu/run.sh"),
             ],
             Self::Moves => &[Debian13(Profile("moves"))],
-            Self::Vcluster => &[Debian13(Profile("vcluster"))],
+            Self::Vcluster => &[Debian13(Profile("vcluster")), Here(Profile("applications"), Crates::All)],
             Self::Slurm => &[Debian13(Profile("slurm"))],
             Self::Lab => &[Debian13(Profile("lab"))],
             Self::Packages => &[

@@ -19,7 +19,12 @@ const GROUND_FAULT: &str = "FAULT OF THE GROUND";
 /// Builds and installs what the part needs.
 pub(super) fn prepare(part: Part) -> Result<()> {
     match part {
-        Part::Here(_, crates) => cmd::shown_ok(&mut crates.build()),
+        Part::Here(profile, crates) => {
+            if profile == Profile("applications") {
+                cmd::shown_ok(xtask().args(["setup", "--yes", "images"]))?;
+            }
+            cmd::shown_ok(&mut crates.build())
+        }
         Part::Debian13(profile) => {
             // Out here, because what is built in there is discarded, and git may not find the history.
             cmd::shown_ok(&mut Crates::All.build())?;

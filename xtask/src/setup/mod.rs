@@ -56,6 +56,8 @@ pub(crate) enum Purpose {
     Lint,
     /// Slurm, and tools to build node images: test --all, bench vcluster
     Vcluster,
+    /// Images of real applications and containers for virtual clusters
+    Images,
     /// Ceph, a name server, and tools to build libvirt's modular daemons: testing moves
     Storage,
     /// A compiler and emulators for aarch64: qualify bench, qualify tuner

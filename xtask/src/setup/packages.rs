@@ -96,6 +96,10 @@ const COMMON: &[Entry] = &[
     ("munge", Purpose::Vcluster),
     ("libpmix-dev", Purpose::Vcluster),
     ("mmdebstrap", Purpose::Vcluster),
+    // Build images with applications, and import containers.
+    ("mmdebstrap", Purpose::Images),
+    ("skopeo", Purpose::Images),
+    ("umoci", Purpose::Images),
     // Apply the cures of a checkup, and see that it writes nothing.
     ("virtinst", Purpose::Checkup),
     ("python3-nova", Purpose::Checkup),

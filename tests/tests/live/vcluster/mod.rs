@@ -1,5 +1,6 @@
 //! A job on nodes that exist only for it, on two real libvirt hosts: its output arrives, and nothing is left, however it ends.
 
+mod applications;
 mod checkpoints;
 mod continued;
 mod faults;
@@ -8,6 +9,7 @@ mod job_faults;
 mod jobs;
 mod losses;
 mod networks;
+mod scripts;
 
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;

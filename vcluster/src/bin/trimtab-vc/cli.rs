@@ -135,7 +135,7 @@ pub(crate) struct ClusterArgs {
     /// Number of nodes
     #[arg(short = 'n', long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     nodes: u32,
-    /// vCPUs per node [default: 1, or as many as the ranks of `run` need]
+    /// vCPUs per node; `run` can also derive them from its ranks and threads [default: 1]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) vcpus: Option<u32>,
     /// Memory of each node, such as 512M or 4G

@@ -114,7 +114,8 @@ fn an_imported_root_keeps_no_owner_setuid_bit_or_private_file() {
 fn what_is_no_usable_root_is_refused_with_the_reason() {
     let why =
         |members: &[Member<'_>]| Host::new().import(members, Private::LeftOut).err().unwrap().to_string();
-    assert!(why(&[(Regular, "manifest.json", 0o644, "[]")]).contains("'docker export'"));
+    assert!(why(&[(Regular, "manifest.json", 0o644, "[]")]).contains("skopeo"));
+    assert!(why(&[(Regular, "notes", 0o644, "")]).contains("no root file system"));
     assert!(
         why(&[(Directory, "usr", 0o750, ""), (Regular, "usr/x", 0o644, "")]).contains("--publish-private")
     );

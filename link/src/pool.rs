@@ -26,7 +26,7 @@ impl<T> Pool<T> {
     }
 
     /// Returns the connection to `to` and marks it busy until `until`. Calls `dial` if there is none, or if `needs_redial`
-    /// rejects its dial time. A full pool evicts the least recently used connection.
+    /// rejects its dial time. A full pool evicts the least recently used connection, unless all wait for answers.
     pub(crate) fn get<E>(
         &mut self,
         to: SocketAddr,
@@ -39,7 +39,8 @@ impl<T> Pool<T> {
             self.0.remove(&to);
         }
         if !self.0.contains_key(&to) && self.0.len() >= CAPACITY {
-            let oldest = self.0.iter().min_by_key(|(_, open)| open.used).map(|(to, _)| *to);
+            let idle = self.0.iter().filter(|(_, open)| open.used <= now);
+            let oldest = idle.min_by_key(|(_, open)| open.used).map(|(to, _)| *to);
             oldest.map(|oldest| self.0.remove(&oldest));
         }
         let open = match self.0.entry(to) {
@@ -102,6 +103,13 @@ mod tests {
         world.doubted = world.begin + Duration::from_secs(45);
         world.send(2, 46, 0);
         assert_eq!(world.dialled, 4, "an answer is waited for");
+    }
+
+    #[test]
+    fn no_request_is_cut_off_to_make_room() {
+        let mut world = World::new();
+        (0..200).for_each(|number| world.send(number % 100, 0, 3));
+        assert_eq!(world.dialled, 100);
     }
 
     #[test]

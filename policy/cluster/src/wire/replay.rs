@@ -1,7 +1,8 @@
 //! Replay protection with a sliding window.
 
-/// How far out of order a frame may arrive.
-const WINDOW: u64 = u128::BITS as u64;
+/// How far out of order a frame may arrive. A sender counts its frames to all hosts, so while one waits 20 s on a full link, a host that
+/// polls 64 others each second uses up most of this.
+const WINDOW: u64 = 2048;
 
 /// The frames seen from one sender.
 #[derive(Clone, Copy, Debug, Default)]
@@ -9,31 +10,33 @@ pub(super) struct Replay {
     boot: u32,
     /// Highest count of that boot.
     last: u64,
-    /// Bit n is set if frame `last - n` has been seen.
-    seen: u128,
+    /// Bit `count % WINDOW` is set if that frame of the window has been seen.
+    seen: [u64; WINDOW as usize / 64],
+}
+
+/// The word and the bit of a frame.
+fn place(count: u64) -> (usize, u64) {
+    ((count % WINDOW / 64) as usize, 1 << (count % 64))
 }
 
 impl Replay {
     /// Marks a frame as seen, and returns whether it was new.
     pub(super) fn is_new(&mut self, boot: u32, count: u64) -> bool {
-        if boot > self.boot {
-            *self = Self { boot, last: count, seen: 1 };
-            return true;
+        if boot > self.boot || boot == self.boot && count.saturating_sub(self.last) >= WINDOW {
+            *self = Self { boot, last: count, ..Self::default() };
         }
-        if boot < self.boot {
+        if boot < self.boot || self.last.saturating_sub(count) >= WINDOW {
             return false;
         }
-        if count > self.last {
-            let shift = count - self.last;
-            self.seen = if shift < WINDOW { self.seen << shift } else { 0 } | 1;
-            self.last = count;
-            return true;
+        while self.last < count {
+            self.last += 1;
+            let (word, bit) = place(self.last);
+            self.seen[word] &= !bit;
         }
-        let age = self.last - count;
-        let bit = if age < WINDOW { 1 << age } else { return false };
-        let new = self.seen & bit == 0;
-        self.seen |= bit;
-        new
+        let (word, bit) = place(count);
+        let is_new = self.seen[word] & bit == 0;
+        self.seen[word] |= bit;
+        is_new
     }
 }
 
@@ -47,9 +50,10 @@ mod tests {
         let mut seen = Replay::default();
         assert!(seen.is_new(3, 10) && !seen.is_new(3, 10));
         assert!(seen.is_new(3, 12) && seen.is_new(3, 11) && !seen.is_new(3, 11) && !seen.is_new(3, 10));
-        assert!(seen.is_new(3, 200) && !seen.is_new(3, 72), "out of the window");
+        assert!(seen.is_new(3, 1500) && seen.is_new(3, 13) && !seen.is_new(3, 12));
+        assert!(seen.is_new(3, 2120) && seen.is_new(3, 2060) && !seen.is_new(3, 72), "out of the window");
         assert!(seen.is_new(3, 73));
-        assert!(seen.is_new(4, 1) && !seen.is_new(3, 201), "the daemon was started again");
+        assert!(seen.is_new(4, 1) && !seen.is_new(3, 2121), "the daemon was started again");
     }
 
     proptest! {
@@ -58,7 +62,7 @@ mod tests {
             let mut seen = Replay::default();
             let mut taken = std::collections::BTreeSet::new();
             for (boot, count) in frames {
-                if seen.is_new(boot, count) {
+                if seen.is_new(boot, count * 16) {
                     prop_assert!(taken.insert((boot, count)));
                 }
             }

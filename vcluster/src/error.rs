@@ -122,7 +122,11 @@ impl Error {
 
     /// The error for an order that `host` has not answered.
     pub(crate) fn unanswered_by(self, host: &str) -> Self {
-        if matches!(self, Self::NoRelay(_)) { self } else { Self::HostLost(host.to_owned(), Box::new(self)) }
+        if matches!(self, Self::NoRelay(_) | Self::HostLost(..)) {
+            self
+        } else {
+            Self::HostLost(host.to_owned(), Box::new(self))
+        }
     }
 }
 

@@ -26,6 +26,7 @@ pub mod peers;
 pub mod place;
 pub mod record;
 pub mod service;
+mod state_files;
 pub mod transfer;
 pub mod usage;
 

@@ -8,9 +8,11 @@
 //! Orders are idempotent and never contain paths. An allocation that is no longer polled expires.
 
 mod hosts_file;
+mod status;
 
 pub use crate::clock::now_s;
 pub use hosts_file::{HostsFile, hosts_text};
+pub use status::{Directive, Goal, HostState, Leave, Status};
 
 use crate::device::Device;
 use crate::error::{Error, Result};
@@ -54,6 +56,11 @@ pub enum Order {
     Discard(String, Epoch),
     /// An order for the host's coordinator.
     Coordinator(CoordinatorOrder),
+    /// An order whose answer has not come in time, with its sender and a number. It is answered with [`Order::Reply`]. Older versions
+    /// refuse this order.
+    Again(String, u64, Box<Order>),
+    /// The answer to the order with this number; `None` while that is being carried out.
+    Reply(u64, Option<Box<Answer>>),
 }
 
 /// Tells the nodes that a restart brings from those that it ends.
@@ -85,6 +92,9 @@ pub enum CoordinatorOrder {
         coordinator: String,
         /// See [`Epoch::term`].
         term: u32,
+        /// The sender knows [`Answer::Promised`].
+        #[serde(default)]
+        is_patient: bool,
     },
 }
 
@@ -145,50 +155,6 @@ impl std::fmt::Debug for Piece {
     }
 }
 
-/// What a host is to do with a cluster's nodes.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Directive {
-    /// The state to bring them into.
-    pub goal: Goal,
-    /// Whether trimtabd may migrate one.
-    pub leave: Leave,
-    /// Whether they stop only for a further checkpoint. Unlike nodes that are being parked, they then end if the coordinator falls silent.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_checkpoint: bool,
-}
-
-/// The steps of parking, in order. Unparking takes them in reverse, and a checkpoint goes from `Paused` to `Copied` and `Running`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Goal {
-    /// Nodes run.
-    #[default]
-    Running,
-    /// Nodes are in memory, but stopped.
-    Paused,
-    /// Nodes are in files, and their room is still reserved.
-    Saved,
-    /// Their room is free for others.
-    Parked,
-    /// Nodes are stopped, and their memory is also in the checkpoint with this id.
-    Copied(u32),
-}
-
-/// What the nodes' metadata tells trimtabd about migrating them.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Leave {
-    /// They stay.
-    #[default]
-    No,
-    /// They stay until a target is ready.
-    Pending,
-    /// They stay for this reason.
-    Blocked(String),
-    /// The node with this index may go to this host.
-    To(usize, String),
-}
-
 /// A node that comes from another host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Arrival {
@@ -203,21 +169,6 @@ pub struct Arrival {
     pub checkpoint: Option<u32>,
 }
 
-/// Whether a host takes nodes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum HostState {
-    /// It does.
-    #[default]
-    Open,
-    /// It keeps those that it has.
-    Cordoned,
-    /// Its nodes should move.
-    Evacuating,
-    /// It is shutting down, and its nodes should be parked.
-    Stopping,
-}
-
 /// How nodes and other hosts reach a host.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Contact {
@@ -227,8 +178,8 @@ pub struct Contact {
     pub ticket: Ticket,
 }
 
-/// The size limit of `org.trimtab1.Orders` for an order or an answer.
-const MAX_MESSAGE_BYTES: usize = 15 << 10;
+/// The size limit of `org.trimtab1.Orders` for an order or an answer, less what [`Order::Again`] adds.
+const MAX_MESSAGE_BYTES: usize = (15 << 10) - 128;
 /// The most nodes whose addresses or states fit into one answer.
 const MAX_NODES: usize = 800;
 
@@ -260,7 +211,11 @@ impl Order {
 
 impl Answer {
     /// Serializes the answer, shortening console lines until it fits into a message.
-    pub fn into_json(mut self) -> Vec<u8> {
+    pub fn into_json(self) -> Vec<u8> {
+        json(&self.shortened())
+    }
+
+    pub(crate) fn shortened(mut self) -> Self {
         if json(&self).len() > MAX_MESSAGE_BYTES
             && let Self::Record(record, _) = &mut self
         {
@@ -279,7 +234,7 @@ impl Answer {
                 }
             }
         }
-        json(&self)
+        self
     }
 
     /// Converts a refusal or an unexpected answer into an error.
@@ -428,44 +383,14 @@ pub enum Answer {
     Parkable(Vec<Parkable>),
     /// What a user has.
     Usage(Usage),
+    /// A deputy waits longer than older versions before it takes over.
+    Promised,
 }
 
 impl From<Result<()>> for Answer {
     fn from(result: Result<()>) -> Self {
         result.map_or_else(|error| Self::Refused(error.to_string()), |()| Self::Done)
     }
-}
-
-/// The status of an allocation.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Status {
-    /// Progress of downloading and verifying the image.
-    pub image_percent: u8,
-    /// Each node's state and last console line, in the order of [`Allocation::nodes`].
-    pub nodes: Vec<(NodeState, String)>,
-    /// An error that affects the whole allocation.
-    pub fault: Option<String>,
-    /// The directive in force.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub directive: Directive,
-    /// Why its goal has not been reached. The host keeps trying.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub error: Option<String>,
-    /// The host needs [`Order::Boot`] before a node can start, arrive or be restored there.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub needs_boot: bool,
-    /// Whether the host takes nodes.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub host: HostState,
-    /// An urgent cluster has borrowed one of its addresses.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub is_lent: bool,
-    /// When the host's latest sign of failing hardware began, in ms since the Unix epoch.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub sign: Option<i64>,
-    /// The size of the largest node whose memory the host is writing or reading, or is about to.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub copying_mib: u64,
 }
 
 #[cfg(test)]

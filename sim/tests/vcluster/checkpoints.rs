@@ -65,7 +65,7 @@ pub(crate) async fn is_back(site: &mut Site, restarts: u32, limit: Duration) -> 
 
 pub(crate) fn heal(site: &mut Site) {
     fault::cure(&mut site.world.lock());
-    (0..HOSTS.len()).for_each(|host| site.launch(host));
+    (0..HOSTS).for_each(|host| site.launch(host));
 }
 
 /// Lets one of the faults strike one host at a random step of whatever goes on, and returns when it has.
@@ -105,7 +105,7 @@ fn survives(wish: Option<&Call>, faults: &[Option<Fault>]) {
                 site.run_for(time).await;
                 heal(&mut site);
             }
-            (0..HOSTS.len()).for_each(|host| site.admit(host, HostState::Open));
+            (0..HOSTS).for_each(|host| site.admit(host, HostState::Open));
             advances(&mut site, Some(Call::Unpark)).await;
             site.clear().await;
         });
@@ -151,11 +151,12 @@ async fn a_job_is_back_within_90_s_of_the_death_of_any_host() {
         site.world.lock().hosts.iter_mut().for_each(|host| host.has_image = false);
         site.world.lock().hosts.iter_mut().for_each(|host| host.is_image_lost = true);
         site.world.lock().power_off(host);
-        assert!(is_back(&mut site, 0, Duration::from_secs(75)).await, "seed {seed}, host {host}");
+        assert!(is_back(&mut site, 0, Duration::from_secs(80)).await, "seed {seed}, host {host}");
         assert!(site.record("a").unwrap().until.unwrap() >= until + 50, "the lost time is given back");
         // Its addresses stay taken.
         site.launch(host);
         site.world.lock().hosts.iter_mut().for_each(|host| host.is_image_lost = false);
+        site.run_for(MINUTE / 6).await;
         site.start(host, request("b", 1, 2)).await;
         site.reach("b", None, &|site| site.runs("b")).await;
         site.clear().await;
@@ -251,12 +252,12 @@ async fn neither_parking_nor_the_wait_for_room_uses_up_the_lifetime_of_a_job_tha
     advances(&mut site, None).await;
     site.world.lock().fate("a").is_protected = true;
     site.reach("a", Some(Call::Park), &|site| site.is_parked("a")).await;
-    (0..HOSTS.len()).for_each(|host| site.admit(host, HostState::Cordoned));
+    (0..HOSTS).for_each(|host| site.admit(host, HostState::Cordoned));
     site.run_for(5 * MINUTE / 2).await;
     site.call("a", Call::Restart);
     site.run_for(3 * MINUTE / 2).await;
     assert_eq!(site.record("a").unwrap().stage, Stage::Restarting);
-    (0..HOSTS.len()).for_each(|host| site.admit(host, HostState::Open));
+    (0..HOSTS).for_each(|host| site.admit(host, HostState::Open));
     assert!(is_back(&mut site, 0, MINUTE / 4).await);
 }
 

@@ -88,6 +88,8 @@ async fn a_fetch_outlasts_checkpoints_the_time_limit_and_the_service() {
     fetch(&mut site, 1).await;
     assert!(is_ending(&site));
     assert!(site.world.lock().shared_files.values().any(|it| matches!(it.content, Content::Copy(Some(_)))));
+    // No deputy may take the leap for a day of silence.
+    site.world.lock().hosts[1..].iter_mut().for_each(|host| host.is_storage_away = true);
     tokio::time::advance(24 * 60 * MINUTE).await;
     assert!(site.reach("a", Some(Call::Fetching), &is_kept).await);
 }

@@ -55,8 +55,7 @@ impl Fault {
             Self::Kill => state.kill(host),
             Self::Reboot => state.power_off(host),
             Self::Clocks => {
-                (0..HOSTS.len())
-                    .for_each(|at| state.hosts[at].clock_s = state.random.random_range(-3600..3600));
+                (0..HOSTS).for_each(|at| state.hosts[at].clock_s = state.random.random_range(-3600..3600));
             }
             Self::Libvirt => state.hosts[host].is_libvirt_failing = true,
             Self::FullDisk => state.hosts[host].is_disk_full = true,

@@ -1,6 +1,6 @@
 //! What must stay true (docs/internals/ARCHITECTURE.md). The models call these checks at the moment that could break one.
 
-use crate::state::{Content, Domain, HOSTS, Node, Parked, SECRET, State};
+use crate::state::{Content, Domain, Node, PARK_DIR, Parked, SECRET, STATE_DIR, State};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use trimtab_vc::record::{Record, Stage};
@@ -46,6 +46,12 @@ pub(crate) fn before_saving(state: &State, node: &Node) {
         let now_s = state.now_s();
         assert!(!other.is_running, "{now_s:.3} s: {} is saved while {} runs", node.name, other.node.name);
     }
+}
+
+/// trimtab-vcd is about to read, write or list this path.
+pub(crate) fn before_io(state: &State, path: &str) {
+    let is_on_disk = path.starts_with(PARK_DIR) || path.starts_with(STATE_DIR);
+    assert!(state.may_block || !is_on_disk, "the service's thread waits for {path}");
 }
 
 /// trimtab-vcd has deleted or overwritten a file.
@@ -114,13 +120,13 @@ pub(crate) fn after_ending(state: &State) {
 /// What is left when all clusters have ended; `None` if nothing is.
 pub(crate) fn leftover(state: &State) -> Option<String> {
     if let Some((host, domain)) = state.domains().next() {
-        return Some(format!("{} on {}", domain.node.name, HOSTS[host]));
+        return Some(format!("{} on h{host}", domain.node.name));
     }
     let trees = state.hosts.iter().map(|host| &host.files).chain([&state.shared_files]);
-    trees.zip(HOSTS.iter().chain(&["all hosts"])).find_map(|(tree, host)| {
+    trees.enumerate().find_map(|(host, tree)| {
         let (path, _) = tree
             .iter()
             .find(|(path, file)| !matches!(file.content, Content::Dir) && !path.ends_with("/logins"))?;
-        Some(format!("{path} on {host}"))
+        Some(format!("{path} in file system {host}"))
     })
 }

@@ -3,7 +3,7 @@
 use crate::invariants;
 use crate::machine::{put, text};
 use crate::qemu::{self, between, domain, failure};
-use crate::state::{Content, File, HOSTS, Node, Parked, State};
+use crate::state::{Content, File, Node, Parked, State};
 use crate::world::{Process, World};
 use async_trait::async_trait;
 use rand::RngExt;
@@ -263,7 +263,7 @@ impl Hypervisor for Process {
 
     async fn set_settings(&self, uuid: &str, xml: &str) -> Result<()> {
         let only = between(xml, "<only>", '<');
-        self.call(uuid, Call::Allow(HOSTS.iter().position(|name| Some(*name) == only))).await
+        self.call(uuid, Call::Allow(only.and_then(|name| name[1..].parse().ok()))).await
     }
 
     async fn xml(&self, uuid: &str) -> Result<String> {

@@ -60,6 +60,7 @@ fn remove(state: &mut State, host: usize, path: &str) -> io::Result<()> {
 
 impl Files for Process {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        invariants::before_io(&self.world.lock(), text(path));
         match self.world.lock().tree(self.host, text(path)).get(text(path)) {
             Some(File { content: Content::Bytes(bytes), .. }) => Ok(bytes.clone()),
             _ => Err(ErrorKind::NotFound.into()),
@@ -67,6 +68,7 @@ impl Files for Process {
     }
 
     fn write(&self, path: &Path, bytes: &[u8], how: Write) -> io::Result<()> {
+        invariants::before_io(&self.world.lock(), text(path));
         let (mut state, path) = (self.step().ok_or(ErrorKind::Interrupted)?, text(path));
         if how == Write::Secret && state.tree(self.host, path).contains_key(path) {
             return Err(ErrorKind::AlreadyExists.into());
@@ -94,10 +96,12 @@ impl Files for Process {
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
+        invariants::before_io(&self.world.lock(), text(path));
         remove(&mut *self.step().ok_or(ErrorKind::Interrupted)?, self.host, text(path))
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
+        invariants::before_io(&self.world.lock(), text(path));
         let mut state = self.step().ok_or(ErrorKind::Interrupted)?;
         for path in below(&mut state, self.host, text(path)) {
             remove(&mut state, self.host, &path)?;
@@ -118,6 +122,7 @@ impl Files for Process {
     }
 
     fn list(&self, dir: &Path) -> Vec<PathBuf> {
+        invariants::before_io(&self.world.lock(), text(dir));
         let (all, start) = (below(&mut self.world.lock(), self.host, text(dir)), text(dir).len() + 1);
         all.into_iter().filter(|path| !path[start..].contains('/')).map(PathBuf::from).collect()
     }
@@ -129,11 +134,11 @@ impl Files for Process {
     }
 
     fn size_mib(&self, _: &Path) -> io::Result<u64> {
-        Ok(1 << 20)
+        Ok(1 << 30)
     }
 
     fn free_mib(&self, _: &Path) -> io::Result<u64> {
-        Ok(check_space(&mut self.world.lock(), self.host).map_or(0, |()| 1 << 20))
+        Ok(check_space(&mut self.world.lock(), self.host).map_or(0, |()| 1 << 30))
     }
 }
 
@@ -207,7 +212,19 @@ impl System for Process {
     }
 
     async fn run_blocking(&self, work: Box<dyn FnOnce() + Send>) {
-        work();
+        let time = {
+            let state = &mut *self.world.lock();
+            state.some_ms(state.disk_ms.clone())
+        };
+        // A thread goes on when its caller gives up.
+        let world = self.world.clone();
+        let thread = async move {
+            tokio::time::sleep(time).await;
+            world.lock().may_block = true;
+            work();
+            world.lock().may_block = false;
+        };
+        drop(self.spawn(Box::pin(thread)).await);
     }
 
     fn random(&self) -> Result<u32> {
@@ -228,7 +245,7 @@ impl System for Process {
         let is_reached = |at| state.network.reaches(self.host, at) && state.network.reaches(at, self.host);
         state
             .domains()
-            .any(|(at, it)| it.is_running && it.node.address == format!("{node}/24") && is_reached(at))
+            .any(|(at, it)| it.is_running && it.node.address == format!("{node}/16") && is_reached(at))
     }
 
     fn user(&self, _: u32) -> Result<User> {

@@ -15,6 +15,7 @@ mod libvirt;
 mod machine;
 mod qemu;
 mod site;
+mod slow;
 mod state;
 mod story;
 mod trimtabd;

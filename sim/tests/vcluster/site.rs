@@ -1,7 +1,7 @@
 //! Three hosts that run the real trimtab-vcd, and what their users and admins do.
 
 use crate::invariants;
-use crate::state::{Content, Fate, File, HOSTS, MEMORY_MIB, PARK_DIR, RUN_DIR, STATE_DIR};
+use crate::state::{Content, Fate, File, HOSTS, PARK_DIR, RUN_DIR, STATE_DIR, host_name};
 use crate::world::{Process, World};
 use futures_util::FutureExt as _;
 use std::sync::Arc;
@@ -23,22 +23,23 @@ const PATIENCE: Duration = Duration::from_secs(3);
 pub(crate) struct Site {
     pub world: World,
     /// The last trimtab-vcd of each host, which may have been killed.
-    services: [Option<(Process, Arc<Service>)>; 3],
+    services: Vec<Option<(Process, Arc<Service>)>>,
     /// The records of the clusters' coordinators at the last change.
     records: Vec<Record>,
     /// The clusters that a host still coordinates or mirrors.
     known: Vec<String>,
 }
 
-fn config() -> Config {
+fn config(hosts: usize) -> Config {
+    let gib = if hosts > HOSTS { 1 << 20 } else { 256 };
     Config {
         bridge: "br0".to_owned(),
-        addresses: "10.77.0.100/24".to_owned(),
-        count: 18,
-        hosts: HOSTS.map(String::from).into(),
+        addresses: "10.77.0.100/16".to_owned(),
+        count: 6 * hosts as u32,
+        hosts: (0..hosts).map(host_name).collect(),
         accel: Accel::Kvm,
         boot_s: 20,
-        quota: Quota { urgent_nodes: 8, ..Quota::default() },
+        quota: Quota { urgent_nodes: 8, memory_gib: gib, parked_gib: gib, vcpus: 4096, ..Quota::default() },
         park: Park { dir: PARK_DIR.into(), at_shutdown: true, ..Park::default() },
         ..Config::default()
     }
@@ -56,8 +57,9 @@ impl Site {
     }
 
     pub(crate) async fn of(world: World) -> Self {
-        let mut site = Self { world, services: Default::default(), records: Vec::new(), known: Vec::new() };
-        for host in 0..HOSTS.len() {
+        let services = vec![None; world.lock().hosts.len()];
+        let mut site = Self { world, services, records: Vec::new(), known: Vec::new() };
+        for host in 0..site.services.len() {
             site.launch(host);
             // The hosts' timers must not tick together.
             let time = site.world.lock().some_ms(0..500);
@@ -72,7 +74,12 @@ impl Site {
             return;
         }
         let life = self.services[host].as_ref().map_or(0, |(last, _)| last.life + 1);
-        let process = Process { world: self.world.clone(), host, life };
+        let process = Process {
+            world: self.world.clone(),
+            host,
+            life,
+            calls: Arc::new(tokio::sync::Semaphore::new(96)),
+        };
         {
             let mut state = self.world.lock();
             state.change(host, format_args!("trimtab-vcd starts"));
@@ -81,10 +88,13 @@ impl Site {
         }
         let (dirs, part) =
             (Dirs { run: RUN_DIR.into(), state: STATE_DIR.into() }, || Box::new(process.clone()));
-        let machine = Machine::new(HOSTS[host].to_owned(), dirs, part(), part(), part());
-        let hardware = Hardware::uniform(Shape { vcpus: self.world.lock().vcpus, memory_mib: MEMORY_MIB });
-        let service =
-            Service::launch(config(), hardware, machine, part(), part()).expect("a valid configuration");
+        let machine = Machine::new(host_name(host), dirs, part(), part(), part());
+        let vcpus = self.world.lock().vcpus;
+        let hardware = Hardware::uniform(Shape { vcpus, memory_mib: self.world.lock().memory_mib });
+        self.world.lock().may_block = true;
+        let service = Service::launch(config(self.services.len()), hardware, machine, part(), part())
+            .expect("a valid configuration");
+        self.world.lock().may_block = false;
         self.services[host] = Some((process, service));
     }
 
@@ -118,7 +128,7 @@ impl Site {
 
     /// Makes a user's call on the first host that knows the cluster. It may be refused or lost.
     pub(crate) fn call(&self, name: &str, call: Call) {
-        for (process, service) in (0..HOSTS.len()).filter_map(|host| self.service(host)) {
+        for (process, service) in (0..self.services.len()).filter_map(|host| self.service(host)) {
             if let Some(handle) = service.cluster(name).ok().filter(|it| it.record().stage != Stage::Gone) {
                 self.world.lock().note(process.host, format_args!("the user of {name} calls {call:?}"));
                 let service = service.clone();
@@ -156,10 +166,10 @@ impl Site {
         }
         let names: Vec<String> = self.world.lock().fates.keys().cloned().collect();
         let (mut records, mut known) = (Vec::new(), Vec::new());
-        for (process, service) in (0..HOSTS.len()).filter_map(|host| self.service(host)) {
+        for (process, service) in (0..self.services.len()).filter_map(|host| self.service(host)) {
             for record in names.iter().filter_map(|name| Some(service.cluster(name).ok()?.record())) {
                 known.extend((record.stage != Stage::Gone).then(|| record.name.clone()));
-                records.extend((record.coordinator == HOSTS[process.host]).then_some(record));
+                records.extend((record.coordinator == host_name(process.host)).then_some(record));
             }
         }
         invariants::after_change(&mut self.world.lock(), &records);
@@ -217,7 +227,7 @@ impl Site {
         invariants::after_ending(&self.world.lock());
         if self.world.lock().is_record_lost && self.leftover().is_some() {
             // A host cannot know that the nodes which have left it are gone, so it keeps their addresses for the long lease.
-            tokio::time::advance(Duration::from_secs(2 * config().park.limit_s())).await;
+            tokio::time::advance(Duration::from_secs(2 * Park::default().limit_s())).await;
             self.run_until(SETTLED, &|site| site.leftover().is_none()).await;
         }
         assert_eq!(self.leftover(), None, "it outlives its cluster");
@@ -226,7 +236,7 @@ impl Site {
     fn leftover(&self) -> Option<String> {
         let left = invariants::leftover(&self.world.lock());
         left.or_else(|| {
-            (0..HOSTS.len()).find_map(|host| {
+            (0..self.services.len()).find_map(|host| {
                 match self.service(host)?.1.clone().execute(Order::Room).now_or_never() {
                     Some(Answer::Room(room)) if room.free == room.total => None,
                     other => Some(format!("{other:?}")),
@@ -257,7 +267,7 @@ impl Site {
         let is_recorded = |host: usize, node: &str| {
             let found = record.nodes.iter().find(|it| it.name == node);
             found.is_some_and(|it| {
-                it.host == HOSTS[host] && it.state == NodeState::Up && it.moving_to.is_none()
+                it.host == host_name(host) && it.state == NodeState::Up && it.moving_to.is_none()
             })
         };
         let own = || state.domains().filter(|(_, it)| it.node.cluster == name);
@@ -268,8 +278,9 @@ impl Site {
 
     /// Whether it runs, and has neither nodes nor its coordinator on this host.
     pub(crate) fn has_left(&self, name: &str, host: usize) -> bool {
-        let is_there = |it: &Record| it.nodes.iter().any(|node| node.host == HOSTS[host]);
-        self.runs(name) && self.record(name).is_some_and(|it| it.coordinator != HOSTS[host] && !is_there(it))
+        let is_there = |it: &Record| it.nodes.iter().any(|node| node.host == host_name(host));
+        self.runs(name)
+            && self.record(name).is_some_and(|it| it.coordinator != host_name(host) && !is_there(it))
     }
 
     /// Whether each node is in a file, and none in memory.

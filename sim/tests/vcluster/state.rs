@@ -3,6 +3,7 @@
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::DuplexStream;
@@ -13,9 +14,8 @@ use trimtab_sim::{Network, Trace};
 use trimtab_vc::machine::ConsoleOutput;
 use trimtab_vc::order::HostState;
 
-pub(crate) const HOSTS: [&str; 3] = ["h0", "h1", "h2"];
-/// What each host has for nodes.
-pub(crate) const MEMORY_MIB: u64 = 16 << 10;
+/// The number of hosts, unless a test adds more.
+pub(crate) const HOSTS: usize = 3;
 /// It is in memory, so a reboot empties it.
 pub(crate) const RUN_DIR: &str = "/run/vc";
 pub(crate) const STATE_DIR: &str = "/var/vc";
@@ -147,9 +147,16 @@ pub(crate) type Strike = Box<dyn FnOnce(&mut State) + Send>;
 pub(crate) struct State {
     pub random: StdRng,
     pub network: Network,
-    pub hosts: [Host; 3],
+    pub hosts: Vec<Host>,
     /// What each host has for nodes.
     pub vcpus: u32,
+    pub memory_mib: u64,
+    /// How late each answer is, in ms.
+    pub lateness_ms: Range<u64>,
+    /// How long each piece of work on a disk takes.
+    pub disk_ms: Range<u64>,
+    /// The service is starting, or another thread than its own is at work.
+    pub may_block: bool,
     /// What a save or restore takes beyond a fraction of a second.
     pub copy_time: Duration,
     pub shared_files: Tree,
@@ -181,8 +188,12 @@ impl State {
         Self {
             random: StdRng::seed_from_u64(seed),
             network: Network::default(),
-            hosts: Default::default(),
+            hosts: (0..HOSTS).map(|_| Host::default()).collect(),
             vcpus: 2,
+            memory_mib: 16 << 10,
+            lateness_ms: 0..1,
+            disk_ms: 0..5,
+            may_block: false,
             copy_time: Duration::ZERO,
             shared_files: Tree::new(),
             void: Tree::new(),
@@ -227,7 +238,7 @@ impl State {
         self.steps += 1;
     }
 
-    pub(crate) fn some_ms(&mut self, range: std::ops::Range<u64>) -> Duration {
+    pub(crate) fn some_ms(&mut self, range: Range<u64>) -> Duration {
         Duration::from_millis(self.random.random_range(range))
     }
 
@@ -290,4 +301,8 @@ impl State {
 /// The name of the cluster with this id.
 pub(crate) fn cluster_name(id: &str) -> &str {
     id.split('-').next().unwrap_or(id)
+}
+
+pub(crate) fn host_name(host: usize) -> String {
+    format!("h{host}")
 }

@@ -135,7 +135,7 @@ async fn play(seed: u64, story: Story, fault: Fault, host: usize, moment: u64) -
         return None;
     }
     fault::cure(&mut site.world.lock());
-    (0..HOSTS.len()).filter(|host| story != Story::Shutdown(*host)).for_each(|host| site.launch(host));
+    (0..HOSTS).filter(|host| story != Story::Shutdown(*host)).for_each(|host| site.launch(host));
     story.finish(&mut site).await;
     site.clear().await;
     Some(site)

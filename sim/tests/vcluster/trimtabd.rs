@@ -1,6 +1,6 @@
 //! trimtabd as trimtab-vcd sees it: it lists the peers, and relays orders over the simulator's network.
 
-use crate::state::{HOSTS, MEMORY_MIB, Question, State};
+use crate::state::{Question, State, host_name};
 use crate::world::Process;
 use async_trait::async_trait;
 use std::net::IpAddr;
@@ -27,6 +27,10 @@ fn transit(state: &mut State, from: usize, to: usize, message: &[u8]) -> Option<
     time
 }
 
+fn lateness(state: &mut State) -> Duration {
+    state.some_ms(state.lateness_ms.clone())
+}
+
 fn peer(state: &mut State, at: usize) -> Peer {
     let host = &state.hosts[at];
     let used =
@@ -34,12 +38,12 @@ fn peer(state: &mut State, at: usize) -> Peer {
     let load = Load {
         cpus: state.vcpus.into(),
         cpus_wanted: used.into(),
-        memory_mib: MEMORY_MIB,
-        memory_free_mib: MEMORY_MIB,
+        memory_mib: state.memory_mib,
+        memory_free_mib: state.memory_mib,
     };
     let load = (host.admission == HostState::Open && !host.is_off).then_some(load);
     state.hits += u32::from(host.is_crowded);
-    Peer { id: at.to_string(), name: HOSTS[at].to_owned(), address: address(at), load }
+    Peer { id: at.to_string(), name: host_name(at), address: address(at), load }
 }
 
 #[async_trait]
@@ -58,14 +62,22 @@ impl Trimtabd for Process {
 
     async fn members(&self) -> Option<Members> {
         let mut state = self.step()?;
-        let peers = (0..HOSTS.len()).filter(|at| *at != self.host).map(|at| peer(&mut state, at)).collect();
+        let peers =
+            (0..state.hosts.len()).filter(|at| *at != self.host).map(|at| peer(&mut state, at)).collect();
         Some(Members { address: address(self.host), peers })
     }
 
     async fn send(&self, peer: &str, order: &[u8]) -> Result<Vec<u8>> {
+        let _turn = self.calls.acquire().await;
         let (from, to, end) = (self.host, peer.parse().expect("an id"), Instant::now() + ASK_LIMIT);
         let (reply, replied) = oneshot::channel();
         if let Some(time) = self.step().and_then(|mut state| transit(&mut state, from, to, order)) {
+            let time = time
+                + if order.starts_with(br#"{"reply""#) {
+                    lateness(&mut self.world.lock())
+                } else {
+                    Duration::ZERO
+                };
             let question = Question { from, order: order.to_vec(), arrived: Instant::now() + time, reply };
             let world = self.world.clone();
             // It arrives even if its sender is killed or gives up.
@@ -111,7 +123,7 @@ impl Trimtabd for Process {
             && let Some(question) = state.hosts[self.host].unanswered.remove(&number)
             && let Some(time) = transit(&mut state, self.host, question.from, answer)
         {
-            drop(question.reply.send((answer.to_vec(), time)));
+            drop(question.reply.send((answer.to_vec(), time + lateness(&mut state))));
         }
     }
 

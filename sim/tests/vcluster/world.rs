@@ -5,6 +5,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 
 /// There is one thread. The lock only satisfies the traits, and is never held over a wait.
@@ -39,6 +40,8 @@ pub(crate) struct Process {
     pub world: World,
     pub host: usize,
     pub life: u64,
+    /// The bus lets it wait for only so many answers.
+    pub calls: Arc<Semaphore>,
 }
 
 impl Process {

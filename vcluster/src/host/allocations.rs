@@ -267,17 +267,11 @@ impl Allocations {
         if fits < count { Err(Error::HostFull(free.to_string())) } else { Ok(()) }
     }
 
-    /// Adds a node from another host. `take` fetches its saved memory, if any; nothing changes if that fails.
+    /// The allocation with a place for a node from another host; `None` if that node is here already.
     ///
     /// # Errors
-    /// The host is full, the node's name is taken, or the order contradicts earlier ones.
-    pub(super) fn receive(
-        &mut self,
-        now_ms: u64,
-        allocation: &Allocation,
-        arrival: &Arrival,
-        take: impl FnOnce(&str) -> Result<()>,
-    ) -> Result<()> {
+    /// The node's name is taken, or the order contradicts earlier ones.
+    pub(super) fn admit(&self, allocation: &Allocation, arrival: &Arrival) -> Result<Option<Entry>> {
         let known = self.all.get(&allocation.cluster).cloned();
         let mut entry = known.unwrap_or_else(|| Entry::new(allocation.clone()));
         // Nodes of two epochs never share an allocation.
@@ -294,11 +288,15 @@ impl Allocations {
             return Err(Error::NameTaken("cluster", allocation.cluster.clone()));
         };
         if entry.state(arrival.index) != Some(NodeState::Away) {
-            return Ok(());
+            return Ok(None);
         }
-        self.check_name(name)?;
+        self.check_name(name).map(|()| Some(entry))
+    }
+
+    /// Adds a node that [`Self::admit`] accepts, unless the host is full.
+    pub(super) fn receive(&mut self, now_ms: u64, allocation: &Allocation, arrival: &Arrival) -> Result<()> {
+        let Some(mut entry) = self.admit(allocation, arrival)? else { return Ok(()) };
         if arrival.saved_by.is_some() {
-            take(name)?;
             entry.was_saved.insert(arrival.index);
             entry.status.directive.goal = Goal::Parked;
             entry.status.nodes[arrival.index].0 = NodeState::Saved;

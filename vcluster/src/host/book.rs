@@ -1,49 +1,98 @@
-//! Saves allocations so that their nodes survive a restart of the service, and parked ones a reboot.
+//! This host's allocations, saved so that their nodes survive a restart of the service, and parked ones a reboot.
 //!
 //! Only fully booted allocations are saved: a restart loses the consoles, so there would be no way to see a boot finish.
 
-use super::Host;
-use super::allocations::Entry;
+use super::allocations::{Allocations, Entry};
 use crate::error::{Error, Result};
 use crate::locked;
 use crate::machine::Machine;
 use crate::order::Answer;
 use crate::record::NodeState;
+use crate::state_files::{Paths, StateFiles};
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard};
 
 /// Name of the state file in the cluster's runtime directory, and its extension in the state directory.
 const FILE: &str = "part";
 
-impl Host {
-    pub(super) fn durable_file(&self, cluster: &str) -> PathBuf {
-        self.machine.dirs.state.join(format!("{cluster}.{FILE}"))
+pub(super) struct Book {
+    machine: Arc<Machine>,
+    allocations: Mutex<Allocations>,
+    pub files: Arc<StateFiles>,
+}
+
+impl Book {
+    pub(super) fn new(machine: Arc<Machine>, allocations: Allocations) -> Self {
+        Self { files: StateFiles::new(machine.clone()), machine, allocations: Mutex::new(allocations) }
     }
 
-    /// Changes an allocation and saves it.
-    pub(super) fn change(&self, cluster: &str, change: impl FnOnce(&mut Entry)) -> Result<()> {
-        locked(&self.allocations).update(cluster, change);
+    /// For what need not be saved.
+    pub(super) fn lock(&self) -> MutexGuard<'_, Allocations> {
+        locked(&self.allocations)
+    }
+
+    pub(super) fn now_ms(&self) -> u64 {
+        self.machine.now().uptime.as_millis() as u64
+    }
+
+    /// A copy of an allocation that is not being torn down.
+    pub(super) fn entry(&self, cluster: &str) -> Result<Entry> {
+        self.lock().get(cluster).cloned()
+    }
+
+    fn paths(&self, cluster: &str) -> Paths {
+        let dirs = &self.machine.dirs;
+        Paths {
+            volatile: dirs.run.join(cluster).join(FILE),
+            durable: dirs.state.join(format!("{cluster}.{FILE}")),
+        }
+    }
+
+    /// Changes an allocation, and saves it for the next run of the service.
+    pub(super) fn note(&self, cluster: &str, change: impl FnOnce(&mut Entry)) -> Result<()> {
+        self.lock().update(cluster, change);
         let entry = self.entry(cluster)?;
         if entry.count(&[NodeState::Pending, NodeState::Booting]) > 0 {
             return Ok(());
         }
-        let (durable, volatile) =
-            (self.durable_file(cluster), self.machine.dirs.run.join(cluster).join(FILE));
-        // The durable file counts if a crash leaves both.
-        let (file, other) = if entry.is_durable() { (durable, volatile) } else { (volatile, durable) };
         self.set_aside(cluster)?;
-        self.machine.files.save(&file, &entry)?;
-        self.machine.files.delete(&other);
-        Ok(())
+        self.files.save(self.paths(cluster), &entry, entry.is_durable())
+    }
+
+    /// [`Self::note`], and waits until a reboot would find no older state.
+    pub(super) async fn change(&self, cluster: &str, change: impl FnOnce(&mut Entry)) -> Result<()> {
+        self.note(cluster, change)?;
+        self.files.flush(&self.paths(cluster).durable).await
+    }
+
+    /// Records a node's state, unless an order has changed it since `before`. Returns whether it is new.
+    pub(super) async fn change_state(&self, before: &Entry, index: usize, state: NodeState) -> Result<bool> {
+        let was = before.status.nodes[index].0;
+        if was != state {
+            self.change(&before.allocation.cluster, |entry| {
+                let line = if state == NodeState::Down { "its guest has ended" } else { "" };
+                if entry.state(index) == Some(was) {
+                    entry.status.nodes[index] = (state, line.to_owned());
+                }
+            })
+            .await?;
+        }
+        Ok(was != state)
+    }
+
+    /// Deletes the files of an allocation that is being torn down.
+    pub(super) async fn delete(&self, cluster: &str) {
+        self.files.delete(self.paths(cluster)).await;
+        self.machine.files.delete_dir(&self.machine.dirs.run.join(cluster));
     }
 
     /// Checks that all allocations are known. Otherwise no guest, directory, card or address is sure to be nobody's.
     pub(super) fn check_readable(&self) -> Result<()> {
-        locked(&self.allocations).unreadable.first().map_or(Ok(()), |it| Err(Error::Unreadable(it.1.clone())))
+        self.lock().unreadable.first().map_or(Ok(()), |it| Err(Error::Unreadable(it.1.clone())))
     }
 
     fn unreadable_file(&self, cluster: &str) -> Option<PathBuf> {
-        locked(&self.allocations).unreadable.iter().find(|it| it.0 == cluster).map(|it| it.1.clone())
+        self.lock().unreadable.iter().find(|it| it.0 == cluster).map(|it| it.1.clone())
     }
 
     /// The answer about a cluster of which no allocation is known.
@@ -58,18 +107,18 @@ impl Host {
             // A cluster's runtime directory is removed with it.
             let dir = self.machine.dirs.run.join(cluster);
             self.machine.files.set_aside(&file, if file.starts_with(&dir) { &dir } else { &file })?;
-            locked(&self.allocations).unreadable.retain(|it| it.1 != file);
+            self.lock().unreadable.retain(|it| it.1 != file);
         }
         Ok(())
     }
 
-    /// Resumes managing the nodes that were saved before a restart.
-    pub fn adopt(self: &Arc<Self>) {
+    /// Reads the allocations that were saved before a restart.
+    pub(super) fn load(&self) {
         let Machine { dirs, files, .. } = &*self.machine;
         let volatile = files.list(&dirs.run).into_iter().map(|dir| (dir.join(FILE), dir));
         let durable =
             files.find(&dirs.state, FILE).into_iter().map(|file| (file.clone(), file.with_extension("")));
-        for (file, stem) in volatile.chain(durable) {
+        for (file, stem) in durable.chain(volatile) {
             let entry = match files.try_load::<Entry>(&file) {
                 Ok(Some(entry)) => entry.restarted(),
                 Ok(None) => continue,
@@ -79,18 +128,18 @@ impl Host {
                         cluster,
                         "{why}; its nodes and files stay, and this host takes no others"
                     );
-                    locked(&self.allocations).unreadable.push((cluster, file));
+                    self.lock().unreadable.push((cluster, file));
                     continue;
                 }
             };
-            let (cluster, shape) = (entry.allocation.cluster.clone(), entry.allocation.shape);
-
-            locked(&self.cores)
-                .assigned
-                .extend(entry.numa.iter().map(|(uuid, id)| (uuid.clone(), (*id, shape))));
-            tracing::info!(cluster, "adopted after a restart");
-            locked(&self.allocations).insert(self.now_ms(), entry);
-            self.wake(&cluster);
+            let cluster = entry.allocation.cluster.clone();
+            self.lock().insert(self.now_ms(), entry);
+            if file == self.paths(&cluster).durable {
+                self.files.adopt(file);
+            } else if self.unreadable_file(&cluster).is_none() {
+                // The disk may lag behind. After a failure, the next change tries again.
+                drop(self.note(&cluster, |_| {}));
+            }
         }
     }
 }

@@ -2,23 +2,20 @@
 
 use super::Host;
 use super::allocations::Entry;
-use super::park::{check_cpu, cpu_file};
+use super::park_dir::{check_cpu, cpu_file};
 use crate::checkpoint::CheckpointDir;
 use crate::error::{Error, Result};
-use crate::locked;
+use crate::lifecycle::time::STORAGE_PATIENCE;
 use crate::machine::Machine;
 use crate::order::{Allocation, Answer, Arrival, Epoch};
 use crate::record::NodeState;
 use futures_util::future::join_all;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
-/// How long nodes stand still for a small file, on a disk that other hosts are writing their memory to.
-const SMALL_FILE_TIMEOUT: Duration = Duration::from_secs(60);
-
+/// Limits how long nodes stand still for a small file.
 async fn soon<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
-    tokio::time::timeout(SMALL_FILE_TIMEOUT, work)
+    tokio::time::timeout(STORAGE_PATIENCE, work)
         .await
         .map_err(|_| Error::key("park.dir", "does not answer"))?
 }
@@ -34,9 +31,9 @@ impl Host {
     /// outlive a reboot.
     pub(super) async fn protect(&self, cluster: &str, epoch: Epoch) -> Result<()> {
         let dir = CheckpointDir::new(&self.config.park, cluster)?;
-        self.on_park_disk(move |machine| dir.check(&*machine.files, epoch.term)).await?;
-        match self.entry(cluster) {
-            Ok(_) => self.change(cluster, |entry| _ = entry.allocation.epoch.get_or_insert(epoch)),
+        self.park_dir.in_turn(move |machine| dir.check(&*machine.files, epoch.term)).await?;
+        match self.book.entry(cluster) {
+            Ok(_) => self.book.change(cluster, |entry| _ = entry.allocation.epoch.get_or_insert(epoch)).await,
             Err(_) => Ok(()),
         }
     }
@@ -49,9 +46,10 @@ impl Host {
         if soon(is_whole).await? {
             return Ok(());
         }
-        soon(self.note_cpu(cpu_file(&file))).await?;
+        soon(self.park_dir.note_cpu(cpu_file(&file))).await?;
         self.libvirt.snapshot(&entry.uuids[index], &file).await?;
-        soon(self.machine.blocking(move |it| CheckpointDir::stamp(&*it.files, &written))).await
+        // No limit, as for the memory itself: giving up now would waste all of that.
+        self.machine.blocking(move |it| CheckpointDir::stamp(&*it.files, &written)).await
     }
 
     /// Takes a node that is to be restored from a checkpoint.
@@ -64,24 +62,24 @@ impl Host {
         let cluster = &allocation.cluster;
         let node = allocation.nodes.get(arrival.index).ok_or(Error::BadRequest("no such node"))?;
         let note = cpu_file(&CheckpointDir::new(&self.config.park, cluster)?.memory(id, node));
-        let (cpu, _) = self.on_park_disk(move |Machine { files, .. }| Ok(files.load(&note))).await?;
+        let (cpu, _) = self.park_dir.in_turn(move |Machine { files, .. }| Ok(files.load(&note))).await?;
         check_cpu(cpu.as_ref(), &self.machine.system.cpu(), self.config.accel.is_kvm())
             .map_err(|why| Error::OtherCpu { node: node.clone(), why })?;
-        let waiting = self.entry(cluster).map_or(0, |entry| entry.unstarted());
+        let waiting = self.book.entry(cluster).map_or(0, |entry| entry.unstarted());
         self.reserve(allocation, waiting + 1).await?;
-        locked(&self.allocations).receive(self.now_ms(), allocation, arrival, |_| Ok(()))?;
+        self.book.lock().receive(self.book.now_ms(), allocation, arrival)?;
         if waiting == 0 {
             self.machine.spawn(self.clone().renew_reservation(cluster.clone()));
         }
         self.wake(cluster);
-        self.change(cluster, |_| {})
+        self.book.change(cluster, |_| {}).await
     }
 
     /// Ends the nodes of the epochs before this one, and keeps their addresses. Answers [`Answer::Done`] once they are gone.
     pub(super) fn discard(self: &Arc<Self>, cluster: &str, epoch: Epoch) -> Answer {
-        let known = locked(&self.allocations).epoch(cluster);
+        let known = self.book.lock().epoch(cluster);
         match known {
-            None => return self.unknown(cluster),
+            None => return self.book.unknown(cluster),
             Some((Some(own), false)) if own >= epoch => return Answer::Done,
             Some(_) => self.begin_discarding(cluster, Some(epoch)),
         }
@@ -90,7 +88,7 @@ impl Host {
 
     /// `epoch` is the one that the allocation is of afterwards, if that is a new one.
     pub(super) fn begin_discarding(self: &Arc<Self>, cluster: &str, epoch: Option<Epoch>) {
-        let Some(entry) = locked(&self.allocations).begin_discarding(cluster) else { return };
+        let Some(entry) = self.book.lock().begin_discarding(cluster) else { return };
         let (host, cluster) = (self.clone(), cluster.to_owned());
         self.machine.spawn(async move {
             let nodes = entry.uuids.iter().zip(&entry.status.nodes);
@@ -99,8 +97,8 @@ impl Host {
             // The allocation's task may be waiting for a disk, and the nodes must not.
             let destroy = join_all(here.into_iter().map(|uuid| host.destroy(uuid)));
             tokio::join!(destroy, host.remove_nodes(&cluster, &entry.uuids));
-            locked(&host.allocations).finish_discarding(&cluster, epoch);
-            if let Err(why) = host.change(&cluster, |_| {}) {
+            host.book.lock().finish_discarding(&cluster, epoch);
+            if let Err(why) = host.book.change(&cluster, |_| {}).await {
                 tracing::warn!(cluster, %why, "the end of its nodes is not on record");
             }
             tracing::info!(cluster, "its nodes here have ended");

@@ -1,7 +1,7 @@
 //! Removes what no cluster owns any more: guests and files of earlier runs of the service, keys, and cached images.
 
 use super::{Host, xml};
-use crate::locked;
+
 use crate::machine::Machine;
 use std::path::Path;
 use std::sync::Arc;
@@ -15,15 +15,15 @@ impl Host {
         let cache_bytes = self.config.cache_gib << 30;
         loop {
             self.delete_unused_keys();
-            if let Err(why) = self.check_readable() {
+            if let Err(why) = self.book.check_readable() {
                 tracing::error!("{why}");
                 tokio::time::sleep(INTERVAL).await;
                 continue;
             }
             self.remove_orphaned_guests().await;
-            self.take_back_cards().await;
+            self.cards.take_back().await;
             self.remove_orphaned_dirs(&self.machine.dirs.run);
-            if let Some(dir) = self.scratch_dir() {
+            if let Some(dir) = self.scratch.dir() {
                 let host = self.clone();
                 let sweep = move |machine: &Machine| {
                     host.remove_orphaned_dirs(&dir);
@@ -36,8 +36,8 @@ impl Host {
             if let Err(error) = self.machine.blocking(move |it| it.images.evict(cache_bytes)).await {
                 tracing::warn!(%error, "the cache of images could not be cleaned");
             }
-            if let Ok(dir) = self.park_dir(&self.name) {
-                let (host, guard) = (self.clone(), self.park_disk.clone().lock_owned().await);
+            if let Ok(dir) = self.park_dir.of(&self.name) {
+                let (host, guard) = (self.clone(), self.park_dir.turn.clone().lock_owned().await);
                 let sweep = move |_: &Machine| {
                     host.remove_orphaned_dirs(&dir);
                     Ok(guard)
@@ -49,8 +49,7 @@ impl Host {
     }
 
     async fn remove_orphaned_guests(&self) {
-        let known =
-            || locked(&self.allocations).entries().flat_map(|it| it.uuids.clone()).collect::<Vec<_>>();
+        let known = || self.book.lock().entries().flat_map(|it| it.uuids.clone()).collect::<Vec<_>>();
         match self.libvirt.find_by_xml(xml::NAMESPACE, &known()).await {
             Ok(mut orphans) => {
                 // Nodes may have been started while libvirt was answering.
@@ -69,7 +68,7 @@ impl Host {
         let files = &self.machine.files;
         for path in files.list(dir) {
             let name = path.file_name().and_then(|name| name.to_str());
-            let is_known = name.is_some_and(|name| locked(&self.allocations).contains(name));
+            let is_known = name.is_some_and(|name| self.book.lock().contains(name));
             // Plain files belong to `service::persist`.
             if !is_known && files.metadata(&path).is_some_and(|it| it.is_dir) {
                 files.delete_dir(&path);

@@ -3,14 +3,17 @@
 //! libvirt detaches and resets a function when its guest starts, and resets and reattaches it when that ends (`managed='yes'`). If libvirtd
 //! dies in between, the function stays with vfio-pci. So each loan is on record first, and the function is lent again only when it is back.
 
-use super::Host;
+use super::book::Book;
+use super::hypervisor::Queued;
+use crate::config::Config;
 use crate::device::Device;
 use crate::error::{Error, Result};
 use crate::locked;
-use crate::machine::Files;
+use crate::machine::{Files, Machine};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
 
 const SYSFS: &str = "/sys/bus/pci/devices";
 /// Extension of a loan's file, which holds the name of the driver that the function had.
@@ -124,25 +127,50 @@ fn deal(mut free: Vec<Card>, kinds: &BTreeSet<Device>, nodes: usize) -> Result<V
     (0..nodes).map(|_| of_node()).collect()
 }
 
-impl Host {
+/// This host's cards.
+pub(super) struct Cards {
+    config: Arc<Config>,
+    machine: Arc<Machine>,
+    book: Arc<Book>,
+    libvirt: Arc<Queued>,
+    /// The functions that have a loan's file.
+    loans: Mutex<BTreeSet<String>>,
+    /// Held while cards are taken back.
+    taking_back: tokio::sync::Mutex<()>,
+}
+
+impl Cards {
+    pub(super) fn new(
+        config: Arc<Config>,
+        machine: Arc<Machine>,
+        book: Arc<Book>,
+        libvirt: Arc<Queued>,
+    ) -> Self {
+        let function = |file: &PathBuf| Some(file.file_stem()?.to_str()?.to_owned());
+        let loans =
+            Mutex::new(machine.files.find(&machine.dirs.state, LOAN).iter().filter_map(function).collect());
+        Self { config, machine, book, libvirt, loans, taking_back: tokio::sync::Mutex::default() }
+    }
+
     fn loan_file(&self, function: &str) -> PathBuf {
         self.machine.dirs.state.join(format!("{function}.{LOAN}"))
     }
 
     fn is_assigned(&self, function: &str) -> bool {
-        let allocations = locked(&self.allocations);
+        let allocations = self.book.lock();
         let mut cards = allocations.entries().flat_map(|entry| entry.cards.iter().flatten());
         cards.any(|card| card.functions.iter().any(|it| it == function))
     }
 
     /// The listed functions that no node has, each as a card or with the reason why it cannot be lent.
     fn unassigned(&self) -> impl Iterator<Item = Result<Card, String>> {
-        let listed = |kind| self.config.devices.listed(kind, &self.name).iter().map(move |it| (kind, it));
+        let listed =
+            |kind| self.config.devices.listed(kind, &self.machine.name).iter().map(move |it| (kind, it));
         let files = &*self.machine.files;
         Device::ALL.into_iter().flat_map(listed).filter(|(_, it)| !self.is_assigned(it)).map(
             move |(kind, function)| {
                 let card = inspect(files, Path::new(SYSFS), kind, function).and_then(|card| {
-                    let is_out = |it: &String| files.exists(&self.loan_file(it)) || self.is_assigned(it);
+                    let is_out = |it: &String| locked(&self.loans).contains(it) || self.is_assigned(it);
                     if card.functions.iter().any(is_out) {
                         Err("is not back yet".to_owned())
                     } else {
@@ -155,7 +183,7 @@ impl Host {
     }
 
     /// The number of free cards of each kind, and why others are not offered.
-    pub(super) fn free_cards(&self) -> (BTreeMap<Device, u32>, Vec<String>) {
+    pub(super) fn free(&self) -> (BTreeMap<Device, u32>, Vec<String>) {
         let (mut counts, mut reasons) = (BTreeMap::new(), Vec::new());
         for card in self.unassigned() {
             match card {
@@ -167,7 +195,7 @@ impl Host {
     }
 
     /// Chooses the cards for new nodes. They must be entered in an allocation before anything is awaited.
-    pub(super) fn choose_cards(&self, kinds: &BTreeSet<Device>, nodes: usize) -> Result<Vec<Vec<Card>>> {
+    pub(super) fn choose(&self, kinds: &BTreeSet<Device>, nodes: usize) -> Result<Vec<Vec<Card>>> {
         if kinds.is_empty() {
             return Ok(Vec::new());
         }
@@ -181,23 +209,27 @@ impl Host {
     }
 
     /// Puts on record that these cards are about to be lent.
-    pub(super) fn note_loans(&self, cards: &[Card]) -> Result<()> {
-        let files = &*self.machine.files;
-        let note = |function: &String| {
-            files.save(&self.loan_file(function), &driver(files, Path::new(SYSFS), function))
-        };
-        cards.iter().flat_map(|card| &card.functions).try_for_each(note)
+    pub(super) async fn note_loans(&self, cards: &[Card]) -> Result<()> {
+        for function in cards.iter().flat_map(|card| &card.functions) {
+            let (file, driver) =
+                (self.loan_file(function), driver(&*self.machine.files, Path::new(SYSFS), function));
+            self.machine.blocking(move |it| it.files.save(&file, &driver)).await?;
+            locked(&self.loans).insert(function.clone());
+        }
+        Ok(())
     }
 
     /// Closes the loans of nodes that have ended, and has libvirt return what it has left detached. It refuses while a guest has that.
-    pub(super) async fn take_back_cards(&self) {
+    pub(super) async fn take_back(&self) {
         let (files, _turn) = (&*self.machine.files, self.taking_back.lock().await);
-        for file in files.find(&self.machine.dirs.state, LOAN) {
-            let function = file.file_stem().unwrap_or_default().to_string_lossy().into_owned();
-            if self.is_assigned(&function) || self.check_readable().is_err() {
+        let loans = locked(&self.loans).clone();
+        for function in loans {
+            if self.is_assigned(&function) || self.book.check_readable().is_err() {
                 continue;
             }
-            let before = files.load::<String>(&file).unwrap_or_default();
+            let [read, file] = [(); 2].map(|()| self.loan_file(&function));
+            let before = self.machine.blocking(move |it| Ok(it.files.load::<String>(&read))).await;
+            let before = before.ok().flatten().unwrap_or_default();
             let now = || driver(files, Path::new(SYSFS), &function);
             // Any other driver is the host's, and may be using it by now.
             if now() != before && is_detached(&now()) {
@@ -207,8 +239,11 @@ impl Host {
                 }
                 tracing::warn!(function, "had been left detached, and is reset and returned");
             }
-            if files.load_or_set_aside::<String>(&file).is_ok() {
-                files.delete(&file);
+            let close = move |it: &Machine| {
+                it.files.load_or_set_aside::<String>(&file).map(|_| it.files.delete(&file))
+            };
+            if self.machine.blocking(close).await.is_ok() {
+                locked(&self.loans).remove(&function);
             }
         }
     }

@@ -1,18 +1,22 @@
 //! Runs nodes on this host as ordered, and removes every trace of them when their cluster ends. Knows nothing of users or quotas.
 
 mod allocations;
+mod book;
 mod checkpoint;
 mod cleanup;
 pub mod console;
+mod consoles;
 mod cores;
 mod devices;
 mod hypervisor;
 mod libvirt;
 mod moves;
 mod park;
-mod persist;
+mod park_dir;
 mod run;
 mod scratch;
+mod standing;
+mod supply;
 mod xml;
 
 pub use crate::machine::Dirs;
@@ -28,21 +32,28 @@ use crate::image;
 use crate::locked;
 use crate::machine::Machine;
 use crate::network::Network;
-use crate::order::{Allocation, Answer, Contact, HostState, Order, Status};
+use crate::order::{Allocation, Answer, Contact, HostState, Order};
 use crate::peers::Peers;
 use crate::place::{Extras, Room};
 use crate::record::NodeState;
 use crate::transfer::{Access, Ticket};
 use allocations::{Allocations, Entry};
+use book::Book;
+use consoles::Consoles;
 use cores::Cores;
+use devices::Cards;
 use futures_util::future::{BoxFuture, join_all, join3};
 use hypervisor::Queued;
 use ipnet::Ipv4Net;
+use park_dir::ParkDir;
+use scratch::Scratch;
+use standing::Standing;
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use supply::Supply;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
@@ -57,23 +68,22 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct Host {
     /// Host name.
     pub name: String,
-    config: Config,
+    config: Arc<Config>,
     network: Network,
     range: Range,
     ticket: Ticket,
     machine: Arc<Machine>,
     peers: Arc<Peers>,
-    state: Mutex<HostState>,
-    libvirt: Queued,
-    allocations: Mutex<Allocations>,
+    libvirt: Arc<Queued>,
+    book: Arc<Book>,
+    consoles: Arc<Consoles>,
+    cards: Cards,
+    park_dir: ParkDir,
+    scratch: Scratch,
+    pub(crate) standing: Standing,
+    pub(crate) supply: Supply,
     cores: Mutex<Cores>,
     tasks: Mutex<BTreeMap<String, Task>>,
-    /// Held while a directory in `park.dir` is made, or orphans are removed there.
-    park_disk: Arc<tokio::sync::Mutex<()>>,
-    /// Held while cards are taken back.
-    taking_back: tokio::sync::Mutex<()>,
-    /// See [`Status::sign`].
-    sign: Mutex<Option<i64>>,
 }
 
 /// Handles to the background tasks of one allocation.
@@ -87,8 +97,6 @@ struct Task {
     reach: Vec<Ipv4Net>,
     /// The address of the cluster's first node.
     first: Option<Ipv4Addr>,
-    /// Those that follow the consoles, by node index.
-    consoles: BTreeMap<usize, run::Listener>,
 }
 
 impl Host {
@@ -122,35 +130,52 @@ impl Host {
         libvirt: Box<dyn Hypervisor>,
     ) -> Result<Self> {
         let (range, network) = (config.range(&machine.name)?, Network::new(&config)?);
+        let book =
+            Arc::new(Book::new(machine.clone(), Allocations::new(range, limit, 2 * config.park.limit_s())));
+        let (config, libvirt) = (Arc::new(config), Arc::new(Queued::new(libvirt)));
         Ok(Self {
             name: machine.name.clone(),
-            allocations: Mutex::new(Allocations::new(range, limit, 2 * config.park.limit_s())),
+            ticket: Ticket::draw(|| machine.system.random())?,
+            consoles: Arc::new(Consoles::new(config.clone(), machine.clone(), book.clone(), libvirt.clone())),
+            cards: Cards::new(config.clone(), machine.clone(), book.clone(), libvirt.clone()),
+            park_dir: ParkDir { config: config.clone(), machine: machine.clone(), turn: Arc::default() },
+            scratch: Scratch { config: config.clone(), machine: machine.clone(), book: book.clone() },
+            supply: Supply {
+                config: config.clone(),
+                machine: machine.clone(),
+                book: book.clone(),
+                peers: peers.clone(),
+            },
+            standing: Standing::new(peers.clone()),
             cores: Mutex::new(cores),
+            tasks: Mutex::default(),
+            config,
             network,
             range,
-            ticket: Ticket::draw(|| machine.system.random())?,
-            libvirt: Queued::new(libvirt),
-            tasks: Mutex::default(),
-            park_disk: Arc::default(),
-            taking_back: tokio::sync::Mutex::default(),
-            sign: Mutex::default(),
-            state: Mutex::default(),
             machine,
             peers,
-            config,
+            libvirt,
+            book,
         })
     }
 
-    fn now_ms(&self) -> u64 {
-        self.machine.now().uptime.as_millis() as u64
+    /// Resumes managing the nodes that were saved before a restart.
+    pub fn adopt(self: &Arc<Self>) {
+        self.book.load();
+        let all: Vec<Entry> = self.book.lock().entries().cloned().collect();
+        for Entry { allocation: Allocation { cluster, shape, .. }, numa, .. } in all {
+            locked(&self.cores).assigned.extend(numa.into_iter().map(|(uuid, id)| (uuid, (id, shape))));
+            tracing::info!(cluster, "adopted after a restart");
+            self.wake(&cluster);
+        }
     }
 
     /// This host's free and total capacity for nodes.
     pub fn room(&self) -> Room {
-        let (cards, reasons) = self.free_cards();
+        let (cards, reasons) = self.cards.free();
         let extras =
-            Extras { cards, withheld: reasons.into_iter().next(), scratch_mib: self.free_scratch_mib() };
-        let allocations = locked(&self.allocations);
+            Extras { cards, withheld: reasons.into_iter().next(), scratch_mib: self.scratch.free_mib() };
+        let allocations = self.book.lock();
         let lendable = allocations.lendable().len() as u32;
         Room { host: self.name.clone(), free: allocations.free(), total: allocations.limit, lendable, extras }
     }
@@ -162,11 +187,10 @@ impl Host {
 
     /// Whether this host takes nodes.
     pub fn state(&self) -> HostState {
-        *locked(&self.state)
+        self.standing.state()
     }
 
-    /// Executes an order and answers promptly: trimtab-link takes only four at a time, for all clusters. Slow work continues in the
-    /// background.
+    /// Executes an order. It may wait for a small file, but slower work continues in the background.
     pub async fn execute(self: &Arc<Self>, order: Order) -> Answer {
         match order {
             Order::Room => Answer::Room(self.room()),
@@ -187,21 +211,16 @@ impl Host {
             Order::Vacate(cluster, index) => self.vacate(&cluster, index).await.into(),
             Order::Protect(cluster, epoch) => self.protect(&cluster, epoch).await.into(),
             Order::Discard(cluster, epoch) => self.discard(&cluster, epoch),
-            Order::Coordinator(_) => Answer::Refused("this order is for a coordinator".to_owned()),
+            Order::Coordinator(_) | Order::Again(..) | Order::Reply(..) => {
+                Answer::Refused("this order is for a coordinator".to_owned())
+            }
         }
     }
 
     fn status(&self, cluster: &str) -> Answer {
-        let status = locked(&self.allocations).status(self.now_ms(), cluster);
-        status.map_or_else(
-            || self.unknown(cluster),
-            |status| Answer::Status(Status { host: self.state(), sign: *locked(&self.sign), ..status }),
-        )
-    }
-
-    /// A copy of an allocation that is not being torn down.
-    fn entry(&self, cluster: &str) -> Result<Entry> {
-        locked(&self.allocations).get(cluster).cloned()
+        let status = self.book.lock().status(self.book.now_ms(), cluster);
+        status
+            .map_or_else(|| self.book.unknown(cluster), |status| Answer::Status(self.standing.add_to(status)))
     }
 
     /// Wakes an allocation's task, or starts it.
@@ -209,25 +228,17 @@ impl Host {
         let start = || {
             let wake = Arc::new(Notify::new());
             let done = self.machine.spawn(self.clone().run_allocation(cluster.to_owned(), wake.clone()));
-            Task { wake, done, files: Vec::new(), reach: Vec::new(), first: None, consoles: BTreeMap::new() }
+            Task { wake, done, files: Vec::new(), reach: Vec::new(), first: None }
         };
         locked(&self.tasks).entry(cluster.to_owned()).or_insert_with(start).wake.notify_one();
-    }
-
-    fn check_not_stopping(&self) -> Result<()> {
-        if self.state() == HostState::Stopping {
-            Err(Error::BadRequest("it is shutting down"))
-        } else {
-            Ok(())
-        }
     }
 
     /// Checks that nodes of this allocation could run here.
     fn check(&self, allocation: &Allocation) -> Result<()> {
         let mut names = allocation.nodes.iter().chain([&allocation.cluster]);
         names.try_for_each(|name| image::name(name).map(drop))?;
-        self.check_not_stopping()?;
-        self.check_readable()?;
+        self.standing.check_not_stopping()?;
+        self.book.check_readable()?;
         allocation.check_clock(self.machine.system.unix_s())?;
         if allocation.shared && self.config.shared.is_empty() {
             return Err(Error::key("shared", "not set in this host's vcluster.toml"));
@@ -240,17 +251,17 @@ impl Host {
         // A repeated order renews the reservation.
         self.reserve(&allocation, allocation.nodes.len()).await?;
         let (mut cards, count) = (Vec::new(), allocation.nodes.len());
-        if !locked(&self.allocations).contains(&allocation.cluster) {
-            cards = self.choose_cards(&allocation.devices, count)?;
+        if !self.book.lock().contains(&allocation.cluster) {
+            cards = self.cards.choose(&allocation.devices, count)?;
             if allocation.scratch_mib > 0
-                && allocation.scratch_mib.saturating_mul(count as u64) > self.free_scratch_mib()
+                && allocation.scratch_mib.saturating_mul(count as u64) > self.scratch.free_mib()
             {
                 return Err(Error::key("scratch_dir", "has too little room"));
             }
         }
-        let (addresses, is_new) = locked(&self.allocations).prepare(self.now_ms(), &allocation)?;
+        let (addresses, is_new) = self.book.lock().prepare(self.book.now_ms(), &allocation)?;
         if is_new {
-            locked(&self.allocations).update(&allocation.cluster, |entry| entry.cards = cards);
+            self.book.lock().update(&allocation.cluster, |entry| entry.cards = cards);
             self.wake(&allocation.cluster);
             self.machine.spawn(self.clone().renew_reservation(allocation.cluster));
         }
@@ -267,7 +278,7 @@ impl Host {
 
     /// Keeps renewing the reservation until the guests exist and trimtabd accounts for them itself.
     async fn renew_reservation(self: Arc<Self>, cluster: String) {
-        let waiting = || self.entry(&cluster).ok().filter(|entry| entry.unstarted() > 0);
+        let waiting = || self.book.entry(&cluster).ok().filter(|entry| entry.unstarted() > 0);
         tokio::time::sleep(RENEW_INTERVAL).await;
         while let Some(entry) = waiting() {
             if let Err(why) = self.reserve(&entry.allocation, entry.unstarted()).await {
@@ -279,14 +290,14 @@ impl Host {
     }
 
     fn end(self: &Arc<Self>, cluster: &str) -> Answer {
-        if let Err(why) = self.set_aside(cluster) {
+        if let Err(why) = self.book.set_aside(cluster) {
             return Answer::Refused(why.to_string());
         }
-        let uuids = locked(&self.allocations).begin_teardown(cluster);
+        let uuids = self.book.lock().begin_teardown(cluster);
         if let Some(uuids) = uuids {
             self.machine.spawn(self.clone().tear_down(cluster.to_owned(), uuids));
         }
-        if locked(&self.allocations).contains(cluster) {
+        if self.book.lock().contains(cluster) {
             return Answer::Refused("its nodes are still being removed".to_owned());
         }
         Answer::Ended
@@ -294,8 +305,7 @@ impl Host {
 
     /// Ends all running nodes, waiting only briefly. What must outlive a reboot stays.
     pub async fn stop(self: &Arc<Self>) {
-        let all: Vec<Entry> =
-            locked(&self.allocations).entries().filter(|it| !it.is_dormant()).cloned().collect();
+        let all: Vec<Entry> = self.book.lock().entries().filter(|it| !it.is_dormant()).cloned().collect();
         let stop = async |entry: &Entry| {
             if !entry.is_durable() {
                 let removed = async {
@@ -310,26 +320,26 @@ impl Host {
             join_all(running.map(|(uuid, _)| self.libvirt.destroy(uuid))).await;
         };
         join_all(all.iter().map(stop)).await;
+        self.book.files.flush_all().await;
     }
 
     /// Destroys an allocation's guests and files.
     async fn tear_down(self: Arc<Self>, cluster: String, uuids: Vec<String>) {
         self.remove_nodes(&cluster, &uuids).await;
-        self.machine.files.delete_dir(&self.machine.dirs.run.join(&cluster));
-        self.remove_scratch(&cluster).await;
-        self.machine.files.delete(&self.durable_file(&cluster));
-        locked(&self.allocations).update(&cluster, |entry| entry.cards.clear());
-        self.take_back_cards().await;
-        locked(&self.allocations).remove(&cluster);
+        self.book.delete(&cluster).await;
+        self.scratch.remove(&cluster).await;
+
+        self.book.lock().update(&cluster, |entry| entry.cards.clear());
+        self.cards.take_back().await;
+        self.book.lock().remove(&cluster);
         tracing::info!(cluster, "removed from this host");
     }
 
     /// Ends an allocation's task, destroys its guests until libvirt confirms it, and deletes their parked memory.
     async fn remove_nodes(&self, cluster: &str, uuids: &[String]) {
         let task = locked(&self.tasks).remove(cluster);
-        if let Some(Task { wake, done, consoles, .. }) = task {
-            // Without its console no qemu can start.
-            drop(consoles);
+        self.consoles.close(cluster, None);
+        if let Some(Task { wake, done, .. }) = task {
             wake.notify_one();
             if let Err(error) = done.await {
                 tracing::error!(cluster, %error, "its task has failed");
@@ -338,12 +348,8 @@ impl Host {
         self.peers.release(cluster).await;
         join_all(uuids.iter().map(|uuid| self.destroy(uuid))).await;
         locked(&self.cores).assigned.retain(|uuid, _| !uuids.contains(uuid));
-        if let Ok(dir) = self.park_dir(&self.name).map(|dir| dir.join(cluster)) {
-            let delete = move |machine: &Machine| {
-                machine.files.delete_dir(&dir);
-                Ok(())
-            };
-            drop(self.machine.blocking(delete).await);
+        if let Ok(dir) = self.park_dir.of(&self.name).map(|dir| dir.join(cluster)) {
+            self.machine.aside(move |it| it.files.delete_dir(&dir)).await;
         }
     }
 
@@ -361,28 +367,18 @@ impl Host {
         let is_older_peer = move |address| Box::pin(peers.clone().is_older(address)) as BoxFuture<'_, bool>;
         let access = Access { ticket: self.ticket, is_older_peer: Box::new(is_older_peer) };
         self.machine.images.serve(self.config.port, access).await;
-        join3(self.watch_leases(), self.keep_clean(), self.follow_trimtabd()).await;
-    }
-
-    /// Keeps copies of images from filling a link that a job needs, and learns of failing hardware.
-    async fn follow_trimtabd(&self) {
-        loop {
-            self.machine.images.limit(self.peers.copy_limit().await);
-            let sign = self.peers.latest_sign().await;
-            *locked(&self.sign) = sign;
-            tokio::time::sleep(Duration::from_secs(5)).await;
-        }
+        join3(self.watch_leases(), self.keep_clean(), self.standing.follow(&self.machine)).await;
     }
 
     async fn watch_leases(self: &Arc<Self>) {
         loop {
-            self.update_state().await;
-            let late = locked(&self.allocations).expired(self.now_ms());
+            self.standing.update_state().await;
+            let late = self.book.lock().expired(self.book.now_ms());
             for cluster in late {
                 tracing::warn!(cluster, "its lease has expired");
                 self.end(&cluster);
             }
-            let lapsed = locked(&self.allocations).lapsed(self.now_ms());
+            let lapsed = self.book.lock().lapsed(self.book.now_ms());
             for cluster in lapsed {
                 tracing::warn!(
                     cluster,

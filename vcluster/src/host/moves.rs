@@ -1,12 +1,12 @@
 //! This host's part in moving a node. trimtabd does the migration, once the node's metadata allows it.
 
 use super::allocations::Entry;
-use super::park::{check_cpu, cpu_file};
+
 use super::{Host, xml};
-use crate::error::{Context as _, Error, Result};
+use crate::error::{Error, Result};
 use crate::locked;
-use crate::machine::{Machine, Write};
-use crate::order::{Allocation, Arrival, HostState};
+
+use crate::order::{Allocation, Arrival};
 use crate::record::NodeState;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -24,30 +24,21 @@ impl Entry {
 }
 
 impl Host {
-    /// Asks trimtabd whether this host takes guests. The last answer holds while it restarts.
-    pub(crate) async fn update_state(&self) {
-        let Some(now) = self.peers.host_state().await else { return };
-        let mut state = locked(&self.state);
-        if *state != HostState::Stopping {
-            *state = now;
-        }
-    }
-
     /// Updates what a node's metadata says about migrating it.
     pub(super) async fn write_migration_rule(&self, entry: &Entry, index: usize) -> Result<()> {
         let Some(rule) = entry.outdated_rule(index) else { return Ok(()) };
         let cluster = &entry.allocation.cluster;
         // Unknown until libvirt has confirmed it.
-        self.change(cluster, |entry| drop(entry.rules.insert(index, String::new())))?;
+        self.book.change(cluster, |entry| drop(entry.rules.insert(index, String::new()))).await?;
         self.libvirt
             .set_settings(&entry.uuids[index], &xml::settings(cluster, entry.allocation.is_gang, &rule))
             .await?;
-        self.change(cluster, |entry| drop(entry.rules.insert(index, rule)))
+        self.book.change(cluster, |entry| drop(entry.rules.insert(index, rule))).await
     }
 
     /// Books a node that has come from elsewhere on one of this host's NUMA nodes, and moves its threads there. Its XML names the CPUs of
     /// the host that started it.
-    pub(super) async fn book(&self, entry: &Entry, index: usize) -> Result<()> {
+    pub(super) async fn confine(&self, entry: &Entry, index: usize) -> Result<()> {
         if !entry.unbooked.contains(&index) {
             return Ok(());
         }
@@ -61,11 +52,13 @@ impl Host {
         {
             tracing::warn!(uuid, %why, "a node stays on the CPUs that it had on its last host");
         }
-        self.change(cluster, |entry| {
-            entry.unbooked.remove(&index);
-            entry.numa.retain(|(other, _)| other != uuid);
-            entry.numa.extend(numa.map(|numa| (uuid.clone(), numa.id)));
-        })
+        self.book
+            .change(cluster, |entry| {
+                entry.unbooked.remove(&index);
+                entry.numa.retain(|(other, _)| other != uuid);
+                entry.numa.extend(numa.map(|numa| (uuid.clone(), numa.id)));
+            })
+            .await
     }
 
     pub(super) fn mtu(&self, bridge: &str) -> Option<u32> {
@@ -97,47 +90,38 @@ impl Host {
                 "nodes with shared directories can move only with libvirt 11 or later",
             ));
         }
-        let (cluster, Machine { files, system, .. }) = (&allocation.cluster, &*self.machine);
-        // Its files are taken under the lock of all allocations, so their file system must just have answered.
-        let _guard = match arrival.saved_by {
-            Some(_) => Some(self.open_park_dir(cluster).await?),
-            None => None,
-        };
-        let take = |node: &str| {
-            let host =
-                arrival.saved_by.as_deref().filter(|host| !host.contains('/') && !host.starts_with('.'));
-            let host = host.ok_or(Error::BadRequest("not a host name"))?;
-            let (from, to) =
-                (self.memory_file(host, cluster, node)?, self.memory_file(&self.name, cluster, node)?);
-            if !files.exists(&from) && !files.exists(&to) {
-                return Err(Error::key(
-                    "park.dir",
-                    format!("not shared with {host}, which has saved {node}"),
-                ));
-            }
-            if files.exists(&to) {
-                return Ok(());
-            }
-            check_cpu(files.load(&cpu_file(&from)).as_ref(), &system.cpu(), self.config.accel.is_kvm())
-                .map_err(|why| Error::OtherCpu { node: node.to_owned(), why })?;
-            // The node has not run here, so a third host has to compare itself with the first.
-            if files.exists(&cpu_file(&from)) {
-                let note = files.read(&cpu_file(&from));
-                note.and_then(|note| files.write(&cpu_file(&to), &note, Write::Plain))
-                    .context(to.display())?;
-            }
-            files.rename(&from, &to).context(from.display())?;
-            files.delete(&cpu_file(&from));
-            Ok(())
-        };
-        locked(&self.allocations).receive(self.now_ms(), allocation, arrival, take)?;
+        let cluster = &allocation.cluster;
+        match &arrival.saved_by {
+            Some(host) => self.receive_saved(allocation, arrival, host).await?,
+            None => self.book.lock().receive(self.book.now_ms(), allocation, arrival)?,
+        }
         self.wake(cluster);
         // The node may be on its way from now on, so these failures are no refusals.
-        let ready = self.entry(cluster).and_then(|entry| self.listen(&entry, arrival.index));
-        if let Err(why) = ready.and(self.change(cluster, |_| {})) {
-            locked(&self.allocations).update(cluster, |entry| entry.status.error = Some(why.to_string()));
+        let ready = self.book.entry(cluster).and_then(|entry| self.consoles.listen(&entry, arrival.index));
+        if let Err(why) = ready.and(self.book.change(cluster, |_| {}).await) {
+            self.book.lock().update(cluster, |entry| entry.status.error = Some(why.to_string()));
         }
         Ok(())
+    }
+
+    /// Takes a node that `host` has saved. After a refusal, its memory is still that host's.
+    async fn receive_saved(&self, allocation: &Allocation, arrival: &Arrival, host: &str) -> Result<()> {
+        if host.contains('/') || host.starts_with('.') {
+            return Err(Error::BadRequest("not a host name"));
+        }
+        let cluster = &allocation.cluster;
+        let _turn = self.park_dir.open(cluster).await?;
+        let Some(entry) = self.book.lock().admit(allocation, arrival)? else { return Ok(()) };
+        // On record first, so that no crash makes an orphan of the memory.
+        self.book.lock().insert(self.book.now_ms(), entry);
+        self.book.change(cluster, |_| {}).await?;
+        let node = &allocation.nodes[arrival.index];
+        self.park_dir.hand_over(cluster, node, [host, &self.name]).await?;
+        let received = self.book.lock().receive(self.book.now_ms(), allocation, arrival);
+        if received.is_err() {
+            self.park_dir.hand_over(cluster, node, [&self.name, host]).await?;
+        }
+        received
     }
 
     /// The state of a node that is expected here.
@@ -149,8 +133,8 @@ impl Host {
     ) -> Result<NodeState> {
         if !exists {
             // Not if `vacate` has closed the socket since `entry` was copied.
-            if self.entry(&entry.allocation.cluster)?.state(index) != Some(NodeState::Away) {
-                self.listen(entry, index)?;
+            if self.book.entry(&entry.allocation.cluster)?.state(index) != Some(NodeState::Away) {
+                self.consoles.listen(entry, index)?;
             }
             return Ok(NodeState::Expected);
         }
@@ -161,18 +145,16 @@ impl Host {
 
     /// Gives up the room of a node that has left, or will not come.
     pub(super) async fn vacate(&self, cluster: &str, index: usize) -> Result<()> {
-        let entry = self.entry(cluster)?;
+        let entry = self.book.entry(cluster)?;
         let (uuid, state) =
             entry.uuids.get(index).zip(entry.state(index)).ok_or(Error::BadRequest("no such node"))?;
-        let set = |state| self.change(cluster, |entry| entry.status.nodes[index] = (state, String::new()));
+        let set = |state| self.book.note(cluster, |entry| entry.status.nodes[index] = (state, String::new()));
         let is_here = || Error::BadRequest("its guest is here");
         if matches!(state, NodeState::Up | NodeState::Arriving | NodeState::Paused) {
             return Err(is_here());
         }
         // Without its console no qemu can start, so a guest that is not listed after this will not come.
-        if let Some(task) = locked(&self.tasks).get_mut(cluster) {
-            task.consoles.remove(&index);
-        }
+        self.consoles.close(cluster, Some(index));
         set(NodeState::Away)?;
         let gone = self
             .libvirt
@@ -180,9 +162,10 @@ impl Host {
             .await
             .and_then(|guests| if guests.contains(uuid) { Err(is_here()) } else { Ok(()) });
         if gone.is_err() {
-            return set(state).and(gone);
+            // A repeated order must not undo what the first has put back.
+            return if state == NodeState::Away { gone } else { set(state).and(gone) };
         }
         locked(&self.cores).assigned.remove(uuid);
-        self.change(cluster, |entry| entry.numa.retain(|(other, _)| other != uuid))
+        self.book.change(cluster, |entry| entry.numa.retain(|(other, _)| other != uuid)).await
     }
 }

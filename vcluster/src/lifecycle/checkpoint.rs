@@ -137,7 +137,7 @@ pub(crate) fn begin(cluster: &mut Cluster, id: u32, now: Now) -> bool {
     let Some(protection) = cluster.intent.protection.as_mut().filter(|_| is_due) else { return false };
     protection.checkpoint = Some(Checkpoint { id, at: now.unix_s, left_s });
     cluster.intent.goal = Goal::Paused;
-    cluster.update(|record| record.stage = Stage::Checkpointing);
+    cluster.update(|record| record.enter(Stage::Checkpointing));
     true
 }
 
@@ -180,7 +180,10 @@ pub(super) fn go_on(cluster: &mut Cluster, now: Now) {
     let more_s = more_s.min(protection.spare_s);
     protection.spare_s -= more_s;
     protection.drift_s += more_s.min(DRIFT_S);
-    cluster.update(|record| (record.stage, record.until) = (Stage::Ready, until.map(|it| it + more_s)));
+    cluster.update(|record| {
+        record.enter(Stage::Ready);
+        record.until = until.map(|it| it + more_s);
+    });
 }
 
 /// Takes in how the attempt at a checkpoint went.

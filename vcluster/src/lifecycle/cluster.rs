@@ -1,11 +1,11 @@
 //! The state of one cluster: what it is, what users ask of it, and when it ends.
 
-use super::intent::{Cause, Intent, Protection, Reason, Tenure};
-use super::time::{HOST_TIMEOUT, Now};
+use super::intent::{Cause, Intent, Protection, Reason, Step, Tenure};
+use super::time::{HOST_TIMEOUT, Now, Timer};
 use crate::config::Park;
 use crate::error::{Error, Result};
 use crate::image::Image;
-use crate::order::{Call, Epoch};
+use crate::order::{Call, Epoch, Goal};
 use crate::place::Parkable;
 use crate::record::{Record, Request, Stage};
 use serde::{Deserialize, Serialize};
@@ -62,6 +62,9 @@ pub(crate) struct Cluster {
     /// The uptime at which its job's files were last being fetched.
     #[serde(skip)]
     pub(super) fetched: Option<Duration>,
+    /// Its nodes stay for a fetch.
+    #[serde(skip)]
+    pub(super) stay: Timer,
     /// Its job has been cut short, and the nodes are no longer needed.
     #[serde(skip)]
     pub(super) is_released: bool,
@@ -115,6 +118,7 @@ impl Cluster {
             hold: None,
             tenure: Tenure::default(),
             fetched: None,
+            stay: Timer::default(),
             is_released: false,
             would_queue: false,
         }
@@ -147,6 +151,19 @@ impl Cluster {
         let is_wanted =
             |host: &str| !self.is_stale(host) && (!self.is(Stage::Checkpointing) || self.is_on(host));
         self.places.iter().filter(|place| is_wanted(&place.host)).cloned().collect()
+    }
+
+    /// Whether a round waits for a slow answer of this host. Others may be off, and would hold up every step.
+    pub(crate) fn waits_for(&self, host: &str) -> bool {
+        let is_target =
+            self.intent.moving.as_ref().is_some_and(|it| it.to == host && it.step != Step::Cancelling);
+        let is_at_work = match self.record.stage {
+            Stage::Parked => false,
+            // Its nodes may still be writing a checkpoint.
+            Stage::Ending => matches!(self.intent.goal, Goal::Copied(_)),
+            _ => self.intent.goal != Goal::Parked,
+        };
+        is_at_work && (is_target || self.is_on(host))
     }
 
     /// Whether a host has yet to discard nodes of an earlier epoch.
@@ -397,7 +414,8 @@ impl Cluster {
     /// Begins the teardown. Returns how long the record is to be kept after it.
     pub(crate) fn begin_ending(&mut self, cause: &Cause) -> Duration {
         self.update(|record| {
-            (record.stage, record.why) = (Stage::Ending, Some(cause.to_string()));
+            record.enter(Stage::Ending);
+            record.why = Some(cause.to_string());
             record.checkpoints.is_kept = false;
         });
         let is_unwatched = *cause != Cause::User && (self.intent.has_job || self.intent.park.is_some());
@@ -423,7 +441,7 @@ impl Cluster {
 
     /// Notes that the teardown is over.
     pub(crate) fn finish_ending(&mut self) {
-        self.update(|record| record.stage = Stage::Gone);
+        self.update(|record| record.enter(Stage::Gone));
     }
 }
 

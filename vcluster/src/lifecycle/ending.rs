@@ -20,6 +20,7 @@ pub(crate) fn begin(cluster: &mut Cluster, cause: &Cause) {
     // Nodes that are being restored have nothing that the checkpoint lacks.
     cluster.is_released |= is_kept && cluster.is(Stage::Restarting);
     cluster.begin_ending(cause);
+    cluster.stay = Timer::default();
     cluster.update(|record| record.checkpoints.is_kept = is_kept);
 }
 
@@ -32,7 +33,6 @@ fn can_be_kept(cluster: &Cluster) -> bool {
 /// How long the nodes of a cluster that is ending have waited for a fetch.
 #[derive(Default)]
 pub(crate) struct Stay {
-    all: Timer,
     idle: Timer,
 }
 
@@ -40,14 +40,14 @@ impl Stay {
     /// Whether nobody has fetched for `grace`, although the nodes ran.
     pub(crate) fn is_over(
         &mut self,
-        cluster: &Cluster,
+        cluster: &mut Cluster,
         reports: &Reports,
         grace: Duration,
         now: Now,
     ) -> bool {
         let mut nodes = reports.statuses.values().flat_map(|status| &status.nodes);
         let stands_still = cluster.is_protected() && nodes.any(|(state, _)| *state == NodeState::Paused);
-        self.all.has_lasted(now, true, MAX_STAY.max(grace))
+        cluster.stay.has_lasted(now, true, MAX_STAY.max(grace))
             || self.idle.has_lasted(now, !stands_still, grace) && !cluster.has_fetched_within(grace, now)
     }
 }
@@ -63,7 +63,8 @@ pub(crate) fn keep(cluster: &mut Cluster, limit_s: u64, now: Now) -> bool {
     cluster.update(|record| {
         let why = format!("at its last checkpoint ({})", record.why.as_deref().unwrap_or_default());
         record.parked = Some(Parked { since: now.unix_s, until: now.unix_s + limit_s, why, returns: false });
-        (record.stage, record.failure, record.checkpoints.is_wanted) = (Stage::Parked, None, false);
+        record.enter(Stage::Parked);
+        (record.failure, record.checkpoints.is_wanted) = (None, false);
     });
     true
 }

@@ -83,7 +83,7 @@ impl Protection {
 pub(super) struct Tenure {
     /// As coordinator: when it began its last rename of the token.
     pub beat: Option<Duration>,
-    /// As coordinator: when it sent the last order that each deputy has accepted.
+    /// As coordinator: until when it can rely on each deputy's promise.
     pub promises: BTreeMap<String, Duration>,
     /// As a mirror: the latest term that it knows, and when it last promised not to take over.
     pub term: u32,

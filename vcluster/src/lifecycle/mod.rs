@@ -25,6 +25,7 @@ pub(crate) mod placing;
 pub(crate) mod polling;
 mod quota;
 pub(crate) mod restart;
+mod stage;
 pub(crate) mod succession;
 #[cfg(test)]
 mod tests;

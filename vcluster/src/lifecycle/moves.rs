@@ -101,7 +101,10 @@ impl Moves {
     /// Records that a node is to move. The target hears of it in the next round, when this is saved.
     pub(crate) fn start(&mut self, cluster: &mut Cluster, reports: &Reports, node: &str, to: &str) {
         // The node has only just left that host, whose old report would look like its arrival.
-        if reports.state(to, node).is_some_and(|state| state != NodeState::Away) {
+        // Or a checkpoint has begun during the search for room.
+        if reports.state(to, node).is_some_and(|state| state != NodeState::Away)
+            || cluster.is(Stage::Checkpointing)
+        {
             self.plan = Timer::default();
             return;
         }

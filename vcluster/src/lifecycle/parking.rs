@@ -125,7 +125,10 @@ impl Parking {
         // Its user may have parked it for good meanwhile.
         cluster.intent.park.take_if(|reason| reason.returns);
         cluster.intent.goal = Goal::Paused;
-        cluster.update(|record| (record.stage, record.failure) = (Stage::Unparking, None));
+        cluster.update(|record| {
+            record.enter(Stage::Unparking);
+            record.failure = None;
+        });
     }
 }
 
@@ -172,14 +175,18 @@ pub(crate) fn begin(cluster: &mut Cluster, reason: &Reason, limit_s: u64, now: N
     let parked = Parked { since, until: since + limit_s, why, returns };
     cluster.intent.goal = Goal::Paused;
     cluster.update(|record| {
-        (record.stage, record.parked, record.failure) = (Stage::Parking, Some(parked), None);
+        record.enter(Stage::Parking);
+        (record.parked, record.failure) = (Some(parked), None);
     });
 }
 
 /// Takes [`begin`] back, before any host has heard of it.
 pub(crate) fn undo_begin(cluster: &mut Cluster) {
     cluster.intent.goal = Goal::Running;
-    cluster.update(|record| (record.stage, record.parked) = (Stage::Ready, None));
+    cluster.update(|record| {
+        record.enter(Stage::Ready);
+        record.parked = None;
+    });
 }
 
 /// Takes in that a host has refused its directive. A cluster that is being parked turns back.
@@ -260,7 +267,7 @@ fn step(record: &mut Record, intent: &mut Intent, reports: &Reports, now_s: u64)
         |node: &NodeRecord| is_done(node, intent.goal, reports) || !reports.statuses.contains_key(&node.host);
     let has_freed_room = record.nodes.iter().all(is_out);
     let turns_back = problem.is_some() || intent.park.is_none();
-    (record.stage, intent.goal) = match (record.stage, intent.goal) {
+    let (stage, goal) = match (record.stage, intent.goal) {
         (Stage::Parking, goal @ (Goal::Paused | Goal::Saved)) if turns_back => {
             (record.failure, intent.park) = (problem.or(record.failure.take()), None);
             (Stage::Unparking, if goal == Goal::Paused { Goal::Running } else { Goal::Paused })
@@ -281,6 +288,8 @@ fn step(record: &mut Record, intent: &mut Intent, reports: &Reports, now_s: u64)
             unchanged
         }
     };
+    record.enter(stage);
+    intent.goal = goal;
 }
 
 /// The first node whose host has no room for it, and a host that has. `None` if all fit where they are.

@@ -95,7 +95,10 @@ pub(crate) fn assign(cluster: &mut Cluster, plan: Vec<(String, u32)>) {
     let nodes =
         cluster.places.iter().flat_map(|place| place.nodes.iter().map(|name| node(&place.host, name)));
     let nodes = nodes.collect();
-    cluster.update(|record| (record.stage, record.nodes) = (Stage::Image, nodes));
+    cluster.update(|record| {
+        record.enter(Stage::Image);
+        record.nodes = nodes;
+    });
 }
 
 /// Records the addresses that the hosts have assigned, in the order of the nodes.

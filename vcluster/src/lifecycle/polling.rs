@@ -119,6 +119,7 @@ impl Polling {
                 Ok(other) if cluster.is_on(host) => return Err(other.into_error().on(host)),
                 Ok(_) => {}
                 Err(why @ Error::NoRelay(_)) => own_fault = own_fault.or((!may_be_silent).then_some(why)),
+                Err(why @ Error::HostLost(..)) if !may_be_silent => return Err(why),
                 Err(why) => {
                     if now.since(*self.silent_since.entry(host.clone()).or_insert(now.uptime)) > HOST_TIMEOUT
                     {
@@ -159,11 +160,11 @@ fn apply_statuses(record: &mut Record, reports: &Reports) {
         record.image_percent = percent;
     }
     let is_ready = record.up() == record.nodes.len();
-    record.stage = match record.stage {
+    record.enter(match record.stage {
         Stage::Image if record.image_percent == 100 => Stage::Boot,
         Stage::Boot if is_ready => Stage::Ready,
         stage => stage,
-    };
+    });
 }
 
 /// The failure that ends the cluster, if any. Once ready, a cluster survives losing a node unless it exists for a job.

@@ -59,7 +59,8 @@ pub(super) fn begin(cluster: &mut Cluster, why: String, is_for_loss: bool, now: 
     next_epoch(cluster);
     cluster.update(|record| {
         record.end_parking(now.unix_s);
-        (record.stage, record.failure) = (Stage::Restarting, None);
+        record.enter(Stage::Restarting);
+        record.failure = None;
         let checkpoints = &mut record.checkpoints;
         if std::mem::take(&mut checkpoints.is_wanted) {
             checkpoints.failure = Some("the cluster is restarted".to_owned());
@@ -274,6 +275,14 @@ impl Restarting {
             }
         });
         Ok(true)
+    }
+
+    /// Takes in that a host has not answered at all.
+    pub(crate) fn lost(cluster: &mut Cluster, host: &str) {
+        if cluster.is_on(host) && cluster.intent.protection.as_ref().is_some_and(|it| it.checkpoint.is_some())
+        {
+            next_epoch(cluster);
+        }
     }
 
     /// Takes the suspect for a checkpoint that cannot be restored, and lets all hosts try the other.

@@ -1,8 +1,8 @@
 //! Lets a deputy take over a cluster with checkpoints when its coordinator is lost, and never sooner (docs/internals/design/0010).
 //!
-//! A coordinator gives orders for [`TENURE`] after it has renamed the cluster's token, or after every host that could take over has
-//! answered it. A deputy takes over when it has seen neither for [`SILENCE`]. So one has stopped before the other begins, and neither a
-//! file server nor a link that fails by itself unseats a coordinator.
+//! A coordinator gives orders for [`TENURE`] after it has renamed the cluster's token, or while it has the promise of every host that
+//! could take over. A deputy takes over when it has seen no rename for [`SILENCE`], and its promise has run out. So one has stopped
+//! before the other begins, and neither a file server nor a link that fails by itself unseats a coordinator.
 
 use super::cluster::Cluster;
 use super::handover::point_to;
@@ -10,7 +10,7 @@ use super::intent::Cause;
 use super::time::{Now, Timer};
 use super::{ending, restart};
 use crate::error::{Error, Result};
-use crate::order::Epoch;
+use crate::order::{Answer, Epoch};
 use crate::record::Stage;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,6 +18,8 @@ use std::time::Duration;
 const TENURE: Duration = Duration::from_secs(15);
 /// Longer than [`TENURE`] by more than an order may travel.
 const SILENCE: Duration = Duration::from_secs(20);
+/// How much longer than a rename a promise counts, on both sides, so that one which is 20 s late is still of use. Not so for older deputies.
+const PROMISE_MARGIN: Duration = Duration::from_secs(11);
 /// How many deputies a cluster has, if there are that many hosts.
 const DEPUTIES: usize = 2;
 /// How often other hosts are asked to replace a deputy that is missing or silent.
@@ -44,7 +46,7 @@ pub(crate) fn time_left(cluster: &Cluster, now: Now) -> Duration {
     let Some(promised) = promises.map(|host| cluster.tenure.promises.get(host).copied()).min() else {
         return Duration::MAX;
     };
-    promised.max(cluster.tenure.beat).map_or(Duration::ZERO, |at| (at + TENURE).saturating_sub(now.uptime))
+    promised.max(cluster.tenure.beat.map(|at| at + TENURE)).unwrap_or_default().saturating_sub(now.uptime)
 }
 
 /// Notes that a rename of the token, begun at this time, has succeeded.
@@ -74,25 +76,34 @@ impl Deputies {
         all.filter(|host| !cluster.is_coordinated_by(host)).cloned().collect()
     }
 
-    fn silence(&self, cluster: &Cluster, host: &str, now: Now) -> Duration {
-        now.since(cluster.tenure.promises.get(host).copied().unwrap_or(self.begun))
+    /// The time since a host's promise has run out.
+    fn overdue(&self, cluster: &Cluster, host: &str, now: Now) -> Duration {
+        now.since(cluster.tenure.promises.get(host).copied().unwrap_or(self.begun + TENURE))
     }
 
     /// How many further hosts should be asked now.
     pub(crate) fn wanted(&mut self, cluster: &Cluster, now: Now) -> usize {
         let named = cluster.intent.protection.iter().flat_map(|it| &it.deputies);
         let is_there =
-            |host: &&String| !cluster.is_coordinated_by(host) && self.silence(cluster, host, now) < TENURE;
+            |host: &&String| !cluster.is_coordinated_by(host) && self.overdue(cluster, host, now).is_zero();
         let missing = DEPUTIES.saturating_sub(named.filter(is_there).count());
         if missing > 0 && self.search.is_due(now, SEARCH_PAUSE) { missing } else { 0 }
     }
 
-    /// Takes in the hosts that have accepted orders sent at this time. Those heard last are the deputies.
-    pub(crate) fn accepted(&self, cluster: &mut Cluster, hosts: Vec<String>, sent: Now) {
-        cluster.tenure.promises.extend(hosts.iter().map(|host| (host.clone(), sent.uptime)));
+    /// Takes in a host's answer to an order sent at this time. It takes the place of a deputy whose promise has run out.
+    pub(crate) fn answered(&self, cluster: &mut Cluster, host: String, answer: Option<&Answer>, sent: Now) {
+        let tenure = match answer {
+            Some(Answer::Promised) => Some(TENURE + PROMISE_MARGIN),
+            Some(Answer::Done) => Some(TENURE),
+            _ => None,
+        };
+        if let Some(tenure) = tenure {
+            let until = cluster.tenure.promises.entry(host.clone()).or_default();
+            *until = (sent.uptime + tenure).max(*until);
+        }
         let Some(protection) = &cluster.intent.protection else { return };
-        let all: BTreeSet<String> = protection.deputies.iter().cloned().chain(hosts).collect();
-        let rank = |host: &String| (self.silence(cluster, host, sent), !protection.deputies.contains(host));
+        let all: BTreeSet<String> = protection.deputies.iter().cloned().chain(tenure.map(|_| host)).collect();
+        let rank = |host: &String| (self.overdue(cluster, host, sent), !protection.deputies.contains(host));
         let mut all: Vec<String> =
             all.into_iter().filter(|it| !cluster.is_coordinated_by(it) && rank(it).0 < GIVE_UP).collect();
         all.sort_by_key(rank);
@@ -188,7 +199,8 @@ impl Watch {
         if look.token != self.0 {
             *self = Self(look.token, now.uptime);
         }
-        let is_silent = now.since(self.1.max(mirror.tenure.promised)) >= SILENCE;
+        // Without a promise of this run, it counts from the start of the service, since the last run may have made one.
+        let is_silent = now.since(self.1.max(mirror.tenure.promised + PROMISE_MARGIN)) >= SILENCE;
         mirror.tenure.term = look.token.map_or(mirror.tenure.term, |it| it.term);
         let Some(stored) = look.stored else {
             return if look.is_gone && is_silent { Act::End } else { Act::Wait };

@@ -176,7 +176,7 @@ impl Model {
             _ => Ok(()),
         };
         let answer = |Placement { host, .. }: &Placement| match obey(host) {
-            Err(why @ Error::HostLost(..)) => Err(why),
+            Err(Error::HostLost(_, why)) => Err(*why),
             done => Ok(Answer::Status(Status {
                 error: done.err().map(|why| why.to_string()),
                 ..hosts[at(host)].clone()
@@ -378,6 +378,7 @@ fn a_parked_cluster_does_not_expire_while_its_addresses_are_lent() {
     let day = |days: u64| Now { unix_s: days * 86_400, ..Now::default() };
     for (is_lent, last_day) in [(false, 6), (true, 8)] {
         let mut cluster = cluster();
+        cluster.update(|record| record.stage = Stage::Ready);
         parking::begin(&mut cluster, &Reason::by_user(), config().park.limit_s(), day(0));
         let reports = reports([Some(Status { is_lent, ..Status::default() }), None]);
         Parking::default().advance(&mut cluster, &reports, HostState::Open, day(6));

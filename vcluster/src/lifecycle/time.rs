@@ -2,12 +2,16 @@
 
 use std::time::Duration;
 
-/// A host with running nodes that is silent for this long counts as lost.
+/// A host from which nothing comes for this long counts as lost. That bears answers which are 20 s late.
+pub(crate) const MAX_SILENCE: Duration = Duration::from_secs(25);
+/// How long a host has to confirm an end, to report a node that it should have, or to read its files again.
 pub(crate) const HOST_TIMEOUT: Duration = Duration::from_secs(15);
 /// Hosts drop an allocation that has not been polled for this long.
 pub(super) const LEASE_S: u64 = 60;
 /// They end the nodes of a cluster with checkpoints after this time already, so that it can be restarted elsewhere.
 pub(crate) const NODE_LEASE: Duration = Duration::from_secs(25);
+/// How long one small step in `park.dir` may take, on a server that other hosts are writing their memory to.
+pub(crate) const STORAGE_PATIENCE: Duration = Duration::from_secs(120);
 
 /// One moment on both of a host's clocks.
 #[derive(Clone, Copy, Debug, Default)]

@@ -82,7 +82,13 @@ impl Machine {
         self.system.spawn(Box::pin(task))
     }
 
-    /// For what may wait for a server, or for gigabytes on a disk. The service's own thread must go on answering, or its host counts
+    /// [`Self::blocking`], for work that logs its own failures.
+    pub(crate) async fn aside(self: &Arc<Self>, work: impl FnOnce(&Self) + Send + 'static) {
+        let machine = self.clone();
+        self.system.run_blocking(Box::new(move || work(&machine))).await;
+    }
+
+    /// For what may wait for a server, or for a disk. The service's own thread must go on answering, or its host counts
     /// as lost.
     pub(crate) async fn blocking<T: Send + 'static>(
         self: &Arc<Self>,

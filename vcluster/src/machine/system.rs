@@ -10,10 +10,10 @@ use futures_util::stream::{BoxStream, unfold};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 use tokio::io::AsyncRead;
 use tokio::net::{TcpSocket, UnixListener};
-use tokio::process::Command;
 use tokio::task::JoinHandle;
 use trimtab_client::host::{Cpu, host_cpu, random};
 use zbus::Connection;
@@ -101,17 +101,7 @@ impl System for Linux {
     }
 
     async fn generate_key(&self) -> Result<(String, String)> {
-        let failed = "cannot generate an ssh key";
-        let dir = tempfile::tempdir().context(failed)?;
-        let file = dir.path().join("key");
-        let mut make = Command::new("ssh-keygen");
-        make.args(["-q", "-t", "ed25519", "-N", "", "-C", "", "-f"]).arg(&file);
-        let made = make.output().await.context(failed)?;
-        if !made.status.success() {
-            return Err(io::Error::other(String::from_utf8_lossy(&made.stderr).trim())).context(failed);
-        }
-        let read = |file| std::fs::read_to_string(file).context(failed);
-        Ok((read(file.clone())?, read(file.with_extension("pub"))?))
+        tokio::task::spawn_blocking(generate_key).await.context("a thread has failed")?
     }
 
     async fn is_connected(&self, caller: &str) -> bool {
@@ -130,4 +120,18 @@ impl System for Linux {
         };
         Ok(Box::pin(unfold(UnixListener::bind(path)?, accept)))
     }
+}
+
+fn generate_key() -> Result<(String, String)> {
+    let failed = "cannot generate an ssh key";
+    let dir = tempfile::tempdir().context(failed)?;
+    let file = dir.path().join("key");
+    let mut make = Command::new("ssh-keygen");
+    make.args(["-q", "-t", "ed25519", "-N", "", "-C", "", "-f"]).arg(&file);
+    let made = make.output().context(failed)?;
+    if !made.status.success() {
+        return Err(io::Error::other(String::from_utf8_lossy(&made.stderr).trim())).context(failed);
+    }
+    let read = |file| std::fs::read_to_string(file).context(failed);
+    Ok((read(file.clone())?, read(file.with_extension("pub"))?))
 }

@@ -4,6 +4,7 @@ use crate::error::{Error, Result};
 use crate::order::HostState;
 use async_trait::async_trait;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use tokio::sync::Semaphore;
 use trimtab_client::proxy::{ClusterProxy, Error as BusError, ORDERS_NAME, OrdersProxy};
 use trimtab_client::records::PeerRecord;
@@ -81,13 +82,13 @@ pub trait Trimtabd: Send + Sync {
 /// A client of trimtabd's D-Bus API.
 pub struct TrimtabdClient {
     connection: Connection,
-    turns: Semaphore,
+    turns: Arc<Semaphore>,
 }
 
 impl TrimtabdClient {
     /// `connection` must not be the one that users call.
     pub fn new(connection: Connection) -> Self {
-        Self { connection, turns: Semaphore::new(MAX_ORDERS) }
+        Self { connection, turns: Arc::new(Semaphore::new(MAX_ORDERS)) }
     }
 
     async fn orders(&self) -> Result<OrdersProxy<'static>, BusError> {
@@ -156,8 +157,11 @@ impl Trimtabd for TrimtabdClient {
     }
 
     async fn send(&self, peer: &str, order: &[u8]) -> Result<Vec<u8>> {
-        let _turn = self.turns.acquire().await;
-        match async { self.orders().await?.send(peer, order).await }.await {
+        let (turn, orders) = (self.turns.clone().acquire_owned().await, self.orders().await);
+        let (peer, order) = (peer.to_owned(), order.to_vec());
+        // The bus counts a call until it is answered, even if nobody waits for it any more.
+        let call = tokio::spawn(async move { (orders?.send(&peer, &order).await, turn).0 });
+        match call.await.map_err(|why| Error::NoRelay(why.to_string()))? {
             Ok(answer) => Ok(answer),
             Err(BusError::Failed(why)) => {
                 Err(self.own_fault().await.map_or(Error::Remote(why), Error::NoRelay))

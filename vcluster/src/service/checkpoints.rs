@@ -104,6 +104,6 @@ async fn copy_image(own: &Coordinator, handle: &Handle, store: &Store<'_>) -> Re
     if missing.is_empty() {
         return Ok(());
     }
-    let _held = own.hosts.own.fetch_image(&allocation).await?;
+    let _held = own.hosts.own.supply.fetch_image(&allocation).await?;
     own.machine.blocking(move |it| missing.iter().try_for_each(|(blob, to)| it.images.export(blob, to))).await
 }

@@ -8,6 +8,7 @@ use crate::checkpoint::CheckpointDir;
 use crate::error::{Error, Result};
 use crate::lifecycle::cluster::Cluster;
 use crate::lifecycle::succession::{self, Look};
+use crate::lifecycle::time::STORAGE_PATIENCE;
 use crate::record::Stage;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,8 +16,6 @@ use tokio::time::{sleep, timeout};
 
 /// How often a host looks for clusters that it knew before a reboot.
 const SCAN: Duration = Duration::from_secs(30);
-/// How long an order waits for `park.dir`.
-const PATIENCE: Duration = Duration::from_secs(2);
 
 fn find(own: &Coordinator, id: &str) -> Option<Handle> {
     own.clusters.filter(|cluster| cluster.id == id && !cluster.is(Stage::Gone)).pop()
@@ -25,6 +24,10 @@ fn find(own: &Coordinator, id: &str) -> Option<Handle> {
 /// Begins to mirror a cluster from its directory, if it `is_wanted`.
 async fn join(own: &Arc<Coordinator>, id: &str, is_wanted: impl Fn(&Cluster) -> bool) -> Result<()> {
     let (dir, turn) = (CheckpointDir::new(&own.config.park, id)?, own.joining.clone().lock_owned().await);
+    // Repeated orders may have waited for their turn.
+    if find(own, id).is_some() {
+        return Ok(());
+    }
     let Look { token, stored, .. } = own.machine.blocking(move |it| Ok((look(&dir, it), turn).0)).await?;
     let stored = stored.filter(|it| it.id == id).ok_or_else(|| Error::key("park.dir", "is not shared"))?;
     let name = stored.record().name.clone();
@@ -41,7 +44,7 @@ async fn join(own: &Arc<Coordinator>, id: &str, is_wanted: impl Fn(&Cluster) -> 
 /// Makes this host a deputy, or renews its promise.
 pub(super) async fn deputize(own: &Arc<Coordinator>, id: &str, coordinator: (&str, u32)) -> Result<()> {
     if find(own, id).is_none() {
-        timeout(PATIENCE, join(own, id, |_| true))
+        timeout(STORAGE_PATIENCE, join(own, id, |_| true))
             .await
             .map_err(|_| Error::key("park.dir", "does not answer"))??;
     }

@@ -53,7 +53,11 @@ pub(super) async fn begin(own: &Coordinator, handle: &Handle, attempts: &mut Tim
 }
 
 async fn send_piece(own: &Coordinator, host: &str, piece: Piece) -> Result<()> {
-    own.hosts.order(host, Order::Coordinator(CoordinatorOrder::TakeOver(piece))).await
+    // No insisting: nobody polls the nodes meanwhile.
+    super::hosts::done(
+        host,
+        own.hosts.send(host, Order::Coordinator(CoordinatorOrder::TakeOver(piece))).await,
+    )
 }
 
 async fn send_state(own: &Coordinator, handle: &Handle, host: &str) -> Result<()> {
@@ -109,7 +113,7 @@ async fn complete(own: &Coordinator, handle: &Handle) -> Result<()> {
         // A deputy counts on the leases to expire.
         Err(why) if handle.read(Cluster::is_protected) => return Err(why),
         Err(why) => {
-            own.hosts.poll(&handle.id(), &handle.read(|cluster| cluster.places().to_vec())).await;
+            own.hosts.renew(handle).await;
             return Err(why);
         }
     }
@@ -125,7 +129,7 @@ pub(super) async fn wait_for_all(own: &Coordinator) {
             || cluster.is_coordinated_by(own.name()) && handover::is_wanted(cluster, own.hosts.own.state())
     };
     let done = async {
-        own.hosts.own.update_state().await;
+        own.hosts.own.standing.update_state().await;
         while !own.clusters.filter(is_due).is_empty() {
             sleep(MIRROR_POLL).await;
         }

@@ -1,9 +1,11 @@
 //! All hosts as a coordinator sees them, its own among them: their room, and the way to give them orders.
 
+use super::courier::Courier;
+use super::registry::Handle;
 use crate::config::Config;
 use crate::error::{Error, Result};
 use crate::host::Host;
-use crate::lifecycle::cluster::Placement;
+use crate::lifecycle::cluster::{Cluster, Placement};
 use crate::lifecycle::time::HOST_TIMEOUT;
 use crate::order::{Answer, HostState, Order};
 use crate::peers::Peers;
@@ -16,11 +18,23 @@ use tokio::time::{Instant, sleep};
 
 /// The longest pause before a host is asked again whether it has removed a cluster.
 const END_POLL: Duration = Duration::from_millis(400);
+/// How often leases are renewed while a round waits.
+const RENEWAL: Duration = Duration::from_secs(2);
+
+/// Reads an answer that should be [`Answer::Done`].
+pub(super) fn done(host: &str, answer: Result<Answer>) -> Result<()> {
+    match answer {
+        Ok(Answer::Done) => Ok(()),
+        Ok(other) => Err(other.into_error().on(host)),
+        Err(why) => Err(why.unanswered_by(host)),
+    }
+}
 
 /// This host and its peers.
 pub(super) struct Hosts {
     pub own: Arc<Host>,
     pub peers: Arc<Peers>,
+    pub courier: Courier,
 }
 
 impl Hosts {
@@ -32,18 +46,48 @@ impl Hosts {
         self.peers.send(host, &order).await
     }
 
-    /// Sends an order that is answered with [`Answer::Done`]. A refusal is an [`Error::OnHost`].
-    pub(super) async fn order(&self, host: &str, order: Order) -> Result<()> {
-        match self.send(host, order).await {
-            Ok(Answer::Done) => Ok(()),
-            Ok(other) => Err(other.into_error().on(host)),
-            Err(why) => Err(why.unanswered_by(host)),
+    /// [`Self::send`], but waits for a peer that is slow.
+    pub(super) async fn insist(&self, host: &str, order: Order) -> Result<Answer> {
+        if host == self.own.name {
+            self.send(host, order).await
+        } else {
+            self.courier.insist(host, &order).await
         }
     }
 
-    /// Asks a cluster's hosts for their status, which also renews the leases.
-    pub(super) async fn poll(&self, id: &str, places: &[Placement]) -> Vec<Result<Answer>> {
-        join_all(places.iter().map(|place| self.send(&place.host, Order::Status(id.to_owned())))).await
+    /// Insists on an order that is answered with [`Answer::Done`]. A refusal is an [`Error::OnHost`].
+    pub(super) async fn order(&self, host: &str, order: Order) -> Result<()> {
+        done(host, self.insist(host, order).await)
+    }
+
+    /// Asks a cluster's hosts for their status, which also renews the leases. It insists where the cluster needs the answer.
+    pub(super) async fn poll(&self, handle: &Handle, places: &[Placement]) -> Vec<Result<Answer>> {
+        let poll = async |Placement { host, .. }: &Placement| {
+            let (order, is_needed) = (Order::Status(handle.id()), handle.read(|it| it.waits_for(host)));
+            if is_needed { self.insist(host, order).await } else { self.send(host, order).await }
+        };
+        join_all(places.iter().map(poll)).await
+    }
+
+    /// Renews a cluster's leases. The order does that, whenever its answer comes.
+    pub(super) async fn renew(&self, handle: &Handle) {
+        let places = handle.read(Cluster::places_in_use);
+        join_all(places.iter().map(|place| self.send(&place.host, Order::Status(handle.id())))).await;
+    }
+
+    /// Does work that may wait for one host or a disk, without letting the leases on the other hosts expire.
+    pub(super) async fn renewing<T>(&self, handle: &Handle, work: impl Future<Output = T>) -> T {
+        let renew = async {
+            sleep(RENEWAL).await;
+            loop {
+                tokio::join!(self.renew(handle), sleep(RENEWAL));
+            }
+        };
+        tokio::select! {
+            biased;
+            done = work => done,
+            never = renew => never,
+        }
     }
 
     /// Removes a cluster from its hosts. Returns whether all have confirmed that.

@@ -5,6 +5,7 @@
 mod checkpoints;
 mod claims;
 mod coordinator;
+mod courier;
 mod dbus;
 mod deputy;
 mod handover;
@@ -27,6 +28,7 @@ pub use registry::Handle;
 use crate::config::Config;
 use crate::error::{Error, Result};
 use crate::host::{Hardware, Host, Hypervisor};
+use crate::image::{Image, Tag};
 use crate::lifecycle::admission::{self, Application};
 use crate::lifecycle::cluster::Cluster;
 use crate::lifecycle::handover::{Pieces, point_to};
@@ -71,7 +73,9 @@ impl Service {
         let host = Arc::new(Host::new(config.clone(), hardware, machine.clone(), peers.clone(), libvirt)?);
         host.adopt();
         machine.spawn(host.clone().maintain());
-        let (hosts, saved) = (Hosts { own: host, peers: peers.clone() }, Saved::new(machine.clone()));
+        let courier = courier::Courier::new(machine.clone(), peers.clone())?;
+        let (hosts, saved) =
+            (Hosts { own: host, peers: peers.clone(), courier }, Saved::new(machine.clone()));
         let (clusters, claims, joining) = Default::default();
         let own = Arc::new(Coordinator {
             config,
@@ -101,12 +105,10 @@ impl Service {
     /// # Errors
     /// The request is invalid or over the user's quota, or its name is taken.
     pub async fn start(&self, request: Request, owner: u32, caller: String) -> Result<String> {
-        let (own, Machine { images, system, .. }) = (&self.own, &*self.own.machine);
-        admission::check(&request)?;
-        let (tag, image) = images.find(&request.image)?;
-        admission::check_extras(&request, &own.config, &tag, &image)?;
+        let (own, system) = (&self.own, &self.own.machine.system);
+        let (tag, image) = self.check(&request).await?;
         if !own.config.slurm.slurmctld.is_empty() {
-            admission::check_slurm_names(&request, &images.names()?)?;
+            admission::check_slurm_names(&request, &own.machine.blocking(|it| it.images.names()).await?)?;
         }
         let application =
             Application { request: &request, owner, image: &tag, host: own.name(), nonce: system.random()? };
@@ -127,15 +129,21 @@ impl Service {
         Ok(name)
     }
 
+    /// Validates a request, and finds its image.
+    async fn check(&self, request: &Request) -> Result<(Tag, Image)> {
+        admission::check(request)?;
+        let wanted = request.image.clone();
+        let (tag, image) = self.own.machine.blocking(move |it| it.images.find(&wanted)).await?;
+        admission::check_extras(request, &self.own.config, &tag, &image).map(|()| (tag, image))
+    }
+
     /// The number of nodes that each host would get. Nothing is started.
     ///
     /// # Errors
     /// The request is invalid, or there is no room.
     pub async fn plan(&self, request: &Request) -> Result<Vec<(String, u32)>> {
-        admission::check(request)?;
-        let Coordinator { config, machine, hosts, .. } = &*self.own;
-        let (tag, image) = machine.images.find(&request.image)?;
-        admission::check_extras(request, config, &tag, &image)?;
+        self.check(request).await?;
+        let Coordinator { config, hosts, .. } = &*self.own;
         hosts.distribute(self.survey.rooms(hosts.rooms(config)).await, config, request, &[])
     }
 
@@ -203,9 +211,26 @@ impl Service {
     /// Executes an order from another host.
     pub async fn execute(self: Arc<Self>, order: Order) -> Answer {
         match order {
+            Order::Again(sender, number, order) => {
+                let machine = self.own.machine.clone();
+                machine.spawn(async move {
+                    self.own.hosts.courier.reply((sender, number), self.carry_out(*order)).await;
+                });
+            }
+            Order::Reply(number, answer) => self.own.hosts.courier.deliver(number, answer.map(|it| *it)),
+            order => return self.carry_out(order).await,
+        }
+        Answer::Done
+    }
+
+    async fn carry_out(&self, order: Order) -> Answer {
+        match order {
             Order::Coordinator(CoordinatorOrder::TakeOver(piece)) => self.take_over(&piece).into(),
-            Order::Coordinator(CoordinatorOrder::Deputize { cluster, coordinator, term }) => {
-                deputy::deputize(&self.own, &cluster, (&coordinator, term)).await.into()
+            Order::Coordinator(CoordinatorOrder::Deputize { cluster, coordinator, term, is_patient }) => {
+                match deputy::deputize(&self.own, &cluster, (&coordinator, term)).await {
+                    Ok(()) if is_patient => Answer::Promised,
+                    done => done.into(),
+                }
             }
             Order::Coordinator(order) => self.own.answer(order),
             order => self.own.hosts.own.execute(order).await,
@@ -251,6 +276,7 @@ impl Service {
         }
         if !is_restarting {
             own.hosts.own.stop().await;
+            own.saved.files.flush_all().await;
         }
     }
 

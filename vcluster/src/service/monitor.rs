@@ -16,13 +16,15 @@ use crate::lifecycle::parking::{self, Attempt, Parking};
 use crate::lifecycle::polling::{Polling, Reports};
 use crate::lifecycle::restart::{Restarting, after_loss, on_request};
 use crate::lifecycle::time::Timer;
-use crate::order::{Directive, Goal, Order};
-use crate::record::{Request, Stage};
+use crate::order::{Answer, Directive, Goal, Order};
+use crate::record::{NodeState, Request, Stage};
 use futures_util::future::{join_all, try_join_all};
 use std::time::Duration;
 
 /// How often hosts are polled while nodes boot, or are being parked or unparked.
 const BUSY_POLL: Duration = Duration::from_millis(200);
+/// Many hosts are polled less often.
+const POLL_PER_HOST: Duration = Duration::from_millis(20);
 /// How often hosts are polled otherwise.
 const IDLE_POLL: Duration = Duration::from_secs(1);
 
@@ -62,46 +64,67 @@ impl<'a> Monitor<'a> {
 
     /// Looks after the cluster until it has to end or is handed over.
     pub(super) async fn run(mut self) -> Result<()> {
-        let Self { own, handle, store, .. } = self;
-        loop {
-            let (places, epoch) = handle.read(|cluster| (cluster.places_in_use(), cluster.epoch()));
-            let answers = own.hosts.poll(&self.id, &places).await;
-            if handle.read(|cluster| cluster.record().is_kept()) {
-                // The hosts are polled only so that they keep its addresses.
-                self.save();
-                handle.rest(IDLE_POLL).await;
-                continue;
-            }
-            let reports = if handle.read(|cluster| cluster.is(Stage::Restarting)) {
-                let reports = Reports::of(places, answers);
-                handle.change(|cluster| self.schedule.advance(cluster, &reports, own.now()));
-                restart::advance((own, handle, store), &mut self.restarting, &reports).await?;
-                reports
-            } else {
-                let observe = |it: &mut Cluster| {
-                    self.polling.observe(it, (places, answers), own.config.boot_s, own.now())
-                };
-                let reports = match handle.change(observe) {
-                    Ok(reports) => reports,
-                    Err(why) => {
-                        self.survive(why).await?;
-                        continue;
-                    }
-                };
-                if self.advance(&reports).await {
-                    return Ok(());
-                }
-                reports
-            };
-            let mut has_ordered = false;
-            // Reports of an earlier epoch call for no orders.
-            if handle.read(|it| it.is_up() && (epoch.is_none() || it.epoch() == epoch)) {
-                self.save();
-                has_ordered = self.direct(&reports).await;
-            }
-            let is_idle = !has_ordered && handle.read(|it| it.is(Stage::Ready) || it.is(Stage::Parked));
-            handle.rest(if is_idle { IDLE_POLL } else { BUSY_POLL }).await;
+        let Self { own, handle, .. } = self;
+        while let Some(pause) = own.hosts.renewing(handle, self.round()).await? {
+            handle.rest(pause).await;
         }
+        Ok(())
+    }
+
+    /// Returns the pause before the next round; `None` if the cluster is being handed over.
+    async fn round(&mut self) -> Result<Option<Duration>> {
+        let Self { own, handle, store, .. } = *self;
+        let (places, epoch) = handle.read(|cluster| (cluster.places_in_use(), cluster.epoch()));
+        let answers = own.hosts.poll(handle, &places).await;
+        if handle.read(|cluster| cluster.record().is_kept()) {
+            // The hosts are polled only so that they keep its addresses.
+            self.save().await;
+            return Ok(Some(IDLE_POLL));
+        }
+        let reports = if handle.read(|cluster| cluster.is(Stage::Restarting)) {
+            for answer in &answers {
+                if let Err(Error::HostLost(host, _)) = answer {
+                    handle.change(|cluster| Restarting::lost(cluster, host));
+                }
+            }
+            let reports = Reports::of(places, answers);
+            handle.change(|cluster| self.schedule.advance(cluster, &reports, own.now()));
+            restart::advance((own, handle, store), &mut self.restarting, &reports).await?;
+            reports
+        } else {
+            let excused = join_all(answers.iter().map(|answer| self.is_excused(answer))).await;
+            let answers =
+                places.into_iter().zip(answers).zip(excused).filter(|it| !it.1).map(|it| it.0).unzip();
+            let reports =
+                match handle.change(|it| self.polling.observe(it, answers, own.config.boot_s, own.now())) {
+                    Ok(reports) => reports,
+                    Err(why) => return self.survive(why).await.map(|()| Some(Duration::ZERO)),
+                };
+            if self.advance(&reports).await {
+                return Ok(None);
+            }
+            reports
+        };
+        let mut has_ordered = false;
+        // Reports of an earlier epoch call for no orders.
+        if handle.read(|it| it.is_up() && (epoch.is_none() || it.epoch() == epoch)) {
+            self.save().await;
+            has_ordered = self.direct(&reports).await;
+        }
+        let is_idle = !has_ordered && handle.read(|it| it.is(Stage::Ready) || it.is(Stage::Parked));
+        let busy = (POLL_PER_HOST * reports.places.len() as u32).clamp(BUSY_POLL, IDLE_POLL);
+        Ok(Some(if is_idle { IDLE_POLL } else { busy }))
+    }
+
+    /// Whether a host is silent, but a job that could not be restarted still runs there.
+    async fn is_excused(&self, answer: &Result<Answer>) -> bool {
+        let Err(Error::HostLost(host, _)) = answer else { return false };
+        let record = self.handle.record();
+        let node = record.nodes.iter().find(|it| it.host == *host && it.state == NodeState::Up);
+        let Some(address) = node.and_then(|it| it.address) else { return false };
+        record.stage == Stage::Ready
+            && record.checkpoints.whole.is_empty()
+            && self.own.machine.system.answers(address).await
     }
 
     /// Takes the steps that a round's reports allow. Returns whether the cluster is being handed over.
@@ -147,13 +170,15 @@ impl<'a> Monitor<'a> {
         (self.polling, self.moves, self.parking) = Default::default();
     }
 
-    fn save(&mut self) {
-        self.handle.read(|cluster| {
-            let state = Some((cluster.intent().clone(), cluster.record().revision));
-            if self.saved != state && self.own.saved.save(cluster) {
-                self.saved = state;
+    /// Saves the cluster, and again if it has changed meanwhile: no host may hear of an intent that is not saved.
+    async fn save(&mut self) {
+        loop {
+            let state = Some(self.handle.read(|it| (it.intent().clone(), it.record().revision)));
+            if self.saved == state || !self.own.saved.commit(self.handle).await {
+                return;
             }
-        });
+            self.saved = state;
+        }
     }
 
     fn moving(&self) -> Option<Move> {
@@ -240,10 +265,16 @@ impl<'a> Monitor<'a> {
         let hosts = handle.read(Cluster::hosts);
         try_join_all(hosts.iter().map(|host| own.hosts.order(host, Order::CheckPark(self.id.clone()))))
             .await?;
-        handle.change(|cluster| {
-            parking::begin(cluster, reason, own.config.park.limit_s(), own.now());
-            own.saved.try_save(cluster).inspect_err(|_| parking::undo_begin(cluster))
-        })
+        // Its user may have changed her mind meanwhile, and a checkpoint have begun.
+        if !handle.read(|cluster| cluster.is(Stage::Ready)) {
+            return Ok(());
+        }
+        handle.change(|cluster| parking::begin(cluster, reason, own.config.park.limit_s(), own.now()));
+        let saved = async {
+            handle.read(|cluster| own.saved.try_save(cluster))?;
+            own.saved.flush(handle).await
+        };
+        saved.await.inspect_err(|_| handle.change(parking::undo_begin))
     }
 
     /// Reserves room for all nodes, or first gives one to a host that has some.
@@ -284,7 +315,7 @@ impl<'a> Monitor<'a> {
     ) -> Result<bool> {
         let Self { own, handle, .. } = *self;
         if needs_boot {
-            own.hosts.send(&host, own.boot_order(handle).await?).await?;
+            own.hosts.insist(&host, own.boot_order(handle).await?).await?;
         }
         for index in vacate {
             own.hosts.order(&host, Order::Vacate(self.id.clone(), index)).await?;

@@ -11,7 +11,9 @@ use crate::lifecycle::restart::{self, Fence, Next, Restarting};
 use crate::order::Order;
 use crate::record::Stage;
 use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt as _, stream};
+use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -28,21 +30,31 @@ const WAKE_PATIENCE: Duration = Duration::from_secs(3);
 /// Tells the hosts of earlier epochs to end their nodes, however late they come back. Returns only why the cluster has to end.
 pub(super) async fn discard_all(own: &Coordinator, handle: &Handle) -> Error {
     let (id, mut fence, mut saved) = (handle.id(), Fence::default(), None);
+    // A host that is lost holds up no other.
+    let (mut asked, mut pending) = (BTreeSet::new(), FuturesUnordered::new());
     loop {
         let due = |it: &Cluster| {
             let protection =
                 it.intent().protection.as_ref().filter(|it| !it.stale.is_empty() || it.is_taken_over)?;
             Some((protection.epoch, protection.stale.keys().cloned().collect::<Vec<_>>()))
         };
+        if handle.read(due).is_none() {
+            pending.clear();
+            asked.clear();
+        }
         let (epoch, hosts) = handle.until(due).await;
         // The next run of this service must not use an epoch again.
-        if saved == Some(epoch) || handle.read(|cluster| own.saved.save(cluster)) {
+        if saved == Some(epoch) || own.saved.commit(handle).await {
             saved = Some(epoch);
-            let discard = async |host: String| {
-                let answer = own.hosts.send(&host, Order::Discard(id.clone(), epoch)).await;
-                (host, answer)
-            };
-            let answers = (epoch, join_all(hosts.into_iter().map(discard)).await);
+            for host in hosts.into_iter().filter(|host| asked.insert((epoch, host.clone()))) {
+                let order = Order::Discard(id.clone(), epoch);
+                pending.push(async move { (own.hosts.insist(&host, order).await, epoch, host) });
+            }
+            let mut answers = (epoch, Vec::new());
+            while let Ok(Some((answer, of, host))) = timeout(DISCARD_POLL, pending.next()).await {
+                asked.remove(&(of, host.clone()));
+                answers.1.extend((of == epoch).then_some((host, answer)));
+            }
             match handle.change(|cluster| fence.observe(cluster, answers, &own.config, own.now())) {
                 Ok(false) => {}
                 Ok(true) => match survivor(own, handle).await {
@@ -56,7 +68,9 @@ pub(super) async fn discard_all(own: &Coordinator, handle: &Handle) -> Error {
         sleep(DISCARD_POLL).await;
         let is_needed =
             |it: &Cluster| it.intent().protection.as_ref().is_some_and(|it| !it.is_fenced()).then_some(());
-        drop(timeout(REMIND, handle.until(is_needed)).await);
+        if pending.is_empty() {
+            drop(timeout(REMIND, handle.until(is_needed)).await);
+        }
     }
 }
 
@@ -100,7 +114,7 @@ pub(super) async fn advance(
             }
         }
         // The next run of this service must know every host that may have a node.
-        Next::Announce(nodes) if handle.read(|cluster| own.saved.save(cluster)) => {
+        Next::Announce(nodes) if own.saved.commit(handle).await => {
             let hosts: Vec<String> = handle.read(Cluster::hosts).into_iter().collect();
             let of_host = async |host: &String| {
                 let on_host = nodes.iter().filter(|(_, to)| to == host).map(|(node, _)| node);

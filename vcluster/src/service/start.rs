@@ -131,7 +131,8 @@ async fn logins(own: &Coordinator) -> Vec<Ipv4Addr> {
         Some((host.clone(), contact?.address?))
     };
     let site = peers.site(&own.config).await.unwrap_or_else(|_| peers.names());
-    let known = own.saved.logins(join_all(site.iter().map(address)).await.into_iter().flatten());
+    let known =
+        own.saved.logins(join_all(site.iter().map(address)).await.into_iter().flatten().collect()).await;
     let others = site.iter().map(|host| known.get(host).copied().or_else(|| peers.address(host)));
     others.chain([own.hosts.own.contact().address]).flatten().collect()
 }
@@ -148,8 +149,9 @@ async fn boot(
     let logins = if is_fenced { logins(own).await } else { Vec::new() };
     handle.change(|cluster| cluster.logins = logins);
     let order = own.boot_order(handle).await?;
-    for Placement { host, .. } in places {
-        match own.hosts.send(host, order.clone()).await.map_err(|error| error.on(host))? {
+    let answers = join_all(places.iter().map(|place| own.hosts.insist(&place.host, order.clone()))).await;
+    for (Placement { host, .. }, answer) in places.iter().zip(answers) {
+        match answer.map_err(|error| error.on(host))? {
             Answer::Status(_) => {}
             other => return Err(other.into_error().on(host)),
         }

@@ -1,18 +1,21 @@
-//! A cluster's directory of checkpoints, as its coordinator writes to it. A file server that hangs holds up no more than one thread.
+//! A cluster's directory of checkpoints, as its coordinator writes to it. A file server that hangs holds up only a few threads.
 
 use super::coordinator::Coordinator;
 use super::registry::Handle;
 use crate::checkpoint::CheckpointDir;
 use crate::error::{Error, Result};
+use crate::lifecycle::time::STORAGE_PATIENCE;
 use crate::lifecycle::{checkpoint, succession};
-use crate::machine::Machine;
+use crate::machine::{Files, Machine};
+use crate::record::NodeRecord;
+use futures_util::future::try_join_all;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{sleep, timeout};
 
-/// How long those wait for the directory who have leases to renew.
-const PATIENCE: Duration = Duration::from_secs(3);
+/// How many nodes' files are looked at side by side.
+const NODES_AT_ONCE: usize = 4;
 /// The least time between two writes of the state.
 const WRITE_PAUSE: Duration = Duration::from_secs(1);
 
@@ -20,11 +23,12 @@ pub(super) struct Store<'a> {
     own: &'a Coordinator,
     handle: &'a Handle,
     turn: Arc<Mutex<()>>,
+    readers: Arc<Semaphore>,
 }
 
 impl<'a> Store<'a> {
     pub(super) fn new(own: &'a Coordinator, handle: &'a Handle) -> Self {
-        Self { own, handle, turn: Arc::default() }
+        Self { own, handle, turn: Arc::default(), readers: Arc::new(Semaphore::new(NODES_AT_ONCE)) }
     }
 
     pub(super) fn dir(&self) -> Result<CheckpointDir> {
@@ -90,23 +94,42 @@ impl<'a> Store<'a> {
         }
     }
 
+    /// Reads a little from the directory.
+    async fn read<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&CheckpointDir, &(dyn Files + 'static)) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let read = async {
+            let (dir, turn) = (self.dir()?, self.readers.clone().acquire_owned().await);
+            self.own.machine.blocking(move |it| (read(&dir, &*it.files), turn).0).await
+        };
+        timeout(STORAGE_PATIENCE, read).await.map_err(|_| Error::key("park.dir", "does not answer"))?
+    }
+
     /// Gives up the checkpoints that are not as they were written.
     ///
     /// # Errors
     /// The directory is out of reach, which says nothing about them.
     pub(super) async fn verify(&self) -> Result<()> {
         let (record, term) = (self.handle.record(), self.term());
-        let find = move |dir: &CheckpointDir, Machine { files, .. }: &Machine| {
-            let is_whole = |id| {
-                record.nodes.iter().all(|it| !CheckpointDir::is_damaged(&**files, &dir.memory(id, &it.name)))
-            };
-            let ids = || record.checkpoints.whole.iter().map(|it| it.id);
-            let suspects: Vec<u32> = ids().filter(|id| !is_whole(*id)).collect();
-            // The file server may have been away for a moment.
-            dir.check(&**files, term).map(|()| suspects.into_iter().filter(|id| !is_whole(*id)).collect())
-        };
-        let late = |_| Error::key("park.dir", "does not answer");
-        let damaged: Vec<u32> = timeout(PATIENCE, self.in_turn(|| find)).await.map_err(late)??;
+        self.read(move |dir, files| dir.check(files, term)).await?;
+        let mut damaged = Vec::new();
+        for id in record.checkpoints.whole.iter().map(|it| it.id) {
+            for nodes in record.nodes.chunks(NODES_AT_ONCE) {
+                let look = |node: &NodeRecord| {
+                    let name = node.name.clone();
+                    self.read(move |dir, files| {
+                        let is_damaged = || CheckpointDir::is_damaged(files, &dir.memory(id, &name));
+                        // The file server may have been away for a moment.
+                        Ok(is_damaged() && dir.check(files, term).map(|()| is_damaged())?)
+                    })
+                };
+                if try_join_all(nodes.iter().map(look)).await?.contains(&true) {
+                    damaged.push(id);
+                    break;
+                }
+            }
+        }
         if !damaged.is_empty() {
             tracing::warn!(
                 cluster = self.handle.id(),

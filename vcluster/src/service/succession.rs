@@ -1,6 +1,7 @@
 //! Keeps a coordinator's claim to a cluster with checkpoints, and has deputies ready to take it over. `lifecycle::succession` has the rules.
 
 use super::coordinator::Coordinator;
+use super::hosts::Hosts;
 use super::registry::Handle;
 use super::store::Store;
 use crate::checkpoint::CheckpointDir;
@@ -9,10 +10,10 @@ use crate::lifecycle::intent::Cause;
 use crate::lifecycle::succession::{self, Act, Deputies, Look, Token, Watch};
 use crate::machine::Machine;
 use crate::order::{CoordinatorOrder, Order};
-use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 /// How often a coordinator renames the token and asks its deputies, and how often they look at the token.
 const BEAT: Duration = Duration::from_secs(2);
@@ -76,10 +77,24 @@ async fn beat(own: &Coordinator, handle: &Handle, store: &Store<'_>, term: u32) 
 /// Runs forever, renewing the deputies' promises, and finding new deputies.
 async fn ask_deputies(own: &Coordinator, handle: &Handle, term: u32) {
     let (coordinator, mut deputies) = (own.name().to_owned(), Deputies::new(own.now()));
-    let order = Order::Coordinator(CoordinatorOrder::Deputize { cluster: handle.id(), coordinator, term });
-    let ask = async |host: String| own.hosts.order(&host, order.clone()).await.ok().map(|()| host);
+    let order = Order::Coordinator(CoordinatorOrder::Deputize {
+        cluster: handle.id(),
+        coordinator,
+        term,
+        is_patient: true,
+    });
+    // A new deputy must answer at once, or its first promise would run out before the second has come.
+    let ask = async |host: String, sent, is_new: bool| {
+        let Hosts { peers, courier, .. } = &own.hosts;
+        (
+            if is_new { peers.send(&host, &order).await.ok() } else { courier.ask(&host, &order).await },
+            host,
+            sent,
+        )
+    };
+    let mut pending = FuturesUnordered::new();
     loop {
-        let (sent, mut hosts) = (own.now(), handle.read(Deputies::rivals));
+        let (sent, hosts) = (own.now(), handle.read(Deputies::rivals));
         let wanted = handle.read(|cluster| deputies.wanted(cluster, sent));
         if wanted > 0 {
             let mut others = own.hosts.peers.site(&own.config).await.unwrap_or_default();
@@ -87,11 +102,14 @@ async fn ask_deputies(own: &Coordinator, handle: &Handle, term: u32) {
             // From a random one on, so that hosts which refuse are passed over, and none is the deputy of all.
             let first = own.machine.system.random().unwrap_or_default() as usize % others.len().max(1);
             others.rotate_left(first);
-            hosts.extend(others.into_iter().take(wanted));
+            pending.extend(others.into_iter().take(wanted).map(|host| ask(host, sent, true)));
         }
-        let accepted = join_all(hosts.into_iter().map(ask)).await.into_iter().flatten().collect();
-        handle.change(|cluster| deputies.accepted(cluster, accepted, sent));
-        sleep(BEAT).await;
+        pending.extend(hosts.into_iter().map(|host| ask(host, sent, false)));
+        let next = Instant::now() + BEAT;
+        while let Ok(Some((answer, host, sent))) = timeout_at(next, pending.next()).await {
+            handle.change(|cluster| deputies.answered(cluster, host, answer.as_ref(), sent));
+        }
+        sleep_until(next).await;
     }
 }
 

@@ -55,7 +55,7 @@ async fn manage(own: Arc<Coordinator>, handle: Handle) {
         remove_checkpoints(&own, &handle).await;
         tear_down(&own, &handle).await;
     }
-    handle.read(|cluster| own.saved.delete(cluster));
+    own.saved.delete(&handle).await;
     handle.change(Cluster::finish_ending);
     sleep(retention).await;
     own.clusters.remove(&handle);
@@ -151,7 +151,7 @@ async fn remove_checkpoints(own: &Coordinator, handle: &Handle) {
 /// Leaves the nodes that hold a job's results until nobody has fetched for `grace_s`, or `trimtab-vc` has them.
 async fn wait_for_fetch(own: &Coordinator, handle: &Handle) {
     let (id, places) = (handle.id(), handle.read(Cluster::places_in_use));
-    let resume = Order::Set(id.clone(), Directive::default());
+    let resume = Order::Set(id, Directive::default());
     let renew_leases = async {
         let (mut stay, grace) = (Stay::default(), Duration::from_secs(own.config.grace_s));
         loop {
@@ -159,8 +159,11 @@ async fn wait_for_fetch(own: &Coordinator, handle: &Handle) {
             if handle.read(Cluster::is_protected) {
                 join_all(places.iter().map(|place| own.hosts.send(&place.host, resume.clone()))).await;
             }
-            let reports = Reports::of(places.clone(), own.hosts.poll(&id, &places).await);
-            if handle.read(|cluster| stay.is_over(cluster, &reports, grace, own.now())) {
+            let reports = Reports::of(
+                places.clone(),
+                own.hosts.renewing(handle, own.hosts.poll(handle, &places)).await,
+            );
+            if handle.change(|cluster| stay.is_over(cluster, &reports, grace, own.now())) {
                 return;
             }
             sleep(Duration::from_secs(1)).await;
@@ -177,10 +180,10 @@ async fn wait_for_fetch(own: &Coordinator, handle: &Handle) {
 async fn tear_down(own: &Coordinator, handle: &Handle) {
     let (id, places) = (handle.id(), handle.read(|cluster| cluster.places().to_vec()));
     if handle.read(Cluster::has_long_lease) {
-        own.saved.save_unconfirmed(&id, &places);
-        handle.read(|cluster| own.saved.delete(cluster));
+        own.saved.save_unconfirmed(&id, &places).await;
+        own.saved.delete(handle).await;
     }
     if own.hosts.tear_down(&id, &places).await {
-        own.saved.save_unconfirmed(&id, &[]);
+        own.saved.save_unconfirmed(&id, &[]).await;
     }
 }

@@ -117,18 +117,19 @@ impl Transfers {
         let mut wanted = Digest([0; 32]);
         stream.read_exact(&mut wanted.0).await?;
         let at = stream.read_u64().await?;
-        let blob = match self.open(access.ticket.apply(wanted)) {
-            Err(_) if (access.is_older_peer)(stream.peer_addr()?.ip()).await => self.open(wanted),
+        let blob = match self.open(access.ticket.apply(wanted)).await {
+            Err(_) if (access.is_older_peer)(stream.peer_addr()?.ip()).await => self.open(wanted).await,
             found => found,
         };
         Ok((blob?, at))
     }
 
-    fn open(&self, sha256: Digest) -> io::Result<Download> {
+    async fn open(&self, sha256: Digest) -> io::Result<Download> {
         if let Some(download) = locked(&self.downloads).get(&sha256) {
             return Ok(download.clone());
         }
-        let file = File::open(self.store.path(&Blob { sha256, size: 0 }))?;
+        let path = self.store.path(&Blob { sha256, size: 0 });
+        let file = tokio::task::spawn_blocking(|| File::open(path)).await??;
         let size = file.metadata()?.len();
         Ok(Download { file: Arc::new(file), size, have: watch::channel(size).1 })
     }
@@ -169,7 +170,8 @@ impl Transfers {
                 progress(*coming.have.borrow());
             }
         }
-        if self.store.path(blob).exists() {
+        let path = self.store.path(blob);
+        if tokio::task::spawn_blocking(move || path.exists()).await.unwrap_or(false) {
             return Ok(());
         }
         let mut chain: VecDeque<Source> = sources.iter().copied().collect();
@@ -187,8 +189,8 @@ impl Transfers {
 
     /// Makes one attempt at downloading the whole blob.
     async fn pull(&self, blob: &Blob, chain: &mut VecDeque<Source>, progress: &impl Fn(u64)) -> Result<()> {
-        let temp_file = self.store.temp_file()?;
-        let disk = "cannot store the image";
+        let (store, disk) = (self.store.clone(), "cannot store the image");
+        let temp_file = tokio::task::spawn_blocking(move || store.temp_file()).await.context(disk)??;
         let file = Arc::new(temp_file.as_file().try_clone().context(disk)?);
         let (have, seen) = watch::channel(0);
         locked(&self.downloads)
@@ -198,13 +200,11 @@ impl Transfers {
         while at < blob.size {
             let before = at;
             let mut take = |at, chunk: &[u8]| {
-                file.write_all_at(chunk, at)?;
                 hasher.update(chunk);
                 have.send_replace(at + chunk.len() as u64);
                 progress(at + chunk.len() as u64);
-                Ok(())
             };
-            match self.stream_from_source(blob, chain, &mut at, &mut take).await {
+            match self.stream_from_source(blob, chain, (&file, &mut at), &mut take).await {
                 Ok(()) => {}
                 Err(StreamError::Disk(error)) => return Err(error).context(disk),
                 Err(StreamError::Source(why)) => {
@@ -237,8 +237,8 @@ impl Transfers {
         &self,
         blob: &Blob,
         chain: &mut VecDeque<Source>,
-        at: &mut u64,
-        take: &mut impl FnMut(u64, &[u8]) -> io::Result<()>,
+        (file, at): (&Arc<File>, &mut u64),
+        take: &mut impl FnMut(u64, &[u8]),
     ) -> Result<(), StreamError> {
         let source = *chain.front().ok_or_else(|| io::Error::other("no source is left"))?;
         let (mut stream, _) = request(source, blob.sha256, *at).await?;
@@ -252,7 +252,13 @@ impl Transfers {
                 return Err(io::Error::other("the source closed the connection").into());
             }
             let length = length.min(usize::try_from(blob.size - *at).unwrap_or(length));
-            take(*at, &chunk[..length]).map_err(StreamError::Disk)?;
+            let (file, offset) = (file.clone(), *at);
+            let write = move || file.write_all_at(&chunk[..length], offset).map(|()| chunk);
+            chunk = tokio::task::spawn_blocking(write)
+                .await
+                .map_err(io::Error::from)?
+                .map_err(StreamError::Disk)?;
+            take(*at, &chunk[..length]);
             *at += length as u64;
             if since.elapsed() < PROBE_INTERVAL {
                 continue;

@@ -102,7 +102,7 @@ fn a_node_that_moves_keeps_its_uuid_and_its_address_stays_taken() {
     let (addresses, _) = source.prepare(0, &allocation(1, 2)).unwrap();
     let arrival = Arrival { index: 1, addresses, saved_by: None, checkpoint: None };
     for _ in 0..2 {
-        target.receive(0, &allocation(1, 2), &arrival, |_| unreachable!()).unwrap();
+        target.receive(0, &allocation(1, 2), &arrival).unwrap();
     }
     assert_eq!(target.get("c1").unwrap().uuids, source.get("c1").unwrap().uuids);
     assert_eq!((target.free().vcpus, target.free().addresses), (9, 12));
@@ -110,9 +110,9 @@ fn a_node_that_moves_keeps_its_uuid_and_its_address_stays_taken() {
     assert_eq!((source.free().vcpus, source.free().addresses), (9, 10));
     assert_eq!(source.prepare(0, &allocation(2, 1)).unwrap().0, [Ipv4Addr::new(10, 0, 0, 3)]);
     let saved = Arrival { index: 0, saved_by: Some("a".to_owned()), ..arrival };
-    assert!(target.receive(0, &allocation(3, 2), &saved, |_| Err(Error::CorruptTransfer)).is_err());
+    assert!(target.admit(&allocation(3, 2), &saved).unwrap().is_some());
     assert!(!target.contains("c3"));
-    assert!(target.receive(0, &allocation(4, 2), &Arrival { index: 2, ..saved }, |_| Ok(())).is_err());
+    assert!(target.receive(0, &allocation(4, 2), &Arrival { index: 2, ..saved }).is_err());
 }
 
 #[test]

@@ -30,7 +30,7 @@ const MPIRUN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long trimtab-vcd may take to notice that a node has ended, and that a host or the coordinator is lost.
 const NOTICE_NODE: Duration = Duration::from_secs(3);
-const NOTICE_HOST: Duration = Duration::from_secs(30);
+const NOTICE_HOST: Duration = Duration::from_secs(45);
 /// How often trimtab-vcd is told how far the output has been shown.
 const REPORT_INTERVAL: Duration = Duration::from_millis(300);
 

@@ -252,6 +252,9 @@ pub trait Orders {
     /// This host's address in the cluster (empty if it is alone), and the other hosts.
     fn members(&self) -> Result<(String, Vec<PeerRecord>), Error>;
 
+    /// The guests that balancing would move if they did not have to stay: name, share of its time that it waits, seconds for a move.
+    fn crowded(&self) -> Result<Vec<(String, f64, f64)>, Error>;
+
     /// Wait for an order from another host: its number, and what it says.
     fn next(&self) -> Result<(u32, Vec<u8>), Error>;
 

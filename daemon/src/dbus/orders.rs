@@ -110,6 +110,20 @@ impl Orders {
         Ok((view.cluster.address.map(|address| address.to_string()).unwrap_or_default(), peers.collect()))
     }
 
+    /// The guests that wait for CPUs, and that balancing would move if they did not have to stay. Each has its name, the share of its
+    /// time that it waits, and the seconds that its move would take.
+    /// Errors: NotAuthorized.
+    #[zbus(out_args("guests"))]
+    async fn crowded(
+        &self,
+        #[zbus(connection)] connection: &Connection,
+        #[zbus(header)] header: Header<'_>,
+    ) -> Result<Vec<(String, f64, f64)>, Error> {
+        self.allow(connection, &header).await?;
+        let view = self.shared.handle.view.borrow().clone();
+        Ok(view.cluster.crowded.iter().map(|it| (it.guest.clone(), it.wait_share, it.move_s)).collect())
+    }
+
     /// Wait for an order from another host: its number, and what it says.
     /// Errors: Failed (none came within a minute), NotAuthorized.
     #[zbus(out_args("number", "order"))]

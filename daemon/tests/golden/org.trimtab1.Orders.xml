@@ -10,6 +10,10 @@
       <arg name="peers" type="aa{sv}" direction="out"/>
       <annotation name="org.gtk.GDBus.DocString" value="Where the others reach this host (empty if it is alone), and the other hosts, with the properties of org.trimtab1.Peer that say where they are and what room they have. Errors: NotAuthorized."/>
     </method>
+    <method name="Crowded">
+      <arg name="guests" type="a(sdd)" direction="out"/>
+      <annotation name="org.gtk.GDBus.DocString" value="The guests that wait for CPUs, and that balancing would move if they did not have to stay. Each has its name, the share of its time that it waits, and the seconds that its move would take. Errors: NotAuthorized."/>
+    </method>
     <method name="Next">
       <arg name="number" type="u" direction="out"/>
       <arg name="order" type="ay" direction="out"/>

@@ -220,6 +220,14 @@ impl LocalHost {
         self.snapshot.guests.iter().map(|guest| &guest.rules)
     }
 
+    /// The guests that have to stay and wait too much, each with the share of its time that it waits.
+    pub(super) fn crowded(&self) -> impl Iterator<Item = (Guest, f64)> {
+        self.snapshot.guests.iter().filter(|guest| guest.rules.stay).filter_map(|guest| {
+            let Mean { wanted, waiting, .. } = self.load.mean(&guest.id)?;
+            (waiting > MAX_WAIT_SHARE * wanted).then(|| (self.guest(guest), waiting / wanted))
+        })
+    }
+
     pub(super) fn guests(&self) -> Vec<Guest> {
         self.snapshot.guests.iter().map(|guest| self.guest(guest)).collect()
     }

@@ -33,6 +33,19 @@ pub struct ClusterView {
     pub moves: Vec<MoveView>,
     /// `None` unless this host is being evacuated.
     pub evacuation: Option<EvacuationView>,
+    /// The guests that balancing would move, if they did not have to stay.
+    pub crowded: Vec<Crowded>,
+}
+
+/// A guest that waits for CPUs, and that only its own move would help.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Crowded {
+    /// Its name.
+    pub guest: String,
+    /// The share of its time that it waits.
+    pub wait_share: f64,
+    /// How long its move would take.
+    pub move_s: f64,
 }
 
 /// The progress of an evacuation.

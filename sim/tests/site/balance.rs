@@ -82,3 +82,33 @@ fn in_mode_advise_the_journal_names_a_guest_once_for_each_shortage_and_a_reload_
     site.configure(0, |settings| settings.cluster.mode = ClusterMode::Enforce);
     assert_eq!(moved(&run(site, 1, first_is_full)), 1);
 }
+
+#[test]
+fn a_crowded_node_is_named_and_runs_at_full_speed_once_it_is_released() {
+    let mut site = enforcing(3, 16, 256, 1);
+    let [node, neighbour] = [("node", 12.0), ("neighbour", 12.0)].map(|(name, cores)| {
+        let mut guest = Guest::new(name, cores, 32 << 10);
+        guest.rules.stay = true;
+        guest
+    });
+    let (id, other) = (node.id, Guest::new("other-node", 12.0, 32 << 10));
+    [(0, node), (0, neighbour), (1, other)]
+        .into_iter()
+        .for_each(|(host, guest)| _ = start(&mut site, host, guest));
+    // Guests share a host's cores by what they want, and a job is as slow as its slowest node.
+    let speed = |site: &Site| {
+        [site.place_of(id).unwrap(), 1]
+            .map(|at| 16.0 / site.hosts[at].wanted_cores())
+            .into_iter()
+            .fold(1.0, f64::min)
+    };
+    let named = |site: &Site| site.view(0)?.crowded.into_iter().find(|it| it.guest == "node");
+    site.configure(0, |settings| settings.cluster.mode = ClusterMode::Advise);
+    assert!(!site.run_until(600_000, |site| named(site).is_some()));
+    site.configure(0, |settings| settings.cluster.mode = ClusterMode::Enforce);
+    site.run_for(30_000);
+    assert!((named(&site).unwrap().wait_share + speed(&site) - 1.0).abs() < 0.05 && speed(&site) < 0.7);
+    site.edit_guest(0, id, |it| (it.rules.stay, it.rules.only) = (false, vec!["h2".to_owned()])).unwrap();
+    site.run_for(600_000);
+    assert!(moved(&site) == 1 && speed(&site) >= 0.9 && site.view(0).unwrap().crowded.is_empty());
+}

@@ -177,6 +177,7 @@ impl Controller {
         };
         ClusterView {
             copy_mib_per_s: self.node().and_then(|node| node.summary().copy_mib_per_s),
+            crowded: self.node().map(|node| node.crowded().to_vec()).unwrap_or_default(),
             state: self.parts.contact.state(),
             address: self.parts.contact.member.as_ref().map(|member| member.address),
             admission: self.parts.gate.admission(&self.parts.contact),

@@ -20,6 +20,7 @@ use super::promise::{Answer, MoveId, Needs, Promise, Question};
 use super::safety::Request;
 use super::settle::Instance;
 use super::summary::{Summary, hash};
+use super::view::Crowded;
 use super::wire::{Dropped, Keys, Message};
 use core::net::SocketAddr;
 use gossip::Gossip;
@@ -395,6 +396,11 @@ impl Node {
     pub fn forget(&mut self, host: HostId) {
         self.gossip.board.withdraw(host);
         self.gossip.send_soon();
+    }
+
+    /// See [`crate::view::ClusterView::crowded`].
+    pub fn crowded(&self) -> &[Crowded] {
+        &self.planner.crowded
     }
 
     /// The guests of this host.

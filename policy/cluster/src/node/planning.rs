@@ -9,6 +9,7 @@ use crate::plan::{self, Guest, Host, Move, MovePlan, Rejected};
 use crate::promise::{Answer, MoveId, Needs, Promises, Question, Temporary};
 use crate::room_search::{MAX_ASKED, RoomSearch, Unplaced};
 use crate::summary::{Label, Summary};
+use crate::view::Crowded;
 use crate::wire::Message;
 use std::collections::BTreeMap;
 use trimtab_base::units::MonoNs;
@@ -40,6 +41,8 @@ pub(super) struct Planner {
     /// Whether incoming migrations are accepted.
     pub(super) accepts_migrations: bool,
     pub(super) next_plan: MonoNs,
+    /// As of the last plan.
+    pub(super) crowded: Vec<Crowded>,
     /// Requests to peers to make room for this host's evacuees.
     room_search: RoomSearch,
     back_offs: BTreeMap<HostId, BackOff>,
@@ -56,6 +59,7 @@ impl Planner {
             history: BTreeMap::new(),
             accepts_migrations: true,
             next_plan: later(now, PLAN_EVERY_S),
+            crowded: Vec::new(),
             room_search: RoomSearch::default(),
             back_offs: BTreeMap::new(),
             short_rounds: 0,
@@ -229,6 +233,7 @@ impl Planner {
 
     /// Makes the plan for this round.
     fn plan(&mut self, gossip: &mut Gossip, now: MonoNs) -> MovePlan {
+        self.crowded.clear();
         let own = self.promises.with(&self.own.steady());
         let short = own.cpu.is_some_and(|cpu| cpu.is_short()) || own.is_short_of_memory();
         let lasts = own.is_short_of_memory() || self.own.is_still_short();
@@ -251,7 +256,14 @@ impl Planner {
             return MovePlan::nothing(&guests, "its host has been short for a moment only");
         }
         let mut hosts: Vec<_> = self.hosts(gossip, now, own).into_iter().map(|(_, host)| host).collect();
-        plan::own(&mut hosts, 0, &guests, &mut gossip.random)
+        let plan = plan::own(&mut hosts, 0, &guests, &mut gossip.random);
+        if plan.moves.is_empty() && self.own.may_move_guests() {
+            self.crowded.extend(self.own.crowded().filter_map(|(guest, wait_share)| {
+                let move_s = plan::if_released(&mut hosts, 0, &guest)?.predicted_s?;
+                Some(Crowded { guest: guest.name, wait_share, move_s })
+            }));
+        }
+        plan
     }
 
     fn plan_evacuation(&mut self, gossip: &mut Gossip, now: MonoNs, own: Summary) -> MovePlan {

@@ -26,6 +26,7 @@ use std::collections::BTreeSet;
 pub use super::guest::{Guest, Hold};
 pub use host::Host;
 pub use new_guest::{make_room_for_new, slots, start, start_after_evacuation};
+pub(crate) use own::if_released;
 pub use own::own;
 use purpose::Purpose;
 use refusal::Refusals;

@@ -7,6 +7,7 @@ use super::target::{self, TOP_CANDIDATES, Target};
 use super::unit::Unit;
 use super::{Guest, Host, Move, MovePlan, Rejected};
 use crate::summary::{Admission, Label, Summary};
+use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use std::collections::BTreeMap;
 
@@ -69,6 +70,20 @@ pub fn own(hosts: &mut [Summary], own: usize, guests: &[Guest], random: &mut Std
         }
     }
     plan
+}
+
+/// The move that [`own`] would plan for a guest of a host that is short of CPU, if the guest did not have to stay.
+pub(crate) fn if_released(hosts: &mut [Summary], own: usize, guest: &Guest) -> Option<Move> {
+    let mut guest = guest.clone();
+    // Until it is released, other hosts lack its files.
+    (guest.rules.stay, guest.rules.obstacles) = Default::default();
+    let planner = Planner { hosts, own, remaining: Vec::new(), problem: Problem::Cpu, moves: Vec::new() };
+    let unit = Unit::new(vec![&guest]);
+    let is_due =
+        planner.has_problem() && planner.hosts[own].admission == Admission::Open && guest.hold.is_none();
+    let why = planner.motive(&unit).filter(|_| is_due)?;
+    let target = planner.find_target(&unit, &mut StdRng::seed_from_u64(0)).ok()?;
+    Some(Move::new(&guest, &hosts[own], &hosts[target.host], why, None))
 }
 
 /// The moves after which a new guest fits on `hosts[own]`; `hosts` is updated accordingly.

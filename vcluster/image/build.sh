@@ -139,13 +139,13 @@ n=10; for m in virtio_ring virtio virtio_pci_modern_dev virtio_pci_legacy_dev vi
   n=$((n+1)); unpacked "$f" > "$I/modules/$n-$m.ko"
 done
 kmod() { loader --argv0 "$1" "$P/usr/bin/kmod" "${@:2}"; }
-# For one-dir: the modules of NFS, and the order in which to load them.
+# The modules for one-dir and for data sets, and the order in which to load them.
 M=$R/usr/lib/trimtab-vc/modules; mkdir -p "$M"
 with_dependencies() {
   local f d; f=$(find "$P/usr/lib/modules/$version" -name "${1//[-_]/[-_]}.ko*"); [ -n "$f" ] || return 0      # built in
   for d in $(kmod modinfo -F depends "$f" | tr ,- ' _'); do with_dependencies "$d"; done
   [ -e "$M/$1.ko" ] || unpacked "$f" > "$M/$1.ko"; echo "$1"; }
-for m in nfsd nfsv4; do with_dependencies $m > "$M/$m.order"; done
+for m in nfsd nfsv4 loop erofs; do with_dependencies $m > "$M/$m.order"; done
 if [ -n "${DRIVERS:-}" ]; then
   from=$P/usr/lib/modules/$version to=$R/usr/lib/modules/$version
   take() { # copies modules and those that they need

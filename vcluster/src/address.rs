@@ -1,6 +1,7 @@
 //! IP addresses for nodes. The configured range is split among the hosts, so each can allocate without asking the others.
 
 use crate::error::ParseError;
+use sha2::{Digest as _, Sha256};
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
@@ -63,6 +64,21 @@ impl Range {
             self.iter().filter(|address| !taken.contains(address)).take(count).collect();
         (free.len() == count).then_some(free)
     }
+}
+
+/// The MAC of a cluster's interface with this number, below 4096. The bits above those are the cluster's tag, of which 33 follow from its id.
+pub fn tagged_mac(cluster: &str, number: usize) -> String {
+    let hash = Sha256::digest(cluster);
+    // Locally administered, unicast, and below the fe that libvirt gives to taps.
+    let bytes = [
+        hash[0] & 0x7c | 2,
+        hash[1],
+        hash[2],
+        hash[3],
+        hash[4] & 0xf0 | (number >> 8) as u8 & 0xf,
+        number as u8,
+    ];
+    bytes.map(|byte| format!("{byte:02x}")).join(":")
 }
 
 /// Derives a MAC address from an IP address, so that ARP caches stay valid when another node reuses the address.

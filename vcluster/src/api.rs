@@ -67,6 +67,12 @@ pub trait VCluster {
     /// Makes the caller the one whose presence keeps a cluster's job alive.
     fn attach(&self, name: &str) -> Result<(), Error>;
 
+    /// Returns this host's [`crate::data::Offer`].
+    fn data_offer(&self) -> Result<String, Error>;
+
+    /// Declares that a cluster's data sets are served on these ports of this host.
+    fn serve_data(&self, name: &str, ports: &[u16]) -> Result<(), Error>;
+
     /// Returns the private and public ssh key of one of the caller's clusters.
     fn key(&self, name: &str) -> Result<(String, String), Error>;
 }

@@ -30,6 +30,8 @@ pub struct Config {
     pub isolate: bool,
     /// The addresses and subnets that isolated nodes reach besides their cluster, the hosts, the gateway and the DNS servers.
     pub reach: Vec<String>,
+    /// The bandwidth that clusters can book on each host; 0 for the speed of its link.
+    pub link_mbit: u32,
     /// Hosts that split the address range; empty if this host owns all of it.
     pub hosts: Vec<String>,
     /// Directories that exist on every host and are mounted in the nodes.
@@ -56,6 +58,8 @@ pub struct Config {
     pub quota: Quota,
     /// Where and for how long clusters are parked.
     pub park: Park,
+    /// How data sets are served and cached.
+    pub data: DataSets,
     /// Optional second network.
     pub mpi: Mpi,
     /// The cards that nodes can have.
@@ -88,6 +92,26 @@ impl Park {
 impl Default for Park {
     fn default() -> Self {
         Self { dir: PathBuf::new(), days: const { NonZeroU16::new(7).unwrap() }, at_shutdown: false }
+    }
+}
+
+/// The `[data]` section.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct DataSets {
+    /// The first and the last TCP port on which users serve data sets.
+    pub ports: [u16; 2],
+    /// What all caches of a host may take.
+    pub cache_gib: u64,
+    /// Further filters of nbdkit that `--data` offers.
+    pub filters: Vec<String>,
+    /// The user that libvirt runs qemu as; empty for the distribution's.
+    pub qemu_user: String,
+}
+
+impl Default for DataSets {
+    fn default() -> Self {
+        Self { ports: [7250, 7349], cache_gib: 100, filters: Vec::new(), qemu_user: String::new() }
     }
 }
 
@@ -166,6 +190,8 @@ impl Default for Config {
             dns: Vec::new(),
             isolate: true,
             reach: Vec::new(),
+            link_mbit: 0,
+            data: DataSets::default(),
             hosts: Vec::new(),
             shared: Vec::new(),
             shared_locks: false,
@@ -229,6 +255,9 @@ impl Config {
         let bad = |key, reason: &str| Err(Error::ConfigFile(format!("{}: {key}: {reason}", file.display())));
         if let Some((key, dir)) = dirs().find(|(_, dir)| !is_plain(dir)) {
             return bad(key, &format!("{} is not a plain absolute path, such as /home", dir.display()));
+        }
+        if !(1024..=config.data.ports[1]).contains(&config.data.ports[0]) {
+            return bad("data.ports", "expected the first and the last port, from 1024 on");
         }
         if config.park.at_shutdown && config.park.dir.as_os_str().is_empty() {
             return bad("park.at_shutdown", "needs park.dir");

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! `image` stores what nodes boot. `lifecycle`, `address`, `network`, `place` and `host::allocations` do no I/O. `service` and `host`
-//! reach the world only through the traits in `machine`, `peers::Trimtabd` and `host::Hypervisor`.
+//! reach the world only through the traits in `machine`, `peers::Trimtabd` and `host::Hypervisor`, and through `data::nbdkit`.
 
 pub mod address;
 pub mod api;
@@ -14,6 +14,7 @@ pub mod archive;
 mod checkpoint;
 mod clock;
 pub mod config;
+pub mod data;
 pub mod device;
 pub mod error;
 pub mod host;

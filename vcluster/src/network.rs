@@ -6,6 +6,10 @@ use crate::error::{Error, Result};
 use ipnet::{Ipv4Net, Ipv4Subnets};
 use std::net::Ipv4Addr;
 
+/// How many subnets a filter lists for the hosts. On a site with more hosts than this, it lists none for the nodes.
+pub const MAX_SUBNETS: usize = 12;
+/// The smallest prefix of such a subnet, so that the hosts' addresses fit into an order.
+const MIN_PREFIX: u8 = 27;
 const UNREACHABLE: &str = "nodes cannot reach it: use an address in their subnet, or one behind `gateway`";
 
 /// Validated network settings.
@@ -114,6 +118,16 @@ impl Network {
     }
 }
 
+/// The hosts from which a cluster can be reached: all if few subnets hold exactly them, and otherwise those in the largest subnets.
+pub fn choose_logins(hosts: &[Ipv4Addr]) -> Vec<Ipv4Addr> {
+    let nets = Ipv4Net::aggregate(&hosts.iter().copied().map(Ipv4Net::from).collect());
+    let mut nets: Vec<_> =
+        nets.iter().flat_map(|it| Ipv4Subnets::new(it.network(), it.broadcast(), MIN_PREFIX)).collect();
+    nets.sort_by_key(Ipv4Net::prefix_len);
+    nets.truncate(MAX_SUBNETS);
+    hosts.iter().copied().filter(|host| nets.iter().any(|net| net.contains(host))).collect()
+}
+
 fn subnet(text: &str) -> Result<Ipv4Net> {
     let net = text.parse().or_else(|_| text.parse::<Ipv4Addr>().map(Ipv4Net::from)).ok();
     // 10.1.2.3/8 is more likely a mistake than 16 million addresses.
@@ -142,6 +156,16 @@ fn is_reachable(address: Ipv4Addr, subnet: Range, gateway: Option<Ipv4Addr>) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_filter_lists_few_subnets_for_any_hosts() {
+        for (count, step, chosen) in [(12, 7, 12), (150, 1, 150), (512, 4, 12), (5000, 1, 384)] {
+            let hosts: Vec<_> = (0..count).map(|n| Ipv4Addr::from_bits(0x0a00_0001 + n * step)).collect();
+            let logins = choose_logins(&hosts);
+            assert_eq!(logins.len(), chosen);
+            assert!(Network::default().reach(&[], &logins).len() <= MAX_SUBNETS);
+        }
+    }
 
     fn network(text: &str) -> Result<Network> {
         let text = format!("bridge = 'br0'\naddresses = '10.77.0.100/24'\n{text}");

@@ -12,8 +12,9 @@ mod status;
 
 pub use crate::clock::now_s;
 pub use hosts_file::{HostsFile, hosts_text};
-pub use status::{Directive, Goal, HostState, Leave, Status};
+pub use status::{Crowded, Directive, Goal, HostState, Leave, Status};
 
+use crate::data::{DataSet, Servers};
 use crate::device::Device;
 use crate::error::{Error, Result};
 use crate::image::Image;
@@ -130,6 +131,8 @@ pub enum Call {
     Keep,
     /// Restore a job that is kept, for at most so many seconds; with `true`, only while its user's program runs.
     Continue(u64, bool),
+    /// Its data sets are served at these addresses from now on.
+    Serve(Vec<SocketAddr>),
 }
 
 /// A piece of a cluster's state.
@@ -176,6 +179,9 @@ pub struct Contact {
     pub address: Option<Ipv4Addr>,
     /// What opens its port for images.
     pub ticket: Ticket,
+    /// See [`BootConfig::is_tagged`].
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub knows_tags: bool,
 }
 
 /// The size limit of `org.trimtab1.Orders` for an order or an answer, less what [`Order::Again`] adds.
@@ -295,6 +301,12 @@ pub struct Allocation {
     /// The bridges whose MTU was above 1500 where the cluster was started. No node has a larger one.
     #[serde(default, skip_serializing_if = "is_default")]
     pub mtus: BTreeMap<String, u32>,
+    /// What each node may send and receive; 0 for no limit.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub bandwidth_mbit: u32,
+    /// The data sets that each node gets.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub data: Vec<DataSet>,
 }
 
 /// Leaves a margin below 30 s, the lifetime of job credentials that `slurm-conf --alone` sets (`cred_expire`).
@@ -330,6 +342,12 @@ pub struct BootConfig {
     /// The hosts' addresses on the nodes' network, from which users log in. Empty from older versions, and once all nodes have booted.
     #[serde(default, skip_serializing_if = "is_default")]
     pub logins: Vec<Ipv4Addr>,
+    /// The nodes' filters know each other by a tag in their MACs, instead of by a list of addresses.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_tagged: bool,
+    /// Where the data sets are read from.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub servers: Servers,
 }
 
 /// An account to create on the nodes, with the same ids as on the host.

@@ -12,7 +12,7 @@ use crate::config::Config;
 use crate::error::{Error, Result};
 use crate::locked;
 use crate::machine::Machine;
-use crate::order::{Answer, HostState, Order};
+use crate::order::{Answer, Crowded, HostState, Order};
 use crate::place::{Capacity, Extras, Room};
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
@@ -63,6 +63,11 @@ impl Peers {
         self.trimtabd.latest_sign().await
     }
 
+    /// See [`Trimtabd::crowded`].
+    pub(crate) async fn crowded(&self) -> Vec<Crowded> {
+        self.trimtabd.crowded().await
+    }
+
     /// The names of all peers, as of the last call of [`Peers::rooms`].
     pub fn names(&self) -> Vec<String> {
         locked(&self.directory).others.keys().cloned().collect()
@@ -83,6 +88,13 @@ impl Peers {
         };
         let names = peers.into_iter().map(|peer| peer.name);
         Ok(names.filter(|name| config.range(name).is_ok()).collect())
+    }
+
+    /// The address at which other hosts reach this one, if it is in a cluster.
+    pub(crate) async fn own_address(&self) -> Option<IpAddr> {
+        // While trimtabd restarts, the last answer holds.
+        drop(self.refresh().await);
+        locked(&self.directory).own
     }
 
     /// The address of a peer's trimtabd, if that is IPv4.

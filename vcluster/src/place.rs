@@ -60,7 +60,14 @@ pub struct Room {
     pub extras: Extras,
 }
 
-/// A host's free cards and scratch space. An older host has none.
+impl Room {
+    /// Leaves only the vCPUs of as many nodes as its extras are enough for.
+    pub(crate) fn limit_to(&mut self, request: &Request) {
+        self.free.vcpus = self.free.vcpus.min(self.extras.fit(request).saturating_mul(request.shape.vcpus));
+    }
+}
+
+/// A host's free cards, scratch space and bandwidth. An older host has none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Extras {
@@ -70,6 +77,10 @@ pub struct Extras {
     pub withheld: Option<String>,
     /// Free space for scratch disks.
     pub scratch_mib: u64,
+    /// The bandwidth that is not booked.
+    pub bandwidth_mbit: u32,
+    /// Whether it can attach data sets.
+    pub takes_data: bool,
 }
 
 impl Extras {
@@ -78,16 +89,23 @@ impl Extras {
         let by_scratch =
             self.scratch_mib.checked_div(request.scratch_mib).and_then(|it| u32::try_from(it).ok());
         let by_cards = request.devices.iter().map(|kind| self.cards.get(kind).copied().unwrap_or(0));
-        by_cards.chain(by_scratch).min().unwrap_or(u32::MAX)
+        let by_link = self.bandwidth_mbit.checked_div(request.bandwidth_mbit);
+        let by_data = (!request.data.is_empty() && !self.takes_data).then_some(0);
+        by_cards.chain(by_scratch).chain(by_link).chain(by_data).min().unwrap_or(u32::MAX)
     }
 
     /// What there is of the things that this request asks for.
     pub(crate) fn describe(&self, request: &Request) -> String {
+        if !request.data.is_empty() && !self.takes_data {
+            return "no support for data sets (nbdkit, libnbd-bin)".to_owned();
+        }
         let cards =
             request.devices.iter().map(|kind| format!("{} {kind} cards", self.cards.get(kind).unwrap_or(&0)));
         let scratch = (request.scratch_mib > 0).then(|| format!("{} MiB of scratch space", self.scratch_mib));
         let withheld = self.withheld.as_ref().filter(|_| !request.devices.is_empty());
-        let free = cards.chain(scratch).collect::<Vec<_>>().join(", ");
+        let link =
+            (request.bandwidth_mbit > 0).then(|| format!("{} Mbit/s of its link", self.bandwidth_mbit));
+        let free = cards.chain(scratch).chain(link).collect::<Vec<_>>().join(", ");
         format!("{free} free{}", withheld.map(|why| format!(" ({why})")).unwrap_or_default())
     }
 }

@@ -1,5 +1,6 @@
 //! Requests for clusters and their status records. The JSON is the same on D-Bus, on disk and in `--json`.
 
+use crate::data::{Data, DataSet};
 use crate::device::Device;
 use crate::image::Selector;
 use crate::is_default;
@@ -65,6 +66,12 @@ pub struct Request {
     /// The size of each node's scratch disk; 0 for none.
     #[serde(default, skip_serializing_if = "is_default")]
     pub scratch_mib: u64,
+    /// What each node may send and receive; 0 for no limit.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub bandwidth_mbit: u32,
+    /// The data sets that each node gets.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub data: Vec<DataSet>,
 }
 
 impl Request {
@@ -86,6 +93,8 @@ impl Request {
             checkpoint_every_s,
             devices,
             scratch_mib,
+            bandwidth_mbit: 0,
+            data: Vec::new(),
         }
     }
 
@@ -287,6 +296,12 @@ pub struct Record {
     /// The size of each node's scratch disk; 0 for none.
     #[serde(default, skip_serializing_if = "is_default")]
     pub scratch_mib: u64,
+    /// What each node may send and receive; 0 for no limit.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub bandwidth_mbit: u32,
+    /// Its data sets.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub data: Data,
 }
 
 impl Record {
@@ -314,6 +329,7 @@ impl Record {
     #[must_use]
     pub fn seen_by(mut self, uid: u32) -> Self {
         if uid != 0 && uid != self.owner {
+            self.data = Data::default();
             self.nodes.iter_mut().for_each(|node| node.last_line.clear());
             let restart = self.checkpoints.last_restart.iter_mut().map(|it| &mut it.why);
             restart.chain(&mut self.why).for_each(|why| "only its owner is told why".clone_into(why));
@@ -341,6 +357,9 @@ impl Record {
 impl fmt::Display for Record {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.stage {
+            Stage::Boot | Stage::Ready | Stage::Unparking | Stage::Restarting if self.data.is_starved => {
+                f.write_str("waiting for its data")
+            }
             Stage::Placing => f.write_str("looking for room"),
             Stage::Image => write!(f, "image {} %", self.image_percent),
             Stage::Boot => write!(f, "boot {}/{}", self.up(), self.nodes.len()),

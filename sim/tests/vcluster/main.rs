@@ -7,6 +7,7 @@
 //! ```
 //! All that happens follows from the seed. Must not: decide anything that trimtab-vcd decides.
 
+mod balance;
 mod checkpoints;
 mod endings;
 mod fault;

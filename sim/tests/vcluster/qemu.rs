@@ -114,7 +114,9 @@ async fn migrate(world: &World, from: usize, to: usize, uuid: &str) -> Result<()
         let state = &mut *world.lock();
         state.step();
         let (source, target) = (&state.hosts[from], &state.hosts[to]);
-        let is_wanted = source.admission == HostState::Evacuating && target.admission == HostState::Open;
+        let has_reason =
+            source.admission == HostState::Evacuating || source.is_crowded && source.move_s.is_some();
+        let is_wanted = has_reason && target.admission == HostState::Open;
         if !is_wanted || target.is_crowded || !is_connected(state) {
             state.hits += u32::from(target.is_crowded);
             return Err(failure("trimtabd finds no way"));

@@ -39,6 +39,7 @@ fn config(hosts: usize) -> Config {
         hosts: (0..hosts).map(host_name).collect(),
         accel: Accel::Kvm,
         boot_s: 20,
+        link_mbit: 1000,
         quota: Quota { urgent_nodes: 8, memory_gib: gib, parked_gib: gib, vcpus: 4096, ..Quota::default() },
         park: Park { dir: PARK_DIR.into(), at_shutdown: true, ..Park::default() },
         ..Config::default()

@@ -51,6 +51,11 @@ async fn long_64_nodes_take_checkpoints_of_30_minutes() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn long_64_hosts_are_always_20_s_late() {
+    play(1, 64, MINUTE, 20_000..20_001).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_job_without_checkpoints_goes_on_for_as_long_as_its_nodes_answer() {
     let mut site = Site::new(1).await;
     site.start(FIRST, request("a", 2, 1)).await;

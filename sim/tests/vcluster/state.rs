@@ -116,6 +116,8 @@ pub(crate) struct Host {
     pub is_libvirt_failing: bool,
     /// Other guests take all its CPUs.
     pub is_crowded: bool,
+    /// It balances, and predicts that a move takes so long.
+    pub move_s: Option<u32>,
 }
 
 /// What has become of a cluster that a user has asked for.

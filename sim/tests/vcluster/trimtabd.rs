@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use trimtab_policy::cluster::link::ASK_LIMIT_MS;
 use trimtab_vc::error::{Error, Result};
-use trimtab_vc::order::HostState;
+use trimtab_vc::order::{Crowded, HostState};
 use trimtab_vc::peers::{Load, Members, Peer, Trimtabd};
 
 /// How long a sender waits for its answer, and an order for its receiver.
@@ -58,6 +58,16 @@ impl Trimtabd for Process {
 
     async fn latest_sign(&self) -> Option<i64> {
         self.world.lock().hosts[self.host].sign
+    }
+
+    async fn crowded(&self) -> Vec<Crowded> {
+        let host = &self.world.lock().hosts[self.host];
+        let nodes = host.domains.values().filter(|_| host.is_crowded);
+        nodes
+            .filter_map(|it| {
+                Some(Crowded { node: it.node.name.clone(), wait_percent: 50, move_s: host.move_s? })
+            })
+            .collect()
     }
 
     async fn members(&self) -> Option<Members> {

@@ -71,3 +71,23 @@ async fn a_small_job_runs_on_while_a_large_node_is_written() {
         advances(&mut site, None).await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn bandwidth_is_booked_while_a_cluster_runs() {
+    let mut site = one_large_host(1).await;
+    let capped = |name, nodes| Request { bandwidth_mbit: 400, ..request(name, nodes, 1) };
+    site.start(FIRST, capped("a", 2)).await;
+    site.reach("a", None, &|site| site.runs("a")).await;
+    site.start(FIRST, capped("b", 1)).await;
+    site.world.lock().fate("b").may_end = true;
+    assert!(!site.reach("b", None, &|site| site.runs("b")).await);
+    let why = site.ending("b").unwrap().why.clone().unwrap();
+    assert!(why.contains("h0 has 200 Mbit/s of its link free"), "{why}");
+
+    site.reach("a", Some(Call::Park), &|site| site.is_parked("a")).await;
+    site.start(FIRST, capped("c", 1)).await;
+    site.reach("c", None, &|site| site.runs("c")).await;
+    site.admit(SECOND, HostState::Open);
+    site.reach("a", Some(Call::Unpark), &|site| site.runs("a")).await;
+    assert_eq!(site.world.lock().hosts[FIRST].domains.len(), 2);
+}

@@ -9,6 +9,7 @@ mod families;
 mod guest;
 mod host;
 mod layout;
+mod long_job;
 mod machine;
 mod packages;
 mod pair;
@@ -53,6 +54,8 @@ pub enum Test {
     Vcpus,
     /// An image is built, and an MPI job runs on two virtual nodes
     Cluster,
+    /// A job with a data set and a bandwidth runs on Open vSwitch, and is restarted from a checkpoint on NFS
+    LongJob,
     /// Nodes get functions of a network card, and give them back. Runs only if named, since the host needs an IOMMU for it
     Cards,
     /// Two guests get cores of their own, near their memory. Runs only if named, since the host needs two NUMA nodes for it
@@ -69,7 +72,7 @@ impl Test {
             Self::Job | Self::Status | Self::Spinning | Self::Top | Self::Layout | Self::Purge => {
                 &[JOB, BURNER]
             }
-            Self::Cluster | Self::Cards => &[],
+            Self::Cluster | Self::LongJob | Self::Cards => &[],
         }
     }
 
@@ -94,6 +97,7 @@ impl Test {
             Self::Memory => families::memory(host),
             Self::Vcpus => families::vcpus(host),
             Self::Cluster => packages::cluster(host),
+            Self::LongJob => long_job::run(host),
             Self::Cards => cards::cards(host),
             Self::Layout => layout::layout(host),
             Self::Purge => packages::purge(host),

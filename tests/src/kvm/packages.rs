@@ -55,17 +55,23 @@ pub(super) fn send_hello(host: &Host) -> Result<()> {
     host.machine.send(&hello)
 }
 
-/// Sets virtual clusters up as the manual says, and runs an MPI program on two nodes as an ordinary user.
-pub(super) fn cluster(host: &Host) -> Result<()> {
-    send_hello(host)?;
+/// Makes room, an image and a user.
+pub(super) fn prepare_for_nodes(host: &Host) -> Result<()> {
     // The nodes need both CPUs.
     host.run("for guest in $(virsh list --name); do virsh suspend $guest; done")?;
     // At the default level, compressing would take the emulated host ten minutes.
     host.machine
         .run(900, "[ -e /var/lib/trimtab-vc/images/names/mpi@1 ] || LEVEL=1 trimtab-vc image build mpi")?;
+    host.run("id user || useradd --create-home --groups trimtab-vc user").map(drop)
+}
+
+/// Sets virtual clusters up as the manual says, and runs an MPI program on two nodes as an ordinary user.
+pub(super) fn cluster(host: &Host) -> Result<()> {
+    send_hello(host)?;
+    prepare_for_nodes(host)?;
     host.run(&format!(
         "echo '{VCLUSTER}' > /etc/trimtab/vcluster.toml; systemctl enable --now trimtab-vcd; \
-         id user || useradd --create-home --groups trimtab-vc user; install hello /home/user"
+         install hello /home/user"
     ))?;
     let job = "cd /home/user; runuser -u user -- trimtab-vc run -n 2 --mem 256M -- ./hello";
     let said = host.machine.run(900, job)?;

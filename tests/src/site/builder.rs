@@ -138,7 +138,8 @@ impl Builder {
     fn start_services(&self, site: &mut Site, config: &str) -> Result<()> {
         let names: Vec<&str> = self.hosts.iter().map(|host| host.name.as_str()).collect();
         let config = config.replace("$WORK", &site.work().to_string_lossy());
-        let config = format!("hosts = {names:?}\n{config}");
+        let config =
+            if config.contains("\nhosts = ") { config } else { format!("hosts = {names:?}\n{config}") };
         let (store, copy) = (self.images.clone().map_or_else(images, Ok)?, site.host(0).dir().join("images"));
         mkdir(&copy)?;
         run(Command::new("cp").arg("-a").arg(store.join(".")).arg(copy))?;

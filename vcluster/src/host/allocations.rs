@@ -1,29 +1,30 @@
 //! Bookkeeping of each cluster's allocation on this host: addresses, node states and lease. Pure: the caller passes in the time.
 
-use super::devices::Card;
+mod entry;
+
+pub(super) use entry::Entry;
+
 use crate::address::Range;
 use crate::error::{Error, Result};
-use crate::lifecycle::time::NODE_LEASE;
-use crate::order::{Allocation, Arrival, Directive, Epoch, Goal, Leave, Status};
+
+use crate::order::{Allocation, Arrival, Directive, Epoch, Goal, Status};
 use crate::place::Capacity;
 use crate::record::{NodeState, Shape};
-use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
 /// Console lines are truncated to this length in status reports.
 const MAX_LINE_BYTES: usize = 120;
-/// What is left of [`NODE_LEASE`] after a restart of the service, which does not know when it was last polled.
-const ADOPTED_LEASE_S: u64 = 12;
-
 /// All allocations on this host, by cluster id.
 #[derive(Debug)]
 pub(super) struct Allocations {
     range: Range,
     /// Total capacity for nodes.
     pub(super) limit: Capacity,
+    /// The bandwidth that can be booked.
+    pub(super) link_mbit: u32,
     /// The lease of allocations without running nodes, which must outlast a reboot of their coordinator.
     long_lease_s: u64,
     all: BTreeMap<String, Entry>,
@@ -31,196 +32,11 @@ pub(super) struct Allocations {
     pub(super) unreadable: Vec<(String, PathBuf)>,
 }
 
-/// One allocation, as it is saved. Its lists are in the order of [`Allocation::nodes`].
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Entry {
-    #[serde(rename = "part")]
-    pub allocation: Allocation,
-    pub addresses: Vec<Ipv4Addr>,
-    /// Those of them that belong to parked clusters, which cannot go on before this allocation is gone.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    borrowed: Vec<Ipv4Addr>,
-    pub uuids: Vec<String>,
-    /// The NUMA node of each confined guest, by UUID.
-    #[serde(default)]
-    pub numa: Vec<(String, u32)>,
-    /// Absent in files of version 0.1.0, where all nodes are up.
-    #[serde(default)]
-    pub status: Status,
-    /// The migration rule in each node's metadata, if it has changed since the node booted.
-    #[serde(default)]
-    pub rules: BTreeMap<usize, String>,
-    /// The cards of each node; empty if they have none.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub cards: Vec<Vec<Card>>,
-    /// The checkpoint of each node that comes from one, until it runs.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub checkpoints: BTreeMap<usize, u32>,
-    /// The nodes that may have parked memory. The others go on after a checkpoint without waiting for `park.dir`.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub was_saved: BTreeSet<usize>,
-    /// The nodes that have come from elsewhere, and are not booked on a NUMA node yet.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub unbooked: BTreeSet<usize>,
-    /// How often restoring from a checkpoint has failed in a row.
-    #[serde(skip)]
-    pub failures: u32,
-    /// The nodes whose recorded state libvirt has confirmed since the goal last changed. A call may still be changing the others.
-    #[serde(skip)]
-    pub confirmed: BTreeSet<usize>,
-    #[serde(skip)]
-    polled_ms: u64,
-    #[serde(skip)]
-    is_adopted: bool,
-    #[serde(skip)]
-    ending: bool,
-    /// Its nodes are being ended, but it stays.
-    #[serde(skip)]
-    discarding: bool,
-}
-
-impl Entry {
-    fn new(allocation: Allocation) -> Self {
-        Self {
-            allocation: Allocation { nodes: Vec::new(), ..allocation },
-            addresses: Vec::new(),
-            borrowed: Vec::new(),
-            uuids: Vec::new(),
-            numa: Vec::new(),
-            status: Status { needs_boot: true, ..Status::default() },
-            rules: BTreeMap::new(),
-            confirmed: BTreeSet::new(),
-            polled_ms: 0,
-            cards: Vec::new(),
-            checkpoints: BTreeMap::new(),
-            was_saved: BTreeSet::new(),
-            unbooked: BTreeSet::new(),
-            failures: 0,
-            is_adopted: false,
-            ending: false,
-            discarding: false,
-        }
-    }
-
-    /// A saved allocation as it is after a restart, when its boot files may be gone.
-    pub(super) fn restarted(mut self) -> Self {
-        self.status.nodes.resize(self.uuids.len(), (NodeState::Up, String::new()));
-        (self.status.needs_boot, self.is_adopted) = (true, true);
-        self
-    }
-
-    /// Appends those of `names` that lie beyond the known nodes.
-    fn extend(&mut self, names: &[String], addresses: &[Ipv4Addr], state: NodeState) {
-        for (name, address) in names.iter().zip(addresses).skip(self.uuids.len()) {
-            self.allocation.nodes.push(name.clone());
-            self.addresses.push(*address);
-            self.uuids.push(uuid(&self.allocation.cluster, name));
-            self.status.nodes.push((state, String::new()));
-        }
-    }
-
-    pub(super) fn goal(&self) -> Goal {
-        self.status.directive.goal
-    }
-
-    pub(super) fn state(&self, index: usize) -> Option<NodeState> {
-        self.status.nodes.get(index).map(|(state, _)| *state)
-    }
-
-    /// Its status for the coordinator, who takes the next step when all nodes have reached the goal. So none has before it is confirmed.
-    fn report(&self) -> Status {
-        let mut status = self.status.clone();
-        for (index, (state, _)) in status.nodes.iter_mut().enumerate() {
-            *state = match (*state, self.goal()) {
-                _ if self.confirmed.contains(&index) => continue,
-                (NodeState::Paused, Goal::Paused | Goal::Copied(_)) => NodeState::Up,
-                (NodeState::Saved, Goal::Saved) => NodeState::Paused,
-                _ => continue,
-            };
-        }
-        status
-    }
-
-    /// The number of nodes in one of these states.
-    pub(super) fn count(&self, states: &[NodeState]) -> usize {
-        self.status.nodes.iter().filter(|(state, _)| states.contains(state)).count()
-    }
-
-    /// The number of nodes that are on this host, or on their way here.
-    pub(super) fn present(&self) -> usize {
-        self.uuids.len() - self.count(&[NodeState::Away])
-    }
-
-    /// The number of nodes that have room here, but no guest that trimtabd could see.
-    pub(super) fn unstarted(&self) -> usize {
-        if self.goal() == Goal::Parked { 0 } else { self.count(&[NodeState::Pending, NodeState::Saved]) }
-    }
-
-    /// Whether it only holds saved nodes, or addresses that are in use elsewhere.
-    pub(super) fn is_dormant(&self) -> bool {
-        self.goal() != Goal::Running || self.is_empty() && self.is_durable()
-    }
-
-    /// Whether all its nodes have left or ended.
-    fn is_empty(&self) -> bool {
-        self.count(&[NodeState::Away, NodeState::Down]) == self.uuids.len()
-    }
-
-    fn is_unpolled_for(&self, seconds: u64, now_ms: u64) -> bool {
-        self.polled_ms.saturating_add(seconds.saturating_mul(1000)) <= now_ms
-    }
-
-    /// Whether it must be remembered over a reboot: for saved nodes, or for addresses that may be in use elsewhere.
-    /// A restored node has its saved memory until it is resumed.
-    pub(super) fn is_durable(&self) -> bool {
-        let may_leave = matches!(self.status.directive.leave, Leave::To(..));
-        let kept = self.count(&[NodeState::Away, NodeState::Saved, NodeState::Paused]);
-        self.goal() != Goal::Running || may_leave || kept > 0 || self.allocation.epoch.is_some()
-    }
-
-    /// Whether a node is in the queue of copies, or waits to be. One whose copies keep failing holds nobody up.
-    fn is_copying(&self) -> bool {
-        let waits = |index| match (self.state(index), self.goal()) {
-            (Some(NodeState::Paused), Goal::Copied(_)) => !self.confirmed.contains(&index),
-            (Some(NodeState::Paused), Goal::Saved) => true,
-            (Some(NodeState::Saved), Goal::Paused) => !self.status.needs_boot,
-            _ => false,
-        };
-        self.status.error.is_none() && self.status.fault.is_none() && (0..self.uuids.len()).any(waits)
-    }
-
-    fn is_open(&self) -> bool {
-        !self.ending && !self.discarding
-    }
-
-    /// Whether its nodes have to end, because a coordinator that does not reach this host may restart them elsewhere. Those of a parked
-    /// cluster cannot run without an order.
-    fn has_lapsed(&self, now_ms: u64) -> bool {
-        let is_parked = matches!(self.goal(), Goal::Paused | Goal::Saved | Goal::Parked)
-            && self.checkpoints.is_empty()
-            && !self.status.directive.is_checkpoint;
-        let lease_s = if self.is_adopted { ADOPTED_LEASE_S } else { NODE_LEASE.as_secs() };
-        self.allocation.epoch.is_some()
-            && self.present() > 0
-            && !is_parked
-            && self.is_unpolled_for(lease_s, now_ms)
-    }
-}
-
-/// A node's UUID, which every host can derive (RFC 9562, version 8).
-fn uuid(cluster: &str, node: &str) -> String {
-    let mut bytes = Sha256::digest(format!("{cluster}/{node}"));
-    bytes[6] = bytes[6] & 0x0f | 0x80;
-    bytes[8] = bytes[8] & 0x3f | 0x80;
-    let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-    format!("{}-{}-{}-{}-{}", &hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..32])
-}
-
 impl Allocations {
     /// An empty host with these addresses and this total of vCPUs and memory.
     pub(super) fn new(range: Range, limit: Shape, long_lease_s: u64) -> Self {
         let limit = Capacity { vcpus: limit.vcpus, memory_mib: limit.memory_mib, addresses: range.count };
-        Self { range, limit, long_lease_s, all: BTreeMap::new(), unreadable: Vec::new() }
+        Self { range, limit, link_mbit: 0, long_lease_s, all: BTreeMap::new(), unreadable: Vec::new() }
     }
 
     /// Assigns addresses to an allocation, or returns those it already has. The flag is true if the allocation is new.
@@ -245,7 +61,7 @@ impl Allocations {
         if addresses.len() < count {
             return Err(Error::HostFull(free.to_string()));
         }
-        self.check_room(allocation.shape, count)?;
+        self.check_room(allocation, count)?;
         let mut entry = Entry { borrowed, ..Entry::new(allocation.clone()) };
         entry.extend(&allocation.nodes, &addresses, NodeState::Pending);
         self.insert(now_ms, entry);
@@ -260,9 +76,12 @@ impl Allocations {
         Ok(())
     }
 
-    /// Checks that there are vCPUs and memory for nodes that already have an address.
-    fn check_room(&self, shape: Shape, count: usize) -> Result<()> {
-        let free = self.free();
+    /// Checks that there are vCPUs, memory and bandwidth for nodes that already have an address.
+    fn check_room(&self, allocation: &Allocation, count: usize) -> Result<()> {
+        if allocation.bandwidth_mbit.saturating_mul(count as u32) > self.free_mbit() {
+            return Err(Error::HostFull(format!("{} Mbit/s", self.free_mbit())));
+        }
+        let (free, shape) = (self.free(), allocation.shape);
         let fits = Capacity { addresses: u32::MAX, ..free }.fits(shape) as usize;
         if fits < count { Err(Error::HostFull(free.to_string())) } else { Ok(()) }
     }
@@ -301,12 +120,12 @@ impl Allocations {
             entry.status.directive.goal = Goal::Parked;
             entry.status.nodes[arrival.index].0 = NodeState::Saved;
         } else if let Some(id) = arrival.checkpoint {
-            self.check_room(allocation.shape, 1)?;
+            self.check_room(allocation, 1)?;
             entry.checkpoints.insert(arrival.index, id);
             entry.status.directive.goal = Goal::Paused;
             entry.status.nodes[arrival.index].0 = NodeState::Saved;
         } else {
-            self.check_room(allocation.shape, 1)?;
+            self.check_room(allocation, 1)?;
             entry.status.nodes[arrival.index].0 = NodeState::Expected;
         }
         // It brings the rule that let it leave.
@@ -315,6 +134,8 @@ impl Allocations {
         entry.is_adopted = false;
         entry.allocation.sources.clone_from(&allocation.sources);
         entry.status.fault = None;
+        // No node may come before the caches run.
+        entry.status.is_starved = !allocation.data.is_empty();
         self.insert(now_ms, entry);
         Ok(())
     }
@@ -329,7 +150,7 @@ impl Allocations {
             if self.is_lent(entry) {
                 return Err(Error::AddressesLent);
             }
-            self.check_room(entry.allocation.shape, entry.present())?;
+            self.check_room(&entry.allocation, entry.present())?;
         }
         self.update(cluster, |entry| {
             if entry.goal() != directive.goal {
@@ -355,6 +176,14 @@ impl Allocations {
             addresses: self.limit.addresses.saturating_sub(taken),
             ..shapes.fold(self.limit, Capacity::minus)
         }
+    }
+
+    /// The bandwidth that is not booked.
+    pub(super) fn free_mbit(&self) -> u32 {
+        let in_memory = self.entries().filter(|entry| entry.goal() != Goal::Parked);
+        in_memory
+            .map(|it| it.allocation.bandwidth_mbit.saturating_mul(it.present() as u32))
+            .fold(self.link_mbit, u32::saturating_sub)
     }
 
     fn taken(&self) -> BTreeSet<Ipv4Addr> {

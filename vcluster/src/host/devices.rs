@@ -4,13 +4,13 @@
 //! dies in between, the function stays with vfio-pci. So each loan is on record first, and the function is lent again only when it is back.
 
 use super::book::Book;
+use super::card::Card;
 use super::hypervisor::Queued;
 use crate::config::Config;
 use crate::device::Device;
 use crate::error::{Error, Result};
 use crate::locked;
 use crate::machine::{Files, Machine};
-use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -20,15 +20,6 @@ const SYSFS: &str = "/sys/bus/pci/devices";
 const LOAN: &str = "loan";
 /// The class of PCI bridges, which VFIO tolerates in an IOMMU group.
 const BRIDGE: &str = "0x0604";
-
-/// A function that can be lent.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Card {
-    pub kind: Device,
-    /// Its PCI address, and for a GPU those of the other functions in its slot and IOMMU group, such as its sound.
-    pub functions: Vec<String>,
-    pub numa: Option<u32>,
-}
 
 fn read(files: &dyn Files, path: &Path) -> String {
     String::from_utf8_lossy(&files.read(path).unwrap_or_default()).trim().to_owned()

@@ -26,6 +26,10 @@ pub trait Hypervisor: Send + Sync {
     async fn destroy(&self, uuid: &str) -> Result<()>;
     /// Whether a domain's vCPUs are running.
     async fn is_running(&self, uuid: &str) -> Result<bool>;
+    /// Whether qemu has stopped a domain for an error of a disk.
+    async fn has_failed_read(&self, _uuid: &str) -> Result<bool> {
+        Ok(false)
+    }
     /// Resets a domain without shutting it down.
     async fn reset(&self, uuid: &str) -> Result<()>;
     /// Stops a domain's vCPUs, unless they are stopped already.
@@ -102,6 +106,10 @@ impl Queued {
 
     pub(super) async fn is_running(&self, uuid: &str) -> Result<bool> {
         self.short(self.calls.is_running(uuid)).await
+    }
+
+    pub(super) async fn has_failed_read(&self, uuid: &str) -> Result<bool> {
+        self.short(self.calls.has_failed_read(uuid)).await
     }
 
     /// Its qemu keeps running, so its console stays connected.

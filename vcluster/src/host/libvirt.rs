@@ -13,6 +13,8 @@ use zbus::{Connection, OwnedObjectPath};
 const ACTIVE: u32 = 1;
 /// `VIR_DOMAIN_RUNNING`.
 const RUNNING: i32 = 1;
+/// `VIR_DOMAIN_PAUSED` and `VIR_DOMAIN_PAUSED_IOERROR`.
+const PAUSED_BY_DISK: (i32, i32) = (3, 5);
 /// `VIR_DOMAIN_SAVE_PAUSED`: a restored domain does not run yet.
 const THEN_PAUSED: u32 = 4;
 /// `VIR_DOMAIN_SNAPSHOT_CREATE_NO_METADATA`: libvirt keeps no record of it.
@@ -103,6 +105,10 @@ impl Hypervisor for LibvirtClient {
     async fn is_running(&self, uuid: &str) -> Result<bool> {
         let (state, _) = self.domain(uuid).await?.get_state(0).await.map_err(describe)?;
         Ok(state == RUNNING)
+    }
+
+    async fn has_failed_read(&self, uuid: &str) -> Result<bool> {
+        Ok(self.domain(uuid).await?.get_state(0).await.map_err(describe)? == PAUSED_BY_DISK)
     }
 
     async fn reset(&self, uuid: &str) -> Result<()> {

@@ -2,12 +2,15 @@
 
 mod allocations;
 mod book;
+mod bridges;
+mod card;
 mod checkpoint;
 mod cleanup;
 pub mod console;
 mod consoles;
 mod cores;
 mod devices;
+mod feed;
 mod hypervisor;
 mod libvirt;
 mod moves;
@@ -39,10 +42,11 @@ use crate::record::NodeState;
 use crate::transfer::{Access, Ticket};
 use allocations::{Allocations, Entry};
 use book::Book;
+use bridges::Bridges;
 use consoles::Consoles;
 use cores::Cores;
 use devices::Cards;
-use futures_util::future::{BoxFuture, join_all, join3};
+use futures_util::future::{BoxFuture, join_all, join4};
 use hypervisor::Queued;
 use ipnet::Ipv4Net;
 use park_dir::ParkDir;
@@ -72,6 +76,7 @@ pub struct Host {
     network: Network,
     range: Range,
     ticket: Ticket,
+    takes_data: bool,
     machine: Arc<Machine>,
     peers: Arc<Peers>,
     libvirt: Arc<Queued>,
@@ -80,6 +85,7 @@ pub struct Host {
     cards: Cards,
     park_dir: ParkDir,
     scratch: Scratch,
+    pub(crate) bridges: Bridges,
     pub(crate) standing: Standing,
     pub(crate) supply: Supply,
     cores: Mutex<Cores>,
@@ -92,11 +98,13 @@ struct Task {
     wake: Arc<Notify>,
     done: JoinHandle<()>,
     /// The names of the boot files, once they are written.
-    files: Vec<&'static str>,
+    files: Vec<String>,
     /// What its nodes may reach, known from then on too.
     reach: Vec<Ipv4Net>,
-    /// The address of the cluster's first node.
-    first: Option<Ipv4Addr>,
+    /// The addresses of all nodes of the cluster.
+    nodes: Vec<Ipv4Addr>,
+    /// See [`crate::order::BootConfig::is_tagged`].
+    is_tagged: bool,
 }
 
 impl Host {
@@ -146,6 +154,8 @@ impl Host {
                 book: book.clone(),
                 peers: peers.clone(),
             },
+            bridges: Bridges { config: config.clone(), machine: machine.clone() },
+            takes_data: crate::data::nbdkit::is_installed(),
             standing: Standing::new(peers.clone()),
             cores: Mutex::new(cores),
             tasks: Mutex::default(),
@@ -173,8 +183,14 @@ impl Host {
     /// This host's free and total capacity for nodes.
     pub fn room(&self) -> Room {
         let (cards, reasons) = self.cards.free();
-        let extras =
-            Extras { cards, withheld: reasons.into_iter().next(), scratch_mib: self.scratch.free_mib() };
+        let bandwidth_mbit = self.book.lock().free_mbit();
+        let extras = Extras {
+            cards,
+            withheld: reasons.into_iter().next(),
+            scratch_mib: self.scratch.free_mib(),
+            bandwidth_mbit,
+            takes_data: self.takes_data,
+        };
         let allocations = self.book.lock();
         let lendable = allocations.lendable().len() as u32;
         Room { host: self.name.clone(), free: allocations.free(), total: allocations.limit, lendable, extras }
@@ -182,7 +198,11 @@ impl Host {
 
     /// How nodes and other hosts reach this one.
     pub(crate) fn contact(&self) -> Contact {
-        Contact { address: self.machine.system.address_towards(self.range.first), ticket: self.ticket }
+        Contact {
+            address: self.machine.system.address_towards(self.range.first),
+            ticket: self.ticket,
+            knows_tags: true,
+        }
     }
 
     /// Whether this host takes nodes.
@@ -219,8 +239,10 @@ impl Host {
 
     fn status(&self, cluster: &str) -> Answer {
         let status = self.book.lock().status(self.book.now_ms(), cluster);
-        status
-            .map_or_else(|| self.book.unknown(cluster), |status| Answer::Status(self.standing.add_to(status)))
+        let status = status.and_then(|it| {
+            Some(self.standing.add_to(it, &self.book.lock().get(cluster).ok()?.allocation.nodes))
+        });
+        status.map_or_else(|| self.book.unknown(cluster), Answer::Status)
     }
 
     /// Wakes an allocation's task, or starts it.
@@ -228,7 +250,7 @@ impl Host {
         let start = || {
             let wake = Arc::new(Notify::new());
             let done = self.machine.spawn(self.clone().run_allocation(cluster.to_owned(), wake.clone()));
-            Task { wake, done, files: Vec::new(), reach: Vec::new(), first: None }
+            Task { wake, done, files: Vec::new(), reach: Vec::new(), nodes: Vec::new(), is_tagged: false }
         };
         locked(&self.tasks).entry(cluster.to_owned()).or_insert_with(start).wake.notify_one();
     }
@@ -239,6 +261,8 @@ impl Host {
         names.try_for_each(|name| image::name(name).map(drop))?;
         self.standing.check_not_stopping()?;
         self.book.check_readable()?;
+        self.bridges.check()?;
+        crate::data::check(&allocation.data)?;
         allocation.check_clock(self.machine.system.unix_s())?;
         if allocation.shared && self.config.shared.is_empty() {
             return Err(Error::key("shared", "not set in this host's vcluster.toml"));
@@ -367,7 +391,21 @@ impl Host {
         let is_older_peer = move |address| Box::pin(peers.clone().is_older(address)) as BoxFuture<'_, bool>;
         let access = Access { ticket: self.ticket, is_older_peer: Box::new(is_older_peer) };
         self.machine.images.serve(self.config.port, access).await;
-        join3(self.watch_leases(), self.keep_clean(), self.standing.follow(&self.machine)).await;
+        join4(
+            self.watch_leases(),
+            self.follow_link(),
+            self.keep_clean(),
+            self.standing.follow(&self.machine),
+        )
+        .await;
+    }
+
+    async fn follow_link(&self) {
+        loop {
+            let link_mbit = self.bridges.read_link().await;
+            self.book.lock().link_mbit = link_mbit;
+            tokio::time::sleep(Duration::from_secs(30)).await;
+        }
     }
 
     async fn watch_leases(self: &Arc<Self>) {

@@ -4,12 +4,12 @@ use super::allocations::Entry;
 
 use super::{Host, xml};
 use crate::error::{Error, Result};
+use crate::lifecycle::moves::GUEST_IS_HERE;
 use crate::locked;
 
 use crate::order::{Allocation, Arrival};
 use crate::record::NodeState;
-use std::collections::BTreeMap;
-use std::path::Path;
+
 use std::sync::Arc;
 
 /// The first libvirt that we know to migrate virtiofs (`qemuMigrationSrcIsAllowed`); 9.0 refuses.
@@ -31,7 +31,14 @@ impl Host {
         // Unknown until libvirt has confirmed it.
         self.book.change(cluster, |entry| drop(entry.rules.insert(index, String::new()))).await?;
         self.libvirt
-            .set_settings(&entry.uuids[index], &xml::settings(cluster, entry.allocation.is_gang, &rule))
+            .set_settings(
+                &entry.uuids[index],
+                &xml::settings(
+                    cluster,
+                    entry.allocation.is_gang,
+                    &(xml::allow_data(entry.allocation.data.len()) + &rule),
+                ),
+            )
             .await?;
         self.book.change(cluster, |entry| drop(entry.rules.insert(index, rule))).await
     }
@@ -61,24 +68,12 @@ impl Host {
             .await
     }
 
-    pub(super) fn mtu(&self, bridge: &str) -> Option<u32> {
-        let text = self.machine.files.read(&Path::new("/sys/class/net").join(bridge).join("mtu")).ok()?;
-        str::from_utf8(&text).ok()?.trim().parse().ok()
-    }
-
-    /// See [`Allocation::mtus`].
-    pub(crate) fn mtus(&self) -> BTreeMap<String, u32> {
-        let bridges = [&self.config.bridge, &self.config.mpi.bridge].into_iter().filter(|it| !it.is_empty());
-        let all = bridges.filter_map(|bridge| Some((bridge.clone(), self.mtu(bridge)?)));
-        all.filter(|(_, mtu)| *mtu > xml::USUAL_MTU).collect()
-    }
-
     /// Makes room for a node of another host.
     pub(super) async fn receive(self: &Arc<Self>, allocation: &Allocation, arrival: &Arrival) -> Result<()> {
         self.check(allocation)?;
         // Its connections would hang at the first large frame.
         if let Some((bridge, mtu)) =
-            allocation.mtus.iter().find(|(bridge, mtu)| self.mtu(bridge) < Some(**mtu))
+            allocation.mtus.iter().find(|(bridge, mtu)| self.bridges.mtu(bridge) < Some(**mtu))
         {
             return Err(Error::Remote(format!("the MTU of {bridge} is below the nodes' {mtu}")));
         }
@@ -110,7 +105,8 @@ impl Host {
             return Err(Error::BadRequest("not a host name"));
         }
         let cluster = &allocation.cluster;
-        let _turn = self.park_dir.open(cluster).await?;
+        // No time limit: a repeated order must not be refused while the first is taking the memory.
+        let _turn = self.park_dir.turn.lock().await;
         let Some(entry) = self.book.lock().admit(allocation, arrival)? else { return Ok(()) };
         // On record first, so that no crash makes an orphan of the memory.
         self.book.lock().insert(self.book.now_ms(), entry);
@@ -139,7 +135,9 @@ impl Host {
             return Ok(NodeState::Expected);
         }
         // trimtabd resumes it only when the source's copy is gone.
-        let is_running = self.libvirt.is_running(&entry.uuids[index]).await?;
+        let uuid = &entry.uuids[index];
+        let is_running = self.libvirt.is_running(uuid).await?
+            || !entry.allocation.data.is_empty() && self.libvirt.has_failed_read(uuid).await?;
         Ok(if is_running { NodeState::Up } else { NodeState::Arriving })
     }
 
@@ -149,7 +147,7 @@ impl Host {
         let (uuid, state) =
             entry.uuids.get(index).zip(entry.state(index)).ok_or(Error::BadRequest("no such node"))?;
         let set = |state| self.book.note(cluster, |entry| entry.status.nodes[index] = (state, String::new()));
-        let is_here = || Error::BadRequest("its guest is here");
+        let is_here = || Error::BadRequest(GUEST_IS_HERE);
         if matches!(state, NodeState::Up | NodeState::Arriving | NodeState::Paused) {
             return Err(is_here());
         }

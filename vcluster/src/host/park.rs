@@ -20,6 +20,8 @@ pub(crate) const OVERHEAD_MIB: u64 = 8;
 const MAX_FAILURES: u32 = 5;
 /// How long a host that is shutting down waits for a coordinator to begin parking.
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(5);
+/// The same while the coordinator polls. It may be waiting for two answers of a slow host.
+const SLOW_TIMEOUT: Duration = Duration::from_secs(55);
 impl Host {
     /// Checks that the disk has room for a cluster's nodes, and for those that are being saved already.
     pub(super) async fn check_park(&self, cluster: &str) -> Result<()> {
@@ -172,7 +174,15 @@ impl Host {
         self.standing.begin_stopping();
         let begin = Instant::now();
         let is_awaited = |entry: &Entry| match entry.goal() {
-            Goal::Running => entry.present() > 0 && begin.elapsed() < COORDINATOR_TIMEOUT,
+            Goal::Running => {
+                let it = &entry.allocation;
+                let is_parkable =
+                    !it.shared && it.slurm_s.is_none() && it.devices.is_empty() && it.scratch_mib == 0;
+                let is_polled = !entry.is_unpolled_for(COORDINATOR_TIMEOUT.as_secs(), self.book.now_ms());
+                entry.present() > 0
+                    && begin.elapsed()
+                        < if is_parkable && is_polled { SLOW_TIMEOUT } else { COORDINATOR_TIMEOUT }
+            }
             Goal::Paused | Goal::Saved | Goal::Copied(_) => {
                 entry.checkpoints.is_empty() && entry.present() > 0
             }

@@ -112,6 +112,7 @@ impl ParkDir {
             }
             check_cpu(files.load(&cpu_file(&from)).as_ref(), &system.cpu(), is_kvm)
                 .map_err(|why| Error::OtherCpu { node, why })?;
+            to.parent().into_iter().try_for_each(|dir| files.create_dir(dir))?;
             // The node has not run here, so a third host has to compare itself with the first.
             if files.exists(&cpu_file(&from)) {
                 let note = files.read(&cpu_file(&from));

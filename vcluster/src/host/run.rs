@@ -1,7 +1,9 @@
 //! The background task of an allocation: fetches the image, starts the guests, and carries out the directive.
 
 use super::allocations::Entry;
+use super::feed::Feed;
 use super::{Host, xml};
+use crate::data;
 use crate::error::{Context as _, Error, Result};
 use crate::locked;
 use crate::machine::{Held, Write};
@@ -25,7 +27,8 @@ const MUNGE_KEY: &str = "munge.key";
 impl Host {
     /// Looks after an allocation until its teardown begins. Teardown waits for this task, so that no domain can appear afterwards.
     pub(super) async fn run_allocation(self: Arc<Self>, cluster: String, wake: Arc<Notify>) {
-        let mut image = None;
+        let (mut image, mut feed) =
+            (None, Feed::new(&self.config, &self.machine, &self.libvirt, self.book.lock().limit.memory_mib));
         while let Ok(entry) = self.book.entry(&cluster) {
             let is_wanted = entry.status.fault.is_none() && entry.present() > 0;
             if image.is_none() && is_wanted {
@@ -50,10 +53,23 @@ impl Host {
                     }),
                 }
             }
-            let is_progress = self.step(&cluster, image.is_some()).await.unwrap_or_else(|why| {
-                self.book.lock().update(&cluster, |entry| entry.status.error = Some(why.to_string()));
-                false
+            let fed = feed.tend(&self.book.entry(&cluster).unwrap_or(entry)).await;
+            if let Err(why) = &fed {
+                feed.complain(&cluster, Some(why.to_string()));
+            }
+            self.book.lock().update(&cluster, |now| {
+                now.status.is_starved = !matches!(fed, Ok(true));
+                if let Err(why) = &fed
+                    && now.count(&[NodeState::Pending, NodeState::Expected]) > 0
+                {
+                    now.status.fault = Some(why.to_string());
+                }
             });
+            let is_progress =
+                self.step(&cluster, image.is_some() && fed.unwrap_or(false)).await.unwrap_or_else(|why| {
+                    self.book.lock().update(&cluster, |entry| entry.status.error = Some(why.to_string()));
+                    false
+                });
             if !is_progress {
                 drop(timeout(POLL, wake.notified()).await);
             }
@@ -61,9 +77,9 @@ impl Host {
     }
 
     /// Takes each node one step towards what it should be. Returns whether any has changed its state.
-    async fn step(self: &Arc<Self>, cluster: &str, has_image: bool) -> Result<bool> {
+    async fn step(self: &Arc<Self>, cluster: &str, has_disks: bool) -> Result<bool> {
         let entry = self.book.entry(cluster)?;
-        let can_start = has_image && !entry.status.needs_boot;
+        let can_start = has_disks && !entry.status.needs_boot;
         let indices = 0..entry.uuids.len();
         // Only one node of each cluster is in the queue of starts, so that a small cluster does not wait for all of a large one.
         if let Some(index) = indices.clone().find(|index| entry.state(*index) == Some(NodeState::Pending)) {
@@ -121,7 +137,9 @@ impl Host {
     async fn provide(&self, allocation: &Allocation) -> Result<Vec<Held>> {
         if self.config.isolate {
             let failed = |why| Error::key("isolate", format!("libvirt takes no network filter: {why}"));
-            self.libvirt.define_filter(xml::FILTER).await.map_err(failed)?;
+            for filter in xml::FILTERS {
+                self.libvirt.define_filter(filter).await.map_err(failed)?;
+            }
         }
         self.supply.fetch_image(allocation).await
     }
@@ -132,7 +150,9 @@ impl Host {
         if allocation.slurm_s.is_some() {
             return vec![Ipv4Net::default()];
         }
-        let nodes = boot_config.hosts.addresses();
+        // libvirt needs at least one subnet, so a tagged cluster lists one node.
+        let mut nodes = boot_config.hosts.addresses();
+        nodes.truncate(if boot_config.is_tagged { 1 } else { usize::MAX });
         let mut hosts = boot_config.logins.clone();
         if hosts.is_empty() {
             // An older coordinator, which is among the sources.
@@ -151,17 +171,28 @@ impl Host {
 
     /// Writes the boot files, readable only by their owner. libvirt hands them over to qemu's user.
     pub(super) fn write_boot_files(self: &Arc<Self>, cluster: &str, boot_config: &BootConfig) {
+        if self.book.lock().get(cluster).is_ok_and(|entry| entry.status.servers != boot_config.servers) {
+            // If this is not saved, the next run of the service is told again.
+            drop(self.book.note(cluster, |entry| entry.status.servers = boot_config.servers.clone()));
+            self.wake(cluster);
+        }
         let Some(entry) = self.book.entry(cluster).ok().filter(|entry| entry.status.needs_boot) else {
             return;
         };
-        let (dir, files) =
-            (self.machine.dirs.run.join(cluster), boot_files(boot_config, self.shared(&entry)));
-        let write = |(name, bytes): &(&str, Vec<u8>)| {
+        let (dir, sets) = (self.machine.dirs.run.join(cluster), &entry.allocation.data);
+        let files = boot_files(boot_config, self.shared(&entry))
+            .into_iter()
+            .map(|(name, bytes)| (name.to_owned(), bytes));
+        let files: Vec<_> = files.chain(data::boot_files(sets)).collect();
+        let psk =
+            (!sets.is_empty()).then(|| (data::PSK.to_owned(), data::psk(&boot_config.key).into_bytes()));
+        let write = |(name, bytes): &(String, Vec<u8>)| {
             let path = dir.join(name);
             self.machine.files.delete(&path);
             self.machine.files.write(&path, bytes, Write::Secret).context(path.display())
         };
-        let written = self.machine.files.create_dir(&dir).and_then(|()| files.iter().try_for_each(write));
+        let written =
+            self.machine.files.create_dir(&dir).and_then(|()| files.iter().chain(&psk).try_for_each(write));
         self.book.lock().update(cluster, |entry| match written {
             Ok(()) => entry.status.needs_boot = false,
             Err(why) if entry.count(&[NodeState::Pending]) > 0 => entry.status.fault = Some(why.to_string()),
@@ -170,7 +201,7 @@ impl Host {
         if let Some(task) = locked(&self.tasks).get_mut(cluster) {
             task.files = files.into_iter().map(|(name, _)| name).collect();
             task.reach = self.reach(&entry.allocation, boot_config);
-            task.first = boot_config.hosts.addresses().first().copied();
+            (task.nodes, task.is_tagged) = (boot_config.hosts.addresses(), boot_config.is_tagged);
         }
         self.wake(cluster);
     }
@@ -181,7 +212,7 @@ impl Host {
         let mut allocations = self.book.lock();
         for cluster in allocations.deserted(self.book.now_ms()) {
             allocations.update(&cluster, |entry| entry.status.needs_boot = true);
-            for name in [KEY, MUNGE_KEY] {
+            for name in [KEY, MUNGE_KEY, data::PSK] {
                 self.machine.files.delete(&self.machine.dirs.run.join(&cluster).join(name));
             }
         }
@@ -198,9 +229,10 @@ impl Host {
         self.book.lock().update(cluster, |entry| {
             entry.numa.extend(numa.as_ref().map(|numa| (uuid.clone(), numa.id)));
         });
-        let task =
-            locked(&self.tasks).get(cluster).map(|task| (task.files.clone(), task.reach.clone(), task.first));
-        let (files, reach, first) = task.unwrap_or_default();
+        let task = locked(&self.tasks)
+            .get(cluster)
+            .map(|task| (task.files.clone(), task.reach.clone(), task.nodes.clone(), task.is_tagged));
+        let (files, reach, all, is_tagged) = task.unwrap_or_default();
         let node = xml::Node {
             cluster,
             name: &nodes[index],
@@ -211,12 +243,20 @@ impl Host {
             address: (entry.addresses[index], self.range.prefix),
             network: &self.network,
             reach: self.config.isolate.then_some(&reach),
+            tagged: all.iter().position(|it| is_tagged && *it == entry.addresses[index]),
+            bandwidth_mbit: entry.allocation.bandwidth_mbit,
+            data_sets: entry.allocation.data.len(),
+            is_open_vswitch: &|bridge| self.bridges.is_open_vswitch(bridge),
             numa,
             cards,
-            vlan: self.vlan(&entry.allocation, first),
+            vlan: self.vlan(&entry.allocation, all.first().copied()),
             scratch: scratch.as_deref(),
             mtu: &|bridge| {
-                Some(self.mtu(bridge)?.min(*entry.allocation.mtus.get(bridge).unwrap_or(&xml::USUAL_MTU)))
+                Some(
+                    self.bridges
+                        .mtu(bridge)?
+                        .min(*entry.allocation.mtus.get(bridge).unwrap_or(&xml::USUAL_MTU)),
+                )
             },
             config: &self.config,
             files: &files,

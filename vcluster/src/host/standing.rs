@@ -3,7 +3,7 @@
 use crate::error::{Error, Result};
 use crate::locked;
 use crate::machine::Machine;
-use crate::order::{HostState, Status};
+use crate::order::{Crowded, HostState, Status};
 use crate::peers::Peers;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -15,6 +15,7 @@ struct Known {
     state: HostState,
     /// See [`Status::sign`].
     sign: Option<i64>,
+    crowded: Vec<Crowded>,
 }
 
 pub(crate) struct Standing {
@@ -52,18 +53,25 @@ impl Standing {
         }
     }
 
-    /// Completes the status of an allocation.
-    pub(super) fn add_to(&self, status: Status) -> Status {
+    /// Completes the status of an allocation with these nodes.
+    pub(super) fn add_to(&self, status: Status, nodes: &[String]) -> Status {
         let known = locked(&self.known);
-        Status { host: known.state, sign: known.sign, ..status }
+        let crowded = known
+            .crowded
+            .iter()
+            .filter(|it| nodes.contains(&it.node))
+            .max_by_key(|it| it.wait_percent)
+            .cloned();
+        Status { host: known.state, crowded, sign: known.sign, ..status }
     }
 
     /// Runs forever. It also keeps copies of images from filling a link that a job needs.
     pub(super) async fn follow(&self, machine: &Machine) {
         loop {
             machine.images.limit(self.peers.copy_limit().await);
-            let sign = self.peers.latest_sign().await;
-            locked(&self.known).sign = sign;
+            let (sign, crowded) = (self.peers.latest_sign().await, self.peers.crowded().await);
+            let state = self.state();
+            *locked(&self.known) = Known { state, sign, crowded };
             tokio::time::sleep(INTERVAL).await;
         }
     }

@@ -1,9 +1,10 @@
 //! Generates a node's domain XML. Secrets are referenced as files and never appear in the XML.
 
+use super::card::Card;
 use super::cores::NumaNode;
-use super::devices::Card;
-use crate::address::mac;
+use crate::address::{mac, tagged_mac};
 use crate::config::Config;
+use crate::data;
 use crate::device::{Device, pci_parts};
 use crate::image::Image;
 use crate::machine::Images;
@@ -18,8 +19,8 @@ use trimtab_client::metadata::NAMED_BY_USER;
 
 /// XML namespace of the metadata that marks a domain as one of our nodes.
 pub(super) const NAMESPACE: &str = trimtab_client::metadata::NODE_NAMESPACE;
-/// The network filter that isolated nodes refer to.
-pub(super) const FILTER: &str = include_str!("filter.xml");
+/// The network filters that isolated nodes refer to.
+pub(super) const FILTERS: [&str; 2] = [include_str!("filter.xml"), include_str!("tagged.xml")];
 /// Has a node send an ARP request when its card comes up (`arp_notify` in ip-sysctl.rst; Linux 5.8 takes it from the command line). It
 /// sends nothing else unasked that passes the filter, and bridges would go on looking for its MAC where an earlier node has moved it.
 const ANNOUNCE: &str = "sysctl.net.ipv4.conf.all.arp_notify=1";
@@ -54,6 +55,14 @@ pub(super) struct Node<'a> {
     pub network: &'a Network,
     /// What it may reach; `None` if it is not isolated.
     pub reach: Option<&'a [Ipv4Net]>,
+    /// Its place in its cluster, if its MACs have the cluster's tag.
+    pub tagged: Option<usize>,
+    /// What each interface may send and receive; 0 for no limit.
+    pub bandwidth_mbit: u32,
+    /// The number of its data sets.
+    pub data_sets: usize,
+    /// Tells whether a bridge is one of Open vSwitch.
+    pub is_open_vswitch: &'a (dyn Fn(&str) -> bool + Sync),
     /// The host NUMA node to confine it to, if any.
     pub numa: Option<NumaNode>,
     /// The host's cards that it gets.
@@ -65,7 +74,7 @@ pub(super) struct Node<'a> {
     /// Tells the MTU of a bridge.
     pub mtu: &'a (dyn Fn(&str) -> Option<u32> + Sync),
     /// Names of the boot files in `dir`.
-    pub files: &'a [&'a str],
+    pub files: &'a [String],
     /// Host directories to mount with virtiofs.
     pub shared: &'a [PathBuf],
     /// Directory of the boot files and the console socket.
@@ -119,13 +128,14 @@ pub(super) fn domain(node: &Node<'_>, image: &Image, images: &dyn Images) -> Str
          <on_poweroff>destroy</on_poweroff><on_reboot>restart</on_reboot><on_crash>destroy</on_crash>\
          <devices><disk type='file' device='disk'><driver name='qemu' type='raw'/>\
          <source file='{root}'><seclabel model='dac' relabel='no'/></source><backingStore/>\
-         <target dev='vda' bus='virtio'/><readonly/></disk>{scratch}\
+         <target dev='vda' bus='virtio'/><readonly/></disk>{scratch}{data}\
          {interface}{mpi_interface}{cards}\
          <serial type='unix'><source mode='connect' path='{dir}/{name}.console'/></serial>\
          {shared}<memballoon model='virtio'><stats period='2'/></memballoon></devices></domain>",
         named = if node.is_named_by_user { format!(" {NAMED_BY_USER}='yes'") } else { String::new() },
         gang = gang(node.is_gang),
         scratch = node.scratch.map(scratch_disk).unwrap_or_default(),
+        data = (0..node.data_sets).map(|index| data_disk(node.dir, index)).collect::<String>(),
         cards = node.cards.iter().map(|it| card(node, it)).collect::<String>(),
         memory = shape.memory_mib,
         vcpus = shape.vcpus,
@@ -169,7 +179,7 @@ fn card(node: &Node<'_>, card: &Card) -> String {
     card.functions.iter().filter_map(function).collect()
 }
 
-/// What has libvirt write a node's memory to a file. Its only disk is read-only.
+/// What has libvirt write a node's memory to a file. Its disks are read-only.
 pub(super) fn snapshot(file: &Path) -> String {
     format!(
         "<domainsnapshot><memory snapshot='external' file='{}'/><disks><disk name='vda' snapshot='no'/></disks></domainsnapshot>",
@@ -228,7 +238,7 @@ fn fw_cfg_entries(node: &Node<'_>) -> String {
     let values = values.into_iter().filter_map(|(name, value)| Some((name, value?)));
     let values = values.map(|(name, value)| format!("<entry name='opt/trimtab/{name}'>{value}</entry>"));
     let dir = escape(dir);
-    let file = |file: &&str| format!("<entry name='opt/trimtab/{file}' file='{dir}/{file}'/>");
+    let file = |file: &String| format!("<entry name='opt/trimtab/{file}' file='{dir}/{file}'/>");
     values.chain(node.files.iter().map(file)).collect()
 }
 
@@ -240,7 +250,10 @@ fn interface(node: &Node<'_>, bridge: &str, address: Ipv4Addr) -> String {
         .filter(|it| *it != USUAL_MTU)
         .map(|it| format!("<mtu size='{it}'/>"))
         .unwrap_or_default();
-    let (mac, bridge) = (mac(address), escape(bridge));
+    let port = if (node.is_open_vswitch)(bridge) { "<virtualport type='openvswitch'/>" } else { "" };
+    let number = node.tagged.map(|place| 2 * place + usize::from(address != node.address.0));
+    let mac = number.map_or_else(|| mac(address), |number| tagged_mac(node.cluster, number));
+    let (bridge, bandwidth) = (escape(bridge), bandwidth(node.bandwidth_mbit));
     let subnet = |net: &Ipv4Net| {
         format!(
             "<parameter name='NET' value='{}'/><parameter name='PREFIX' value='{}'/>",
@@ -250,13 +263,46 @@ fn interface(node: &Node<'_>, bridge: &str, address: Ipv4Addr) -> String {
     };
     let filter = node.reach.map_or_else(String::new, |reach| {
         let subnets: String = reach.iter().map(subnet).collect();
-        format!(
-            "<filterref filter='trimtab-node-1'><parameter name='IP' value='{address}'/>{subnets}</filterref>"
-        )
-    });
+        let tag = node.tagged.map(|_| format!("<parameter name='TAG' value='{}'/>", tagged_mac(node.cluster, 0)));
+let (name, tag) = tag.map_or(("node", String::new()), |tag| ("tagged", tag));
+format!("<filterref filter='trimtab-{name}-1'><parameter name='IP' value='{address}'/>{tag}{subnets}</filterref>")
+});
     format!(
-        "<interface type='bridge'><mac address='{mac}'/><source bridge='{bridge}'/><model type='virtio'/>{queues}{mtu}{filter}</interface>"
+        "<interface type='bridge'><mac address='{mac}'/><source bridge='{bridge}'/><model type='virtio'/>\
+         {port}{queues}{mtu}{bandwidth}{filter}</interface>"
     )
+}
+
+/// libvirt gives tc the rate in kB/s and the burst in KiB (virnetdevbandwidth.c). What a node sends beyond both is dropped, so the burst
+/// has to outlast TCP's shortest wait for a lost packet, 200 ms.
+fn bandwidth(mbit: u32) -> String {
+    let rate = u64::from(mbit) * 125;
+    let limit = format!("average='{rate}' burst='{}'", (rate / 4).clamp(256, 1 << 21));
+    if mbit == 0 {
+        String::new()
+    } else {
+        format!("<bandwidth><inbound {limit}/><outbound {limit}/></bandwidth>")
+    }
+}
+
+fn data_target(index: usize) -> String {
+    format!("vd{}", char::from(b'c' + index as u8))
+}
+
+/// A data set, from its host's cache. After a failed read qemu stops the node, and repeats the read when that is resumed.
+fn data_disk(dir: &Path, index: usize) -> String {
+    format!(
+        "<disk type='network' device='disk'><driver name='qemu' type='raw' rerror_policy='stop'/>\
+         <source protocol='nbd'><host transport='unix' socket='{}'/></source>\
+         <target dev='{}' bus='virtio'/><serial>data{index}</serial><readonly/></disk>",
+        escape(data::socket(dir, index)),
+        data_target(index)
+    )
+}
+
+/// Tells trimtabd that another host's caches have the same data.
+pub(super) fn allow_data(count: usize) -> String {
+    (0..count).map(|index| format!("<allow>disk:{}</allow>", data_target(index))).collect()
 }
 
 fn escape(text: impl AsRef<OsStr>) -> String {

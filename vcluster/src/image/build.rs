@@ -86,7 +86,7 @@ pub fn build_with(
         Some(root) => root.add_kit(&out.join("root")).map(|()| (root.dir(), root.packages()))?,
         None => (out.join("root"), packages(&out.join("packages"))?),
     };
-    let abilities = [super::SCRATCH].into_iter().chain(has_drivers.then_some(super::DRIVERS));
+    let abilities = [super::SCRATCH, super::DATA].into_iter().chain(has_drivers.then_some(super::DRIVERS));
     packages.extend(abilities.map(|it| (it.to_owned(), "1".to_owned())));
     pack(&root, &out.join("root.squashfs")).context(failed)?;
     let image = Image {

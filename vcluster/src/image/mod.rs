@@ -29,7 +29,8 @@ use tempfile::NamedTempFile;
 
 /// Default image directory.
 pub const DIR: &str = "/var/lib/trimtab-vc/images";
-/// Entries among an image's packages that say what its boot script can do: load the drivers of cards, and mount a scratch disk.
+/// Entries among an image's packages that say what its boot script can do: load the drivers of cards, and mount a scratch disk or data sets.
+pub(crate) const DATA: &str = "trimtab-data";
 pub(crate) const DRIVERS: &str = "trimtab-drivers";
 pub(crate) const SCRATCH: &str = "trimtab-scratch";
 /// Name prefix of files that are still being written.

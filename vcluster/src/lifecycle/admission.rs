@@ -1,8 +1,10 @@
 //! Decides whether a user may have a new cluster. Every limit on one request belongs here; `quota` has those on a user's total.
 
-use super::cluster::{Cluster, check_copyable, check_parkable};
+use super::cluster::Cluster;
+use super::saving::{check_copyable, check_parkable};
 use super::time::Now;
 use crate::config::Config;
+use crate::data::{self, Data};
 use crate::device::Device;
 use crate::error::{Error, Result};
 use crate::image::{self, Image, Tag};
@@ -62,6 +64,8 @@ impl Application<'_> {
             checkpoints: Checkpoints::default(),
             devices: request.devices.clone(),
             scratch_mib: request.scratch_mib,
+            bandwidth_mbit: request.bandwidth_mbit,
+            data: Data { sets: request.data.clone(), ..Data::default() },
         };
         if request.may_park {
             check_parkable(&record, &config.park)?;
@@ -90,6 +94,7 @@ pub(crate) fn check(request: &Request) -> Result<()> {
             return Err(Error::BadRequest("the name is too long: NAME-NUMBER must fit into 32 characters"));
         }
     }
+    data::check(&request.data)?;
     let rules = [
         ((1..=1000).contains(&request.nodes), "a cluster has 1 to 1000 nodes"),
         ((1..=1024).contains(&request.shape.vcpus), "a node has 1 to 1024 vCPUs"),
@@ -101,6 +106,12 @@ pub(crate) fn check(request: &Request) -> Result<()> {
         ),
         (request.checkpoint_every_s.is_none_or(|it| it >= 5), "checkpoints must be at least 5 s apart"),
         (request.scratch_mib == 0 || request.scratch_mib >= 64, "a scratch disk has at least 64 MiB"),
+        (request.bandwidth_mbit <= 1_000_000, "a node's bandwidth is at most 1000G"),
+        (
+            request.bandwidth_mbit == 0 || request.devices.iter().all(|it| *it == Device::Gpu),
+            "the bandwidth of a card cannot be limited",
+        ),
+        (request.data.is_empty() || !request.slurm, "Slurm's nodes have no data sets"),
     ];
     rules.iter().find(|(holds, _)| !holds).map_or(Ok(()), |(_, rule)| Err(Error::BadRequest(rule)))
 }
@@ -116,6 +127,8 @@ pub(crate) fn check_extras(request: &Request, config: &Config, tag: &Tag, image:
         "the admin has not set scratch_dir in vcluster.toml".to_owned()
     } else if request.scratch_mib > 0 && lacks(image::SCRATCH) {
         format!("the image {tag} is too old to use a scratch disk; the admin has to build it again")
+    } else if !request.data.is_empty() && lacks(image::DATA) {
+        format!("the image {tag} is too old for data sets; the admin has to build it again")
     } else {
         return Ok(());
     };

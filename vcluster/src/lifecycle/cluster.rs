@@ -1,8 +1,10 @@
 //! The state of one cluster: what it is, what users ask of it, and when it ends.
 
 use super::intent::{Cause, Intent, Protection, Reason, Step, Tenure};
+use super::saving::{check_copyable, check_parkable};
 use super::time::{HOST_TIMEOUT, Now, Timer};
 use crate::config::Park;
+use crate::data::Servers;
 use crate::error::{Error, Result};
 use crate::image::Image;
 use crate::order::{Call, Epoch, Goal};
@@ -39,6 +41,12 @@ pub(crate) struct Cluster {
     /// The addresses of the hosts from which its nodes can be reached; empty if they are not isolated.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub logins: Vec<Ipv4Addr>,
+    /// The names of those hosts, if they are not all.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub reached_from: BTreeSet<String>,
+    /// See [`crate::order::BootConfig::is_tagged`].
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub is_tagged: bool,
     /// See [`crate::order::Allocation::mtus`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub mtus: BTreeMap<String, u32>,
@@ -110,6 +118,8 @@ impl Cluster {
             key,
             logins,
             mtus: BTreeMap::new(),
+            reached_from: BTreeSet::new(),
+            is_tagged: false,
             record,
             places,
             intent,
@@ -158,7 +168,7 @@ impl Cluster {
         let is_target =
             self.intent.moving.as_ref().is_some_and(|it| it.to == host && it.step != Step::Cancelling);
         let is_at_work = match self.record.stage {
-            Stage::Parked => false,
+            Stage::Parked => self.intent.park.is_none() && !self.record.is_kept(),
             // Its nodes may still be writing a checkpoint.
             Stage::Ending => matches!(self.intent.goal, Goal::Copied(_)),
             _ => self.intent.goal != Goal::Parked,
@@ -239,6 +249,11 @@ impl Cluster {
         self.record.nodes.iter().any(|node| node.host == host)
     }
 
+    /// Whether a host could coordinate it: probe its nodes, and let its user attach.
+    pub(crate) fn is_reached_from(&self, host: &str) -> bool {
+        self.reached_from.is_empty() || self.reached_from.contains(host)
+    }
+
     /// The hosts that have nodes.
     pub(crate) fn hosts(&self) -> BTreeSet<String> {
         self.record.nodes.iter().map(|node| node.host.clone()).collect()
@@ -274,6 +289,9 @@ impl Cluster {
                 return Ok(Applied::Noted);
             }
             Call::Alarm(alarm_s) => self.note_alarm(alarm_s),
+            Call::Serve(addresses) => {
+                self.update(|record| record.data.servers = Servers { addresses, revision: record.revision });
+            }
             Call::Keep => self.is_released = !self.record.is_kept(),
             Call::Continue(..) => {
                 return Err(Error::BadRequest("the cluster has no job that waits at a checkpoint"));
@@ -443,37 +461,4 @@ impl Cluster {
     pub(crate) fn finish_ending(&mut self) {
         self.update(|record| record.enter(Stage::Gone));
     }
-}
-
-/// Checks what can be known about parking a cluster without asking the hosts.
-pub(crate) fn check_parkable(record: &Record, park: &Park) -> Result<()> {
-    check_saveable(record, park).map_err(|why| Error::Unparkable(record.name.clone(), why))
-}
-
-/// Checks what can be known about checkpoints of a cluster without asking the hosts.
-pub(crate) fn check_copyable(record: &Record, park: &Park) -> Result<()> {
-    let checked = if record.shared && !record.slurm {
-        Err("it mounts shared directories, whose files would not go back to a checkpoint with it; \
-             start it from another directory, or with --out")
-    } else {
-        check_saveable(record, park)
-    };
-    checked.map_err(|why| Error::NoCheckpoint(record.name.clone(), why))
-}
-
-/// Says why the memory of a cluster's nodes is not to be saved, if that is so.
-fn check_saveable(record: &Record, park: &Park) -> Result<(), &'static str> {
-    let why = if let Some(tie) = record.tie() {
-        tie
-    } else if record.slurm {
-        "it is a Slurm node, and slurmctld would kill the jobs of a silent node after SlurmdTimeout"
-    } else if record.shared {
-        "it mounts shared directories, and could not be restored if one of its open files were deleted or renamed; \
-         start it from another directory, or with --out"
-    } else if park.dir.as_os_str().is_empty() {
-        "the admin has not set park.dir in vcluster.toml"
-    } else {
-        return Ok(());
-    };
-    Err(why)
 }

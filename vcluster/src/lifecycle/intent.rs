@@ -116,6 +116,9 @@ pub(crate) struct Move {
     pub from: String,
     pub to: String,
     pub step: Step,
+    /// It is for the speed of the job, and not for an evacuation.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub is_optional: bool,
 }
 
 /// How far a move has come.

@@ -13,6 +13,7 @@
 //! [`cluster::Cluster`] is saved and handed over; the other types hold timers and refusals, which a restart may forget.
 
 pub(crate) mod admission;
+mod balance;
 pub(crate) mod checkpoint;
 pub(crate) mod cluster;
 pub(crate) mod ending;
@@ -25,6 +26,7 @@ pub(crate) mod placing;
 pub(crate) mod polling;
 mod quota;
 pub(crate) mod restart;
+pub(crate) mod saving;
 mod stage;
 pub(crate) mod succession;
 #[cfg(test)]

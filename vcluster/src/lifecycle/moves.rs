@@ -1,7 +1,8 @@
-//! Moves a cluster's nodes, one at a time: running ones off hosts that are being evacuated, saved ones to hosts with room.
+//! Moves a cluster's nodes, one at a time: running ones off hosts that are crowded or being evacuated, saved ones to hosts with room.
 //!
 //! For a running node the target gets the image and the boot files first. Then the node's metadata lets trimtabd migrate it there.
 
+use super::balance;
 use super::cluster::Cluster;
 use super::intent::{Move, Step};
 use super::polling::Reports;
@@ -12,12 +13,18 @@ use crate::record::{NodeState, Stage};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+/// Why a host refuses to vacate a node. Refusals travel as text.
+pub(crate) const GUEST_IS_HERE: &str = "its guest is here";
 /// Pause before looking for a target again.
 const PLAN_RETRY: Duration = Duration::from_secs(10);
 /// If trimtabd has not begun a migration by then, the evacuations of other hosts stop waiting for it.
 const STUCK: Duration = Duration::from_secs(60);
 /// If it still has not by then, the target is given up and chosen anew.
 const START_TIMEOUT: Duration = Duration::from_secs(600);
+/// The same for a crowded node. Checkpoints wait for its move.
+const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(120);
+/// Pause before a crowded node is tried again, after its move has been given up.
+const BALANCE_RETRY: Duration = Duration::from_secs(1800);
 
 /// What has been tried lately to move a cluster's nodes.
 #[derive(Default)]
@@ -35,6 +42,12 @@ pub(crate) struct Moves {
     missing: Timer,
     /// The node is released, but its migration has not begun.
     unmoved: Timer,
+    /// The target is not ready yet.
+    unready: Timer,
+    /// The uptime before which no target is sought for a crowded node.
+    next_balance: Duration,
+    /// The target of the last such move, if that was given up. The next search leaves it out.
+    failed_target: Option<String>,
 }
 
 /// A node that needs a new host.
@@ -42,6 +55,10 @@ pub(crate) struct Leaver {
     pub node: String,
     /// The hosts that need not be asked.
     pub excluded: Vec<String>,
+    /// The number of nodes that must find room.
+    pub count: u32,
+    /// See [`Move::is_optional`].
+    pub is_optional: bool,
 }
 
 /// A move that is given up as soon as its target is sure that the node is not coming.
@@ -53,16 +70,17 @@ pub(crate) struct Recall {
 }
 
 impl Recall {
-    /// Takes in whether the target has vacated.
-    pub(crate) fn conclude(&self, cluster: &mut Cluster, has_vacated: bool) {
-        if has_vacated || self.is_target_silent {
+    /// Takes in the target's answer. One that was only slow, and has the node, is no silent one.
+    pub(crate) fn conclude(&self, cluster: &mut Cluster, vacated: &Result<()>) {
+        let has_node = vacated.as_ref().is_err_and(|why| why.to_string().ends_with(GUEST_IS_HERE));
+        if vacated.is_ok() || self.is_target_silent && !has_node {
             finish(cluster, &self.it, &self.it.from);
         }
     }
 }
 
 impl Moves {
-    /// The next node whose host is being evacuated, if it is time to look for a target.
+    /// The next node whose host is being evacuated or crowded, if it is time to look for a target.
     pub(crate) fn leaver(&mut self, cluster: &Cluster, reports: &Reports, now: Now) -> Option<Leaver> {
         if !cluster.is(Stage::Ready) || cluster.intent.moving.is_some() || cluster.intent.park.is_some() {
             return None;
@@ -76,11 +94,30 @@ impl Moves {
         let mut nodes = nodes.filter(|it| reports.state(&it.host, &it.name) != Some(NodeState::Down));
         let Some(node) = nodes.find(|it| it.state == NodeState::Up && is_evacuating(&it.host)) else {
             (self.blocked, self.has_found_none, self.plan, self.refusals) = Default::default();
-            return None;
+            return self.crowded(cluster, reports, now);
         };
         let excluded = reports.statuses.keys().filter(|host| is_evacuating(host)).chain(self.refusals.keys());
-        let leaver = Leaver { node: node.name.clone(), excluded: excluded.cloned().collect() };
+        let leaver = Leaver {
+            node: node.name.clone(),
+            excluded: excluded.cloned().collect(),
+            count: 1,
+            is_optional: false,
+        };
         self.plan.is_due(now, PLAN_RETRY).then_some(leaver)
+    }
+
+    fn crowded(&mut self, cluster: &Cluster, reports: &Reports, now: Now) -> Option<Leaver> {
+        let all = balance::crowded(cluster.record(), reports, now);
+        let node = all.first().filter(|_| now.uptime >= self.next_balance)?.node.clone();
+        self.next_balance = now.uptime + PLAN_RETRY;
+        let excluded = reports
+            .statuses
+            .iter()
+            .filter(|it| it.1.crowded.is_some())
+            .map(|it| it.0.clone())
+            .chain(self.failed_target.take())
+            .collect();
+        Some(Leaver { node, excluded, count: all.len() as u32, is_optional: true })
     }
 
     /// Notes that no host has room for the node that should leave.
@@ -112,7 +149,9 @@ impl Moves {
         cluster.add_place(node, to);
         cluster.update(|record| record.nodes[at].moving_to = Some(to.to_owned()));
         let (node, from, to) = (node.to_owned(), cluster.record().nodes[at].host.clone(), to.to_owned());
-        cluster.intent.moving = Some(Move { node, from, to, step: Step::Preparing });
+        let is_optional = cluster.is(Stage::Ready) && !reports.is(&from, HostState::Evacuating);
+        cluster.intent.moving = Some(Move { node, from, to, step: Step::Preparing, is_optional });
+        self.unready = Timer::default();
         (self.blocked, self.has_found_none, self.plan, self.silent, self.missing, self.unmoved) =
             Default::default();
     }
@@ -126,6 +165,10 @@ impl Moves {
         now: Now,
     ) -> Option<Recall> {
         let it = cluster.intent.moving.clone()?;
+        let has_arrived = reports.state(&it.to, &it.node) == Some(NodeState::Up);
+        self.failed_target = (it.is_optional && !has_arrived).then(|| it.to.clone());
+        self.next_balance =
+            now.uptime + if self.failed_target.is_some() { BALANCE_RETRY } else { PLAN_RETRY };
         match (reports.state(&it.to, &it.node), announced) {
             (Some(NodeState::Up | NodeState::Down | NodeState::Saved), _) => finish(cluster, &it, &it.to),
             (Some(NodeState::Arriving), _) => (self.missing, self.unmoved) = Default::default(),
@@ -162,11 +205,21 @@ impl Moves {
             Some(status) if status.host != HostState::Open => Some("takes no guests".to_owned()),
             status => status.and_then(|status| status.fault.clone()),
         };
+        let (reason, limit) = if it.is_optional {
+            (HostState::Open, OPTIONAL_TIMEOUT)
+        } else {
+            (HostState::Evacuating, START_TIMEOUT)
+        };
         let is_unwanted = cluster.intent.park.is_some()
-            || source.is_some_and(|status| status.host != HostState::Evacuating)
-            || self.unmoved.has_lasted(now, it.step == Step::Released, START_TIMEOUT);
+            || source.is_some_and(|status| status.host != reason)
+            || self.unmoved.has_lasted(now, it.step == Step::Released, limit)
+            || self.unready.has_lasted(
+                now,
+                it.step == Step::Preparing && (it.is_optional || target.is_some_and(|it| it.is_starved)),
+                START_TIMEOUT,
+            );
         let is_ready = there == Some(NodeState::Expected)
-            && target.is_some_and(|it| it.image_percent == 100 && !it.needs_boot);
+            && target.is_some_and(|it| it.image_percent == 100 && !it.needs_boot && !it.is_starved);
         let step = match it.step {
             Step::Cancelling => {
                 // Only once the node's metadata holds it again.
@@ -189,11 +242,15 @@ impl Moves {
         if let Some(tie) = cluster.record().tie() {
             return Leave::Blocked(format!("it is a node of {}, and {tie}", cluster.record().name));
         }
-        if !reports.is(host, HostState::Evacuating) || !cluster.is(Stage::Ready) || !cluster.is_on(host) {
+        let is_source = cluster.intent.moving.as_ref().is_some_and(|it| it.is_optional && it.from == host);
+        if !(is_source || reports.is(host, HostState::Evacuating))
+            || !cluster.is(Stage::Ready)
+            || !cluster.is_on(host)
+        {
             return Leave::No;
         }
         match (&cluster.intent.moving, &self.blocked) {
-            (Some(Move { node, from, to, step: Step::Released }), _) => match reports.index(host, node) {
+            (Some(Move { node, from, to, step: Step::Released, .. }), _) => match reports.index(host, node) {
                 Some(index) if from == host => Leave::To(index, to.clone()),
                 _ if !self.unmoved.has_run_for(now, STUCK) => Leave::Pending,
                 _ => Leave::Blocked(format!("waits for {node} to leave {from} first")),

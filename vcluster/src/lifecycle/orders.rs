@@ -5,6 +5,7 @@ use super::intent::Move;
 use super::moves::Moves;
 use super::polling::Reports;
 use super::time::{LEASE_S, Now};
+use crate::data::DataSet;
 use crate::error::{Error, Result};
 use crate::order::{
     Allocation, Arrival, BootConfig, Directive, Goal, HostsFile, Order, Slurm, User, hosts_text,
@@ -38,6 +39,8 @@ pub(crate) fn allocation(
         devices: cluster.request.devices.clone(),
         scratch_mib: cluster.request.scratch_mib,
         mtus: cluster.mtus.clone(),
+        bandwidth_mbit: cluster.request.bandwidth_mbit,
+        data: cluster.request.data.iter().map(|it| DataSet { origin: None, ..it.clone() }).collect(),
     })
 }
 
@@ -48,7 +51,16 @@ pub(crate) fn boot(cluster: &Cluster, slurm: Option<Slurm>, user: Option<User>) 
     let names = record.nodes.iter().map(|node| node.name.clone());
     let hosts = HostsFile::Text(hosts_text(addresses.iter().copied().zip(names)));
     let (key, authorized_keys) = cluster.key.clone();
-    let mut boot_config = BootConfig { hosts, key, authorized_keys, slurm, user, logins };
+    let mut boot_config = BootConfig {
+        hosts,
+        key,
+        authorized_keys,
+        slurm,
+        user,
+        logins,
+        is_tagged: cluster.is_tagged,
+        servers: record.data.servers.clone(),
+    };
     if !record.slurm && !Order::Boot(cluster.id.clone(), boot_config.clone()).fits() {
         boot_config.hosts = HostsFile::packed(&record.name, addresses);
     }
@@ -130,7 +142,7 @@ pub(crate) fn directions(cluster: &Cluster, moves: &Moves, reports: &Reports, no
             || status.directive == Directive { is_checkpoint: false, ..wanted.clone() };
         Some(Directions {
             host: host.clone(),
-            needs_boot: status.needs_boot
+            needs_boot: (status.needs_boot || status.servers != cluster.record().data.servers)
                 && (is_target || cluster.is_on(host) && intent.goal != Goal::Parked),
             vacate: strays.map(|(index, _)| index).collect(),
             directive: (!is_told).then_some(wanted),

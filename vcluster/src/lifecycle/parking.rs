@@ -219,8 +219,9 @@ pub(crate) fn rehouse(
     cluster: &mut Cluster,
     moves: &mut Moves,
     reports: &Reports,
-    rooms: Vec<Room>,
+    mut rooms: Vec<Room>,
 ) -> Result<bool> {
+    rooms.iter_mut().for_each(|room| room.limit_to(&cluster.request));
     let rooms = rooms.into_iter().filter(|room| !moves.refusals.contains_key(&room.host));
     let relocation = relocation(cluster.record(), rooms.collect()).map_err(|why| moves.explain(&why))?;
     let Some((node, host)) = relocation else { return Ok(true) };

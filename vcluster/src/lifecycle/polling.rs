@@ -30,6 +30,11 @@ impl Reports {
         Self { statuses: places.iter().zip(answers).filter_map(status).collect(), places }
     }
 
+    /// Whether a host with nodes cannot read the data sets.
+    pub(super) fn is_starved(&self, record: &Record) -> bool {
+        record.nodes.iter().any(|node| self.statuses.get(&node.host).is_some_and(|it| it.is_starved))
+    }
+
     /// A node's index on a host.
     pub(super) fn index(&self, host: &str, node: &str) -> Option<usize> {
         self.places.iter().find(|place| place.host == host)?.nodes.iter().position(|name| name == node)
@@ -155,6 +160,7 @@ fn apply_statuses(record: &mut Record, reports: &Reports) {
             };
         }
     }
+    record.data.is_starved = reports.is_starved(record);
     let percent = reports.statuses.values().map(|status| status.image_percent).min();
     if let Some(percent) = percent.filter(|_| record.stage < Stage::Ready) {
         record.image_percent = percent;

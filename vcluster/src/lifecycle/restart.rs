@@ -197,6 +197,7 @@ impl Restarting {
         };
         self.plan = Timer::default();
         cluster.update(|record| {
+            record.data.is_starved = reports.is_starved(record);
             for node in &mut record.nodes {
                 node.state = match (node.state, reports.state(&node.host, &node.name)) {
                     (NodeState::Pending, Some(NodeState::Away)) | (_, None) => continue,
@@ -252,6 +253,7 @@ impl Restarting {
             return Err(Error::Remote(format!("{why}; its checkpoints are damaged")));
         };
         rooms.retain(|it| !self.refusals.contains_key(&it.host) && !protection.stale.contains_key(&it.host));
+        rooms.iter_mut().for_each(|room| room.limit_to(&cluster.request));
         let moved = match parking::relocations(record.nodes.iter(), record.shape, rooms) {
             Ok(moved) => moved,
             // No other host can try it.

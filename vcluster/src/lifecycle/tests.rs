@@ -194,7 +194,11 @@ impl Model {
                     .map(|()| receive(target, &orders::receive(cluster, &it, Vec::new(), *now).unwrap()));
             }
             if let Some(recall) = moves.advance(cluster, &reports, announced, *now) {
-                recall.conclude(cluster, obey(&it.to).is_ok() && vacate(target, recall.index));
+                let here = Error::BadRequest(moves::GUEST_IS_HERE);
+                recall.conclude(
+                    cluster,
+                    &obey(&it.to).and_then(|()| vacate(target, recall.index).then_some(()).ok_or(here)),
+                );
             }
         }
         let open = HOSTS.into_iter().filter(|host| hosts[at(host)].host == HostState::Open);

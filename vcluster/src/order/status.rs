@@ -1,5 +1,6 @@
 //! What a host is to do with an allocation, and what it reports.
 
+use crate::data::Servers;
 use crate::is_default;
 use crate::record::NodeState;
 use serde::{Deserialize, Serialize};
@@ -93,4 +94,24 @@ pub struct Status {
     /// The size of the largest node whose memory the host is writing or reading, or is about to.
     #[serde(default, skip_serializing_if = "is_default")]
     pub copying_mib: u64,
+    /// A node that balancing would move.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub crowded: Option<Crowded>,
+    /// Where the host reads the data sets from.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub servers: Servers,
+    /// It cannot read them now.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_starved: bool,
+}
+
+/// A node that waits for the CPUs of its host.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Crowded {
+    /// Its name.
+    pub node: String,
+    /// The share of its time that it waits.
+    pub wait_percent: u8,
+    /// How long its move would take.
+    pub move_s: u32,
 }

@@ -11,7 +11,16 @@ fn a_thousand_scattered_addresses_fit_into_an_order() {
         let (key, authorized_keys) = ("k".repeat(400), "p".repeat(100));
         Order::Boot(
             "id".to_owned(),
-            BootConfig { hosts, key, authorized_keys, slurm: None, user: None, logins: Vec::new() },
+            BootConfig {
+                is_tagged: false,
+                servers: Servers::default(),
+                hosts,
+                key,
+                authorized_keys,
+                slurm: None,
+                user: None,
+                logins: Vec::new(),
+            },
         )
     };
     let packed = boot(HostsFile::packed("run-0123abcd", &addresses));

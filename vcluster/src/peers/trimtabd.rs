@@ -1,7 +1,7 @@
 //! What trimtab-vcd asks of the trimtabd on its host, and the client that does so over D-Bus.
 
 use crate::error::{Error, Result};
-use crate::order::HostState;
+use crate::order::{Crowded, HostState};
 use async_trait::async_trait;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -59,6 +59,10 @@ pub trait Trimtabd: Send + Sync {
     async fn copy_limit(&self) -> Option<u64>;
     /// When this host's latest sign of failing hardware began, in ms since the Unix epoch.
     async fn latest_sign(&self) -> Option<i64>;
+    /// The guests that balancing would move, if they did not have to stay.
+    async fn crowded(&self) -> Vec<Crowded> {
+        Vec::new()
+    }
     /// `None` if trimtabd is not running.
     async fn members(&self) -> Option<Members>;
     /// Gives an order to the service on the peer with this id, and returns its answer. A failure on this host is an
@@ -149,6 +153,17 @@ impl Trimtabd for TrimtabdClient {
 
     async fn latest_sign(&self) -> Option<i64> {
         self.cluster().await.ok()?.latest_sign().await.ok().filter(|since| *since != 0)
+    }
+
+    async fn crowded(&self) -> Vec<Crowded> {
+        // An older trimtabd does not know the call.
+        let all = async { self.orders().await?.crowded().await }.await.unwrap_or_default();
+        let crowded = |(node, share, move_s): (String, f64, f64)| Crowded {
+            node,
+            wait_percent: (100.0 * share) as u8,
+            move_s: move_s.ceil() as u32,
+        };
+        all.into_iter().map(crowded).collect()
     }
 
     async fn members(&self) -> Option<Members> {

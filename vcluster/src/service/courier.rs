@@ -17,6 +17,8 @@ use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
+/// How long trimtabd waits for an answer.
+const ATTEMPT: Duration = Duration::from_secs(3);
 /// The least time between two attempts.
 const REPEAT: Duration = Duration::from_secs(1);
 /// For so long after a host has been given up, it gets only one attempt, so that one loss is not waited for twice.
@@ -64,7 +66,11 @@ impl Courier {
             answer => return answer.inspect(|_| _ = locked(&self.given_up).remove(host)),
         };
         if locked(&self.given_up).get(host).is_none_or(|at| at.elapsed() > GIVEN_UP) {
-            let ((again, mut replies), mut heard) = (self.again(order), begun);
+            let (again, mut replies) = self.again(order);
+            drop(self.peers.send(host, &again).await);
+            // The time for which both attempts have queued on this host is no silence of the other.
+            let begun = begun + begun.elapsed().saturating_sub(2 * ATTEMPT);
+            let mut heard = begun;
             let listen = async {
                 while heard < begun + MAX_WORK {
                     match timeout_at(heard + MAX_SILENCE, replies.recv()).await.ok()?? {
@@ -129,7 +135,7 @@ impl Courier {
         };
         // If a reply is lost, the order comes once more.
         let send = async |answer: Option<Answer>| {
-            drop(self.peers.send(&key.0, &Order::Reply(key.1, answer.map(Box::new))).await)
+            drop(self.peers.send(&key.0, &Order::Reply(key.1, answer.map(Box::new))).await);
         };
         if let Some(known) = known {
             return send(known).await;

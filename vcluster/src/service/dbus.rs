@@ -96,7 +96,8 @@ impl VCluster {
 #[interface(name = "org.trimtab1.VCluster")]
 impl VCluster {
     /// Start a virtual cluster. request: JSON with nodes, shape {vcpus, memory_mib}, image, and optionally name, pack, dir, lifetime_s, may_park,
-    /// urgent, checkpoint_every_s, devices, scratch_mib. Without a lifetime it ends with the caller's connection to the bus. Returns its name at once; Watch reports progress.
+    /// urgent, checkpoint_every_s, devices, scratch_mib, bandwidth_mbit, data.
+    /// Without a lifetime it ends with the caller's connection to the bus. Returns its name at once; Watch reports progress.
     /// Errors: InvalidArgs, NotFound, Conflict, Failed, NotAuthorized.
     #[zbus(out_args("name"))]
     async fn start(
@@ -301,6 +302,25 @@ impl VCluster {
     ) -> Result<(), Error> {
         let cluster = self.owned_cluster(name, bus, &header).await?;
         Ok(self.service.attach(&cluster, header.sender().map(ToString::to_string)).await?)
+    }
+
+    /// Return how data sets are served on this host, as JSON: address, ports (the first and the last), and the admin's filters.
+    #[zbus(out_args("offer"))]
+    async fn data_offer(&self) -> Result<String, Error> {
+        json(&self.service.data_offer().await)
+    }
+
+    /// Declare that the data sets of one of the caller's clusters are served on these ports of this host. No node starts before that.
+    /// Errors: InvalidArgs, NotFound, Failed, NotAuthorized.
+    async fn serve_data(
+        &self,
+        name: &str,
+        ports: Vec<u16>,
+        #[zbus(connection)] bus: &Connection,
+        #[zbus(header)] header: Header<'_>,
+    ) -> Result<(), Error> {
+        let cluster = self.owned_cluster(name, bus, &header).await?;
+        Ok(self.service.serve_data(&cluster, &ports).await?)
     }
 
     /// Return the private and public ssh key for root on the nodes of one of the caller's clusters.

@@ -62,8 +62,14 @@ async fn send_piece(own: &Coordinator, host: &str, piece: Piece) -> Result<()> {
 
 async fn send_state(own: &Coordinator, handle: &Handle, host: &str) -> Result<()> {
     let pieces = handle.read(handover::split)?;
+    let mut silence = None;
     for (left, piece) in (0..pieces.len()).rev().zip(pieces) {
-        send_piece(own, host, Piece { sent_s: (left == 0).then(|| own.now().unix_s), ..piece }).await?;
+        match send_piece(own, host, Piece { sent_s: (left == 0).then(|| own.now().unix_s), ..piece }).await {
+            Ok(()) => {}
+            // Only its answer may be late. But then a refusal may only mean that this piece is.
+            Err(why @ Error::HostLost(..)) if left > 0 => silence = Some(why),
+            Err(why) => return Err(silence.unwrap_or(why)),
+        }
     }
     Ok(())
 }

@@ -128,8 +128,8 @@ impl Hosts {
         for room in rooms {
             if chosen(&room.host) {
                 asked.push(async {
-                    if let Ok(Answer::Room(own)) = self.send(&room.host, Order::Room).await {
-                        room.free = own.free;
+                    if let Ok(Answer::Room(own)) = self.insist(&room.host, Order::Room).await {
+                        (room.free, room.extras) = (own.free, own.extras);
                     }
                 });
             }

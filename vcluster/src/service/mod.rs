@@ -26,6 +26,7 @@ pub use dbus::serve;
 pub use registry::Handle;
 
 use crate::config::Config;
+use crate::data::Offer;
 use crate::error::{Error, Result};
 use crate::host::{Hardware, Host, Hypervisor};
 use crate::image::{Image, Tag};
@@ -43,6 +44,7 @@ use coordinator::Coordinator;
 use futures_util::future::join_all;
 use hosts::Hosts;
 use persist::Saved;
+use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use survey::Survey;
@@ -124,7 +126,7 @@ impl Service {
         let name = record.name.clone();
         tracing::info!(cluster = name, uid = owner, nodes = request.nodes, shape = %request.shape, "starts");
         let mut cluster = Cluster::new(admission::id(&name, system.random()?), request, record, image, key);
-        (cluster.caller, cluster.mtus) = (Some(caller), own.hosts.own.mtus());
+        (cluster.caller, cluster.mtus) = (Some(caller), own.hosts.own.bridges.mtus());
         task::spawn(own, cluster);
         Ok(name)
     }
@@ -193,6 +195,27 @@ impl Service {
     pub async fn attach(&self, handle: &Handle, caller: Option<String>) -> Result<()> {
         handle.change(|cluster| cluster.caller = caller);
         self.call(handle, Call::Attach).await
+    }
+
+    /// How users serve data sets on this host.
+    async fn data_offer(&self) -> Offer {
+        let (data, address) = (&self.own.config.data, self.own.hosts.peers.own_address().await);
+        Offer {
+            address: address.unwrap_or(Ipv4Addr::LOCALHOST.into()),
+            ports: data.ports,
+            filters: data.filters.clone(),
+        }
+    }
+
+    /// Has a cluster's hosts read its data sets from these ports of this host. A user can point them nowhere else.
+    async fn serve_data(&self, handle: &Handle, ports: &[u16]) -> Result<()> {
+        let Offer { address, ports: [first, last], .. } = self.data_offer().await;
+        if ports.len() != handle.read(|it| it.request.data.len())
+            || !ports.iter().all(|it| (first..=last).contains(it))
+        {
+            return Err(Error::BadRequest("each data set needs one port of data.ports"));
+        }
+        self.call(handle, Call::Serve(ports.iter().map(|port| (address, *port).into()).collect())).await
     }
 
     /// Begins to tear a cluster down, as its user asks.

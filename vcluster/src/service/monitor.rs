@@ -8,13 +8,14 @@ use super::store::Store;
 use super::{handover, restart};
 use crate::error::{Error, Result};
 use crate::lifecycle::checkpoint::{self, Schedule};
-use crate::lifecycle::cluster::{Cluster, check_parkable};
+use crate::lifecycle::cluster::Cluster;
 use crate::lifecycle::intent::{Intent, Move, Reason};
 use crate::lifecycle::moves::{self, Moves};
 use crate::lifecycle::orders::{self, Directions};
 use crate::lifecycle::parking::{self, Attempt, Parking};
 use crate::lifecycle::polling::{Polling, Reports};
 use crate::lifecycle::restart::{Restarting, after_loss, on_request};
+use crate::lifecycle::saving::check_parkable;
 use crate::lifecycle::time::Timer;
 use crate::order::{Answer, Directive, Goal, Order};
 use crate::record::{NodeState, Request, Stage};
@@ -122,9 +123,10 @@ impl<'a> Monitor<'a> {
         let record = self.handle.record();
         let node = record.nodes.iter().find(|it| it.host == *host && it.state == NodeState::Up);
         let Some(address) = node.and_then(|it| it.address) else { return false };
+        let answers = || self.own.machine.system.answers(address);
         record.stage == Stage::Ready
             && record.checkpoints.whole.is_empty()
-            && self.own.machine.system.answers(address).await
+            && (answers().await || answers().await)
     }
 
     /// Takes the steps that a round's reports allow. Returns whether the cluster is being handed over.
@@ -185,28 +187,29 @@ impl<'a> Monitor<'a> {
         self.handle.read(|cluster| cluster.intent().moving.clone())
     }
 
-    /// Chooses a target for the next node whose host is being evacuated.
+    /// Chooses a target for the next node that should leave its host.
     async fn begin_move(&mut self, reports: &Reports) {
         let Self { own, handle, .. } = *self;
         let Some(leaver) = handle.read(|cluster| self.moves.leaver(cluster, reports, own.now())) else {
             return;
         };
-        let request = Request { nodes: 1, ..handle.read(|cluster| cluster.request.clone()) };
+        let request = Request { nodes: leaver.count, ..handle.read(|cluster| cluster.request.clone()) };
         match own.hosts.plan(&own.config, &request, &leaver.excluded).await {
             Ok(plan) => {
-                for (host, _) in plan {
+                if let Some((host, _)) = plan.into_iter().next() {
                     handle.change(|cluster| self.moves.start(cluster, reports, &leaver.node, &host));
                 }
                 self.hurry_move();
             }
+            Err(_) if leaver.is_optional => {}
             Err(why) => self.moves.block(&why),
         }
     }
 
     /// If a move has just begun, has its target told in a round that begins at once.
     fn hurry_move(&self) {
-        if let Some(Move { node, from, to, .. }) = self.moving() {
-            tracing::info!(node, from, to, "is to move");
+        if let Some(Move { node, from, to, is_optional, .. }) = self.moving() {
+            tracing::info!(node, from, to, is_crowded = is_optional, "is to move");
             self.handle.wake();
         }
     }
@@ -221,7 +224,7 @@ impl<'a> Monitor<'a> {
             handle.change(|cluster| self.moves.advance(cluster, reports, announced, own.now()))
         {
             let vacated = own.hosts.order(&it.to, Order::Vacate(self.id.clone(), recall.index)).await;
-            handle.change(|cluster| recall.conclude(cluster, vacated.is_ok()));
+            handle.change(|cluster| recall.conclude(cluster, &vacated));
         }
         if self.moving().is_none()
             && let Some(node) = handle.record().nodes.iter().find(|node| node.name == it.node)

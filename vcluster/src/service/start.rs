@@ -7,10 +7,12 @@ use crate::error::{Error, Result};
 use crate::lifecycle::cluster::Placement;
 use crate::lifecycle::orders;
 use crate::lifecycle::placing::{self, Placing, Remedy};
+use crate::network::{MAX_SUBNETS, choose_logins};
 use crate::order::{Answer, Order};
 use crate::place::Parkable;
 use crate::record::Request;
 use futures_util::future::join_all;
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -20,6 +22,10 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Places and boots all nodes. If a host refuses, placement starts over without it.
 pub(super) async fn bring_up(own: &Coordinator, handle: &Handle) -> Result<()> {
+    // The user's program serves the data sets once it has the cluster's key.
+    handle
+        .until(|it| (it.record().data.servers.addresses.len() == it.request.data.len()).then_some(()))
+        .await;
     let (name, request) = (handle.name(), handle.read(|cluster| cluster.request.clone()));
     let mut search = Search { own, name, request, placing: Placing::default(), preempted: Vec::new() };
     loop {
@@ -119,22 +125,32 @@ async fn prepare(own: &Coordinator, handle: &Handle, places: &[Placement]) -> Re
     Ok(addresses)
 }
 
-/// The addresses of all hosts, since a cluster may be handed to any of them. One that is rebooting or asleep is taken to have the
-/// address that it had last, or else that of its trimtabd.
-async fn logins(own: &Coordinator) -> Vec<Ipv4Addr> {
+/// Settles what the nodes' filters let through. That includes other hosts, since a cluster may be handed to them. One that is rebooting
+/// or asleep is taken to have the address that it had last, or else that of its trimtabd.
+async fn plan_filter(own: &Coordinator, handle: &Handle) {
     let peers = &own.hosts.peers;
-    let address = async |host: &String| {
-        let contact = peers.contact(host).await.ok()?;
+    let site = peers.site(&own.config).await.unwrap_or_else(|_| peers.names());
+    let (mut found, mut is_tagged) = (BTreeMap::new(), own.config.hosts.len() > MAX_SUBNETS);
+    for (host, contact) in site.iter().zip(join_all(site.iter().map(|host| peers.contact(host))).await) {
+        let Ok(contact) = contact else {
+            is_tagged &= !handle.read(|cluster| cluster.is_on(host));
+            continue;
+        };
         if contact.is_none() {
             tracing::warn!(host, "its trimtab-vcd is older, and does not isolate the nodes that it runs");
         }
-        Some((host.clone(), contact?.address?))
-    };
-    let site = peers.site(&own.config).await.unwrap_or_else(|_| peers.names());
-    let known =
-        own.saved.logins(join_all(site.iter().map(address)).await.into_iter().flatten().collect()).await;
-    let others = site.iter().map(|host| known.get(host).copied().or_else(|| peers.address(host)));
-    others.chain([own.hosts.own.contact().address]).flatten().collect()
+        is_tagged &= contact.is_some_and(|it| it.knows_tags);
+        found.extend(contact.and_then(|it| Some((host.clone(), it.address?))));
+    }
+    let known = own.saved.logins(found).await;
+    let address = |host: &String| known.get(host).copied().or_else(|| peers.address(host));
+    let home = own.hosts.own.contact().address;
+    let all: Vec<Ipv4Addr> = site.iter().filter_map(address).chain(home).collect();
+    let mut logins = choose_logins(&all);
+    logins.extend(home.filter(|it| !logins.contains(it)));
+    let chosen = site.iter().filter(|host| address(host).is_some_and(|it| logins.contains(&it))).cloned();
+    let reached_from = chosen.chain([own.name().to_owned()]).filter(|_| logins.len() < all.len()).collect();
+    handle.change(|it| (it.logins, it.reached_from, it.is_tagged) = (logins, reached_from, is_tagged));
 }
 
 /// Records the nodes' addresses and tells every host to boot.
@@ -145,9 +161,9 @@ async fn boot(
     addresses: &[Ipv4Addr],
 ) -> Result<()> {
     handle.change(|cluster| placing::set_addresses(cluster, addresses));
-    let is_fenced = own.config.isolate && !handle.read(|cluster| cluster.request.slurm);
-    let logins = if is_fenced { logins(own).await } else { Vec::new() };
-    handle.change(|cluster| cluster.logins = logins);
+    if own.config.isolate && !handle.read(|cluster| cluster.request.slurm) {
+        plan_filter(own, handle).await;
+    }
     let order = own.boot_order(handle).await?;
     let answers = join_all(places.iter().map(|place| own.hosts.insist(&place.host, order.clone()))).await;
     for (Placement { host, .. }, answer) in places.iter().zip(answers) {

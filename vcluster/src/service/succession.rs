@@ -98,7 +98,7 @@ async fn ask_deputies(own: &Coordinator, handle: &Handle, term: u32) {
         let wanted = handle.read(|cluster| deputies.wanted(cluster, sent));
         if wanted > 0 {
             let mut others = own.hosts.peers.site(&own.config).await.unwrap_or_default();
-            others.retain(|host| !hosts.contains(host));
+            others.retain(|host| !hosts.contains(host) && handle.read(|it| it.is_reached_from(host)));
             // From a random one on, so that hosts which refuse are passed over, and none is the deputy of all.
             let first = own.machine.system.random().unwrap_or_default() as usize % others.len().max(1);
             others.rotate_left(first);

@@ -95,6 +95,8 @@ const COMMON: &[Entry] = &[
     ("slurm-client", Purpose::Vcluster),
     ("munge", Purpose::Vcluster),
     ("libpmix-dev", Purpose::Vcluster),
+    ("nbdkit", Purpose::Vcluster),
+    ("libnbd-bin", Purpose::Vcluster),
     ("mmdebstrap", Purpose::Vcluster),
     // Build images with applications, and import containers.
     ("mmdebstrap", Purpose::Images),

@@ -126,6 +126,7 @@ fn live_a_job_gets_its_input_and_settings_and_its_results_are_data() {
     let desk = Desk::new(live!(site(Nodes::Containers)));
     input_and_settings(&desk);
     results_are_data(&desk);
+    only_changed_inputs_come_back(&desk);
     shared_directory(&desk);
     desk.site.down().unwrap();
 }
@@ -189,6 +190,14 @@ fn input_and_settings(desk: &Desk) {
             echo "$OMP_NUM_THREADS $OMPI_MCA_mpi_param_check $ASKED $NEW [$UNASKED] $(umask) $(ulimit -s) $(ulimit -n)"'"#;
     let twice = "a/in and b/in would both be in in the job's directory\nstatus 125";
     desk.ends(desk.spawn("alice", script), 0, &[twice, "640 cells :\n", "3 1 it's a=b [] 0027 4321 777\n"]);
+}
+
+/// One is changed behind its old time and size, and one is written again with the same contents.
+fn only_changed_inputs_come_back(desk: &Desk) {
+    let script = r#"mkdir set; for f in kept ' a  *' hidden again moved; do echo old > "set/$f"; done; touch -d 2020-01-01 set/*
+        (run some --in set --out back -- sh -ec 'mkdir once || exit 0; cd set
+            echo new > hidden; touch -r kept hidden; echo old > again; mv moved other'); echo back: $(ls back/some-2/set)."#;
+    desk.ends(desk.spawn("alice", script), 0, &["back: again hidden other."]);
 }
 
 /// root fetches, and tar would obey her archive.

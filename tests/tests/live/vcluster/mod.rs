@@ -3,10 +3,13 @@
 mod applications;
 mod checkpoints;
 mod continued;
+mod crowded;
+mod data;
 mod faults;
 mod images;
 mod job_faults;
 mod jobs;
+mod large_site;
 mod losses;
 mod networks;
 mod scripts;

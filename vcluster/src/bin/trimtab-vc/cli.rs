@@ -1,5 +1,6 @@
 //! Command-line definition. The help texts also become the man pages and completions.
 
+use crate::data::Spec;
 use crate::output::Failure;
 use crate::slurm::conf::HOOKS;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
@@ -66,6 +67,14 @@ pub(crate) enum Command {
     /// Fetch the files of a job that nobody follows; started by `run --out`
     #[command(hide = true)]
     Keep { name: String, started: u64, out: PathBuf },
+    /// Serve a job's data sets again, after the host that served them was lost; `attach` and `continue` do that, too
+    Serve {
+        /// Name of the cluster
+        name: String,
+        /// Stay until the cluster has ended, instead of leaving a process that does
+        #[arg(long)]
+        foreground: bool,
+    },
     /// Start a cluster and leave it running
     Up(UpArgs),
     /// List the clusters that were started on this host, or have been handed to it
@@ -162,6 +171,9 @@ pub(crate) struct ClusterArgs {
     /// Keep /tmp on a disk of this size, such as 100G, instead of in memory. Such nodes stay on their hosts, too
     #[arg(long = "scratch", value_name = "SIZE", value_parser = mebibytes)]
     scratch_mib: Option<u64>,
+    /// Limit each node to this many bits per second each way, such as 500M or 10G, and book that on its host's link
+    #[arg(long = "bandwidth", value_name = "RATE", value_parser = megabits)]
+    bandwidth_mbit: Option<u32>,
     /// Only show where the nodes would be placed, or why they do not fit
     #[arg(long)]
     pub(crate) dry_run: bool,
@@ -182,6 +194,7 @@ impl ClusterArgs {
             urgent,
             devices,
             scratch_mib,
+            bandwidth_mbit: self.bandwidth_mbit.unwrap_or(0),
             ..Request::new(self.nodes, shape, image)
         }
     }
@@ -288,12 +301,16 @@ pub(crate) struct RunArgs {
     /// Give the job a variable: NAME, NAME=VALUE or 'PREFIX*'; may be repeated. It always gets OMP_* and MPI's settings
     #[arg(long, value_name = "VARIABLE")]
     pub(crate) env: Vec<OsString>,
-    /// Run the job in a node-local directory, and copy the files there to DIR/NODE, however it ends
+    /// Run the job in a node-local directory, and copy what it writes there to DIR/NODE, however it ends
     #[arg(long, value_name = "DIR")]
     pub(crate) out: Option<PathBuf>,
     /// Copy this file or directory to the job's directory on each node, unless that is shared; may be repeated
     #[arg(long = "in", value_name = "FILE")]
     pub(crate) input: Vec<PathBuf>,
+    /// Attach a large file read-only as /data/NAME; nodes read it on demand. May be repeated.
+    /// Options: name=NAME, mount (a squashfs or ext4 image), xz, gzip, offset=SIZE, range=SIZE, rate=BITS
+    #[arg(long, value_name = "FILE[,OPTION...]")]
+    pub(crate) data: Vec<Spec>,
     /// Program and arguments. A path is copied to every node; a bare name is looked up in the image, then in your PATH
     #[arg(last = true, required = true, value_name = "PROGRAM")]
     pub(crate) program: Vec<OsString>,
@@ -373,6 +390,11 @@ fn with_unit(text: &str, units: &[(char, u64)], expected: &'static str) -> Resul
 
 fn mebibytes(text: &str) -> Result<u64, ParseError> {
     with_unit(text, &[('m', 1), ('g', 1 << 10), ('t', 1 << 20)], "a size with a unit, such as 512M or 4G")
+}
+
+fn megabits(text: &str) -> Result<u32, ParseError> {
+    let mbit = with_unit(text, &[('m', 1), ('g', 1000)], "bits per second with a unit, such as 500M or 10G")?;
+    Ok(mbit.try_into().unwrap_or(u32::MAX))
 }
 
 fn seconds(text: &str) -> Result<u64, ParseError> {

@@ -9,6 +9,7 @@ use trimtab_client::bus::Bus;
 use trimtab_client::gate::is_busy;
 use trimtab_client::proxy::Error;
 use trimtab_vc::api::VClusterProxy;
+use trimtab_vc::data::Offer;
 use trimtab_vc::order::now_s;
 use trimtab_vc::record::{Record, Request, Stage};
 use zbus::proxy::CacheProperties;
@@ -21,6 +22,7 @@ const FETCH_INTERVAL: Duration = Duration::from_secs(1);
 /// A connection to trimtab-vcd. Clusters started without a lifetime end when it closes.
 pub(crate) struct Client {
     vcd: VClusterProxy<'static>,
+    pub(crate) bus: Bus,
     /// Whether the service has ever answered. If not, it is probably not running, and retrying is pointless.
     has_answered: Cell<bool>,
     is_attached: Cell<bool>,
@@ -41,7 +43,16 @@ impl Client {
         };
         let vcd = connect.await.map_err(|error| format!("{} cannot be reached: {error}", bus.described()))?;
         let (has_answered, is_attached, has_checkpoints, restarts, told, fetched) = Default::default();
-        Ok(Self { vcd, has_answered, is_attached, has_checkpoints, restarts, told, fetched })
+        Ok(Self {
+            vcd,
+            bus: bus.clone(),
+            has_answered,
+            is_attached,
+            has_checkpoints,
+            restarts,
+            told,
+            fetched,
+        })
     }
 
     /// Makes a call, retrying while the service restarts, which running clusters survive, or the user makes too many calls.
@@ -97,6 +108,14 @@ impl Client {
     /// Returns a cluster's private and public ssh key.
     pub(crate) async fn key(&self, name: &str) -> Result<(String, String), Failure> {
         Ok(self.retry_on_restart(async || self.vcd.key(name).await).await?)
+    }
+
+    pub(crate) async fn data_offer(&self) -> Result<Offer, Failure> {
+        from_json(&self.retry_on_restart(async || self.vcd.data_offer().await).await?)
+    }
+
+    pub(crate) async fn serve_data(&self, name: &str, ports: &[u16]) -> Result<(), Failure> {
+        Ok(self.retry_on_restart(async || self.vcd.serve_data(name, ports).await).await?)
     }
 
     /// Watches a cluster until `check` returns a value. Fails if the cluster ends first.

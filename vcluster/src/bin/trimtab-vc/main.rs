@@ -3,6 +3,8 @@
 mod cli;
 mod client;
 mod clusters;
+mod data;
+mod detach;
 mod images;
 mod job;
 mod output;
@@ -54,6 +56,8 @@ async fn run(cli: &Cli, output: &Output) -> Result<u8, Failure> {
             job::continue_job(&cli.bus, output, name, *lifetime_s, out.as_deref()).await
         }
         Command::Keep { name, started, out } => job::keeper::run(&cli.bus, output, name, *started, out).await,
+        Command::Serve { name, foreground: true } => data::server::run(&cli.bus, name).await,
+        Command::Serve { name, .. } => data::server::spawn(&cli.bus, name).await.map(|()| 0),
         Command::Park { name } => clusters::park(&cli.bus, output, name).await,
         Command::Unpark { name } => clusters::unpark(&cli.bus, output, name).await,
         Command::Checkpoint { name } => clusters::checkpoint(&cli.bus, output, name).await,

@@ -22,6 +22,8 @@ fn allocation(cluster: u8, nodes: usize) -> Allocation {
         devices: BTreeSet::new(),
         scratch_mib: 0,
         mtus: BTreeMap::new(),
+        bandwidth_mbit: 0,
+        data: Vec::new(),
     }
 }
 

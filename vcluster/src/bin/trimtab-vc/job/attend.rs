@@ -7,6 +7,7 @@ use super::signals::Signals;
 use super::spool::{self, End, Exit, Shown};
 use super::transcript::Transcript;
 use crate::client::{Client, parked_text};
+use crate::data;
 use crate::output::{FAILED, Failure, Output};
 use futures_util::future::{join_all, try_join_all};
 use rustix::event::{PollFd, PollFlags, Timespec};
@@ -89,6 +90,7 @@ impl Job<'_> {
                 verdict = self.conclude(signals, &mut shown, role, takes_input) => break verdict,
                 never = self.report(&counts) => never,
                 never = alarm::renew(client, nodes) => never,
+                never = data::attend(client, nodes.record, |text| output.note(text)) => never,
             };
             // Files that have been fetched are wanted again. The final fetch says if that cannot be.
             drop(self.out.map(|dir| Results { nodes, dir }.prepare()));
@@ -97,6 +99,14 @@ impl Job<'_> {
             }
         };
         let done = self.carry_out(verdict).await;
+        let done = match data::check_unchanged(&nodes.record.data.sets) {
+            Err(why) if matches!(done, Ok(0)) => Err(why),
+            Err(why) => {
+                output.note(why.text());
+                done
+            }
+            Ok(()) => done,
+        };
         shown.transcript.judge(output, done)
     }
 

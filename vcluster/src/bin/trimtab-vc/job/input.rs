@@ -82,9 +82,10 @@ impl Input {
         if scratch_mib > 0 && mib > scratch_mib {
             return Err(format!("{mib} MiB of input do not fit on a node's disk; raise --scratch").into());
         } else if scratch_mib == 0 && mib > memory_mib / 2 {
-            return Err(
-                format!("{mib} MiB of input do not fit into half of a node's memory; raise --mem").into()
-            );
+            return Err(format!(
+                "{mib} MiB of input do not fit into half of a node's memory; raise --mem, or use --data"
+            )
+            .into());
         }
         Ok(())
     }

@@ -9,6 +9,8 @@
 # On every node:
 #   stop MOST              signals the ranks as the file `ending` says (SIGNAL GRACE), and kills them after GRACE or MOST seconds
 #   alarm UPTIME           does that by itself when the node has been up for so many seconds, instead of at any time named earlier
+#   note-inputs DIR        takes all files in DIR for inputs
+#   drop-inputs DIR        deletes those that are unchanged, unless the job still runs
 # Output waits in the files STREAM.CHUNK until it has been received. If they fill an eighth of the node's memory, the job waits.
 here=${0%/*}
 
@@ -94,8 +96,19 @@ end_leftovers() {
 
 now() { read -r seconds _ < /proc/uptime; echo "${seconds%.*}"; }
 
+# The files here, as results.rs lists them. Names that do not fit on a line of a list of checksums count as results.
+inputs() { find . -type f ! -path '*[[:cntrl:]\\]*' -print0 | xargs -0r "$@"; }
+STAMP='%Z %i-%s-%Y %n'
+
 case $1 in
-  alarm)
+  note-inputs)
+  cd "$2" && inputs stat -c "$STAMP" > "$here/inputs" && inputs sha1sum > "$here/inputs.sha1";;
+drop-inputs)
+  # A write through mmap need not change a file's times, so its contents are compared too.
+  ! signal_ranks 0 && cd "$2" || exit 0
+  inputs stat -c "$STAMP" | sort - "$here/inputs" | uniq -d | cut -d' ' -f3- | tr '\n' '\0' | xargs -0r sha1sum |
+    sort - "$here/inputs.sha1" | uniq -d | cut -c43- | tr '\n' '\0' | xargs -0r rm -f; :;;
+alarm)
     echo "${2%.*}" > due; [ ! -e rang ] || { echo rang; exit; }
     setsid busybox sh "$0" wait "$2" < /dev/null > /dev/null 2>&1 &;;
   wait)

@@ -8,15 +8,16 @@ use super::nodes::Nodes;
 use super::results::{Copies, Results};
 use super::spool::{self, End, Shown};
 use crate::client::Client;
+use crate::data;
 use crate::output::{Failure, Output};
 use crate::ssh::Ssh;
 use futures_util::future::join_all;
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
-use std::os::unix::process::CommandExt as _;
+
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::Duration;
 use trimtab_client::bus::Bus;
 use trimtab_vc::error::Context as _;
@@ -30,13 +31,8 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(300);
 /// Starts the keeper. It takes over when the result is dropped or this process dies.
 pub(super) fn spawn(bus: &Bus, record: &Record, dir: &Path) -> Result<Child, Failure> {
     let spawn = || {
-        // An upgrade may have replaced the program meanwhile.
-        let program = std::env::current_exe().ok().filter(|program| program.exists());
-        let mut keeper = Command::new(program.unwrap_or_else(|| "/proc/self/exe".into()));
-        keeper.args(["--bus", &bus.to_string(), "keep", &record.name]);
-        keeper.arg(record.started.to_string()).arg(std::path::absolute(dir)?).current_dir("/");
-        // SAFETY: between fork and exec only one system call is made, which allocates nothing.
-        unsafe { keeper.pre_exec(|| Ok(rustix::process::setsid().map(drop)?)) };
+        let mut keeper = crate::detach::command(bus);
+        keeper.args(["keep", &record.name, &record.started.to_string()]).arg(std::path::absolute(dir)?);
         keeper.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()
     };
     Ok(spawn().context("cannot start the process that fetches the job's files")?)
@@ -79,11 +75,13 @@ pub(crate) async fn run(
 /// Fetches until only nodes that have ended are left. The others stay meanwhile, so that a full disk can be cleared.
 async fn fetch(job: Job<'_>, results: Results<'_>) {
     let (name, mut pause) = (&job.nodes.record.name, RETRY.0);
+    if let Err(why) = data::check_unchanged(&job.nodes.record.data.sets) {
+        note(results, why.text());
+    }
     loop {
         let errors = results.fetch(job.client, job.output).await;
         for error in &errors {
-            let line = format!("trimtab-vc: files could not be fetched from {}\n", error.text);
-            drop(append(results, 1, line.as_bytes()));
+            note(results, &format!("files could not be fetched from {}", error.text));
         }
         if errors.iter().all(|error| error.is_lost) {
             return;
@@ -91,6 +89,10 @@ async fn fetch(job: Job<'_>, results: Results<'_>) {
         job.client.fetching(name, tokio::time::sleep(pause)).await;
         pause = LONGEST_PAUSE.min(2 * pause);
     }
+}
+
+fn note(results: Results<'_>, text: &str) {
+    drop(append(results, 1, format!("trimtab-vc: {text}\n").as_bytes()));
 }
 
 /// Adds to the file for the job's standard output (0) or standard error (1).
@@ -136,6 +138,7 @@ async fn keep(job: Job<'_>, dir: &Path) -> Result<(), Failure> {
     let why = tokio::select! {
         why = job.client.wait_for_end(name) => why,
         never = copy => never,
+        never = data::attend(job.client, job.nodes.record, |text| note(results, text)) => never,
     };
     if !job.is_ending().await {
         return Err(why);

@@ -14,6 +14,7 @@ use std::io::{self, BufWriter, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tar::{Builder, EntryType};
+use trimtab_vc::device::Device;
 use trimtab_vc::error::Context as _;
 use trimtab_vc::record::{NodeRecord, Request};
 
@@ -94,7 +95,15 @@ impl<'a> Launch<'a> {
         let cpus = self.ranks.map_or(1, |it| it.cpus_each);
         let threads = self.settings.threads().filter(|threads| *threads > cpus && !self.args.script);
         let crowded = threads.map(|it| format!("OMP_NUM_THREADS is {it}, but --cpus-per-task is {cpus}"));
-        own.and_then(|it| hints::about(it, has_separate_dirs)).map(str::to_owned).into_iter().chain(crowded)
+        let transport =
+            self.settings.transport().filter(|_| nodes.record.devices.contains(&Device::Infiniband));
+        let tcp = transport
+            .map(|it| format!("unless your {it} excludes tcp, the job may use TCP instead of InfiniBand"));
+        own.and_then(|it| hints::about(it, has_separate_dirs))
+            .map(str::to_owned)
+            .into_iter()
+            .chain(crowded)
+            .chain(tcp)
     }
 
     /// The shell variables that tell launch.sh what to start.
@@ -138,7 +147,13 @@ impl<'a> Launch<'a> {
             ("ending", format!("{} {}\n", self.args.signal, self.grace_s).into_bytes()),
         ];
         files.extend(own.map(|(name, bytes)| (format!("{}/{name}", spool::DIR), bytes)));
-        let loads = inputs.map(|input| Arc::new(Load { files: files.clone(), input }));
+        let loads = inputs.map(|input| {
+            Arc::new(Load {
+                files: files.clone(),
+                input,
+                is_fetched: self.args.out.is_some() && !self.args.input.is_empty(),
+            })
+        });
         let copies = stream::iter(&nodes.record.nodes)
             .enumerate()
             .map(|(at, node)| send(nodes, node, loads[at.min(1)].clone()));
@@ -199,6 +214,8 @@ struct Load {
     /// Our own files, by absolute path.
     files: Vec<(String, Vec<u8>)>,
     input: Input,
+    /// Whether the inputs lie among files that will be fetched.
+    is_fetched: bool,
 }
 
 impl Load {
@@ -216,8 +233,9 @@ impl Load {
 
 async fn send(nodes: Nodes<'_>, node: &NodeRecord, load: Arc<Load>) -> Result<(), Failure> {
     let (from, to) = io::pipe().context("a pipe")?;
+    let note = if load.is_fetched { spool::script(&format!("note-inputs {DIR}")) } else { ":".to_owned() };
     let written = tokio::task::spawn_blocking(move || load.write(to));
-    let unpack = format!("mkdir -p {DIR} && exec busybox tar -x -o -f - -C /");
+    let unpack = format!("mkdir -p {DIR} && busybox tar -x -o -f - -C / && {note}");
     let unpacked = nodes.pipe(node, &unpack, from.into(), |_| Ok(())).await;
     match written.await.context("copying")? {
         // The node has stopped reading, and says why.

@@ -18,6 +18,7 @@ mod transcript;
 
 use crate::cli::RunArgs;
 use crate::client::Client;
+use crate::data;
 use crate::output::{Failure, Output};
 use crate::ssh::{Ssh, quoted};
 use attend::{Job, Role};
@@ -39,9 +40,10 @@ const DETACHED_LIFETIME_S: u64 = 8 * 3600;
 pub(crate) async fn run(bus: &Bus, output: &Output, args: &RunArgs) -> Result<u8, Failure> {
     let (lifetime_s, out) =
         (args.lifetime_s.or(args.detach.then_some(DETACHED_LIFETIME_S)), args.out.as_deref());
-    let (request, ranks) = request(args, lifetime_s)?;
+    let (mut request, ranks) = request(args, lifetime_s)?;
     let launch = Launch::new(args, &request, ranks)?;
     let client = Client::connect(bus).await?;
+    request.data = data::resolve(&client, &args.data).await?;
     note_limits(output, &request);
     if args.cluster.dry_run {
         return plan(&client, output, &request).await;
@@ -215,6 +217,9 @@ async fn start_cluster<T>(
 ) -> Result<(Record, Ssh, T), Failure> {
     let name = client.start(request).await?;
     let work = async {
+        if !request.data.is_empty() {
+            data::server::spawn(&client.bus, &name).await?;
+        }
         let record = client.ready(output, &name).await?;
         let ssh = Ssh::new(&record, &client.key(&name).await?)?;
         let value = tokio::select! {

@@ -1,12 +1,14 @@
 //! Brings a job's files to the directory of `--out`.
 //!
 //! A node keeps them in its memory, so they die with it. While the job runs, what has changed is therefore copied to
-//! DIR/NODE.partial-STARTED now and then. When it has ended, all files are fetched to DIR/NODE, and only then is that copy deleted.
+//! DIR/NODE.partial-STARTED now and then. When it has ended, all files but unchanged inputs are fetched to DIR/NODE, and only then is
+//! that copy deleted.
 //!
 //! Files that do not change make the same archive each time, so a fetch resumes by having the node skip the bytes that have arrived.
 
 use super::launch::{COPIED, DIR};
 use super::nodes::{AT_ONCE, NodeError, Nodes, SSH_FAILED};
+use super::spool;
 use crate::client::Client;
 use crate::output::{Failure, Output};
 use crate::ssh::quoted;
@@ -156,7 +158,9 @@ impl Results<'_> {
     /// Brings what is still missing of a node's files to the disk.
     async fn transfer(self, output: &Output, node: &NodeRecord, restarts: u32) -> Result<(), NodeError> {
         let read = |from: io::PipeReader| io::read_to_string(from.take(2 * DIGEST_BYTES));
-        let digest = self.nodes.pipe(node, &format!("cd {DIR} && {DIGEST}"), Stdio::null(), read).await?;
+        let line =
+            format!("({}) 2> /dev/null; cd {DIR} && {DIGEST}", spool::script(&format!("drop-inputs {DIR}")));
+        let digest = self.nodes.pipe(node, &line, Stdio::null(), read).await?;
         let dir = self.dir.join(&node.name);
         let failed = |error: io::Error| NodeError::new(node, format!("{}: {error}", dir.display()));
         // A crash of this host may have lost what seemed to be written.
@@ -273,7 +277,9 @@ async fn copy(results: Results<'_>, node: &NodeRecord, copied: &mut Listing) -> 
     // A name with a line break could not be told from two; such a file is only fetched at the end.
     let list = format!(
         "cd {DIR} && date +%s && busybox find . ! -type d ! -path '*\n*' ! -path \"./$(cat {COPIED})\" -print0 \
-         | busybox xargs -0r busybox stat -c '%Z %i-%s %n' || :"
+         | busybox xargs -0r busybox stat -c '%Z %i-%s-%Y %n' \
+         | busybox awk 'BEGIN {{ while ((getline < \"{}/inputs\") > 0) input[$0] = 1 }} !($0 in input)' || :",
+        spool::DIR
     );
     let (dir, listing) = (results.partial(node), parse(&results.nodes.ask(node, &list).await?));
     let is_new =
@@ -304,7 +310,7 @@ async fn copy(results: Results<'_>, node: &NodeRecord, copied: &mut Listing) -> 
     Ok(())
 }
 
-/// Reads the node's time, and then `CTIME INODE-SIZE PATH` for each file.
+/// Reads the node's time, and then `CTIME INODE-SIZE-MTIME PATH` for each file.
 fn parse(text: &[u8]) -> Listing {
     let number = |bytes: &[u8]| str::from_utf8(bytes).ok()?.parse::<u64>().ok();
     let mut lines = text.split(|byte| *byte == b'\n');

@@ -72,6 +72,11 @@ impl Settings {
         self.variables.get("OMP_NUM_THREADS")?.to_str()?.parse().ok()
     }
 
+    /// A variable that replaces one with which image/rc keeps MPI from falling back to TCP.
+    pub(super) fn transport(&self) -> Option<&'static str> {
+        ["OMPI_MCA_btl", "UCX_TLS", "FI_PROVIDER"].into_iter().find(|it| self.variables.contains_key(*it))
+    }
+
     /// The job's PATH, if `--env` gives one.
     pub(super) fn path(&self) -> Option<&str> {
         self.variables.get("PATH")?.to_str()

@@ -274,14 +274,14 @@ format!("<filterref filter='trimtab-{name}-1'><parameter name='IP' value='{addre
 }
 
 /// libvirt gives tc the rate in kB/s and the burst in KiB (virnetdevbandwidth.c). What a node sends beyond both is dropped, so the burst
-/// has to outlast TCP's shortest wait for a lost packet, 200 ms.
+/// has to outlast TCP's shortest wait for a lost packet, 200 ms. On Open vSwitch only the peak limits what a node receives.
 fn bandwidth(mbit: u32) -> String {
     let rate = u64::from(mbit) * 125;
     let limit = format!("average='{rate}' burst='{}'", (rate / 4).clamp(256, 1 << 21));
     if mbit == 0 {
         String::new()
     } else {
-        format!("<bandwidth><inbound {limit}/><outbound {limit}/></bandwidth>")
+        format!("<bandwidth><inbound {limit} peak='{rate}'/><outbound {limit}/></bandwidth>")
     }
 }
 

@@ -6,6 +6,7 @@ mod make_room;
 mod trimtabd;
 mod wake;
 
+pub(crate) use self::trimtabd::MAX_ORDERS;
 pub use self::trimtabd::{Load, Members, Peer, Trimtabd, TrimtabdClient};
 
 use crate::config::Config;

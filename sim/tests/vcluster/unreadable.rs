@@ -35,6 +35,8 @@ async fn a_parked_cluster_goes_on_when_its_file_has_been_repaired() {
     for (host, end) in [(FIRST, "a.json"), (FIRST, ".part"), (SECOND, ".part")] {
         let mut site = running().await;
         site.reach("a", Some(Call::Park), &|site| site.is_parked("a")).await;
+        // Until the disk has it, there is a second file in memory.
+        site.run_for(Duration::from_secs(1)).await;
         flip_and_restart(&mut site, host, end);
         site.run_for(Duration::from_secs(100)).await;
         flip_and_restart(&mut site, host, end);

@@ -13,7 +13,7 @@ use zbus::Connection;
 use zbus::proxy::CacheProperties;
 
 /// Orders under way at once. dbus-daemon refuses a connection's calls beyond 128 (`max_replies_per_connection`).
-const MAX_ORDERS: usize = 96;
+pub(crate) const MAX_ORDERS: usize = 96;
 
 /// The members of the Trimtab cluster.
 #[derive(Clone, Debug, Default)]

@@ -8,12 +8,13 @@ use crate::lifecycle::time::MAX_SILENCE;
 use crate::locked;
 use crate::machine::Machine;
 use crate::order::{Answer, Order};
-use crate::peers::Peers;
+use crate::peers::{MAX_ORDERS, Peers};
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
@@ -23,6 +24,8 @@ const ATTEMPT: Duration = Duration::from_secs(3);
 const REPEAT: Duration = Duration::from_secs(1);
 /// For so long after a host has been given up, it gets only one attempt, so that one loss is not waited for twice.
 const GIVEN_UP: Duration = Duration::from_secs(10);
+/// The calls of trimtabd that are kept for replies and promises, which must not queue behind the polls of a large cluster.
+const RESERVED: usize = 16;
 /// How long a host may say that it is still at work.
 const MAX_WORK: Duration = Duration::from_secs(600);
 
@@ -33,6 +36,7 @@ pub(super) struct Courier {
     machine: Arc<Machine>,
     peers: Arc<Peers>,
     numbers: AtomicU64,
+    turns: Semaphore,
     waiting: Mutex<BTreeMap<u64, UnboundedSender<Option<Answer>>>>,
     given_up: Mutex<BTreeMap<String, Instant>>,
     /// By sender and number.
@@ -44,7 +48,15 @@ impl Courier {
         // Replies to an earlier run of the service may still come.
         let numbers = AtomicU64::new(u64::from(machine.system.random()?) << 32);
         let (waiting, given_up, work) = Default::default();
-        Ok(Self { machine, peers, numbers, waiting, given_up, work })
+        Ok(Self {
+            machine,
+            peers,
+            numbers,
+            turns: Semaphore::new(MAX_ORDERS - RESERVED),
+            waiting,
+            given_up,
+            work,
+        })
     }
 
     fn again(&self, order: &Order) -> (Order, UnboundedReceiver<Option<Answer>>) {
@@ -55,19 +67,25 @@ impl Courier {
         (Order::Again(self.machine.name.clone(), number, Box::new(order.clone())), replies)
     }
 
+    /// Makes one attempt, when it is its turn.
+    pub(super) async fn send(&self, host: &str, order: &Order) -> Result<Answer> {
+        let _turn = self.turns.acquire().await;
+        self.peers.send(host, order).await
+    }
+
     /// Sends an order, and repeats it until it is answered.
     ///
     /// # Errors
     /// [`Error::HostLost`] after [`MAX_SILENCE`], or [`Error::NoRelay`].
     pub(super) async fn insist(&self, host: &str, order: &Order) -> Result<Answer> {
         let begun = Instant::now();
-        let why = match self.peers.send(host, order).await {
+        let why = match self.send(host, order).await {
             Err(why @ Error::Remote(_)) => why,
             answer => return answer.inspect(|_| _ = locked(&self.given_up).remove(host)),
         };
         if locked(&self.given_up).get(host).is_none_or(|at| at.elapsed() > GIVEN_UP) {
             let (again, mut replies) = self.again(order);
-            drop(self.peers.send(host, &again).await);
+            drop(self.send(host, &again).await);
             // The time for which both attempts have queued on this host is no silence of the other.
             let begun = begun + begun.elapsed().saturating_sub(2 * ATTEMPT);
             let mut heard = begun;
@@ -95,9 +113,9 @@ impl Courier {
     async fn repeat(&self, host: &str, order: &Order, again: &Order) -> Result<Answer> {
         loop {
             let next = Instant::now() + REPEAT;
-            let answer = match self.peers.send(host, again).await {
+            let answer = match self.send(host, again).await {
                 // An older host.
-                Ok(Answer::Refused(_)) => Some(self.peers.send(host, order).await),
+                Ok(Answer::Refused(_)) => Some(self.send(host, order).await),
                 taken => taken.err().map(Err),
             };
             match answer {

@@ -43,7 +43,7 @@ impl Hosts {
         if host == self.own.name {
             return Ok(self.own.execute(order).await);
         }
-        self.peers.send(host, &order).await
+        self.courier.send(host, &order).await
     }
 
     /// [`Self::send`], but waits for a peer that is slow.

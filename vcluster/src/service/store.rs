@@ -15,7 +15,7 @@ use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{sleep, timeout};
 
 /// How many nodes' files are looked at side by side.
-const NODES_AT_ONCE: usize = 4;
+const NODES_AT_ONCE: usize = 16;
 /// The least time between two writes of the state.
 const WRITE_PAUSE: Duration = Duration::from_secs(1);
 

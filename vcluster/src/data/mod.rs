@@ -10,6 +10,7 @@ mod erofs;
 pub mod nbdkit;
 
 use crate::error::{Error, Result};
+use crate::image::Digest;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use std::net::{IpAddr, SocketAddr};
@@ -112,9 +113,7 @@ pub fn check(sets: &[DataSet]) -> Result<()> {
 
 /// The key for TLS, in the format of GnuTLS's psktool. It follows from the cluster's private key, which its user and its hosts have.
 pub fn psk(key: &str) -> String {
-    let hex: String =
-        Sha256::digest(format!("data sets {key}")).iter().map(|byte| format!("{byte:02x}")).collect();
-    format!("{IDENTITY}:{hex}\n")
+    format!("{IDENTITY}:{}\n", Digest(Sha256::digest(format!("data sets {key}")).into()))
 }
 
 /// The socket of a cache, in its cluster's runtime directory. systemd/trimtab-vc.apparmor names it, too.

@@ -44,6 +44,24 @@ fn live_a_job_whose_mpi_daemon_is_killed_has_failed() {
 }
 
 #[test]
+fn live_a_script_whose_mpi_daemon_is_killed_has_failed_wherever_its_messages_go() {
+    let site = live!(Site::of(2).vcd(Nodes::Guests, "boot_s = 600"));
+    let start = |line: &str| {
+        let mut run =
+            site.services[0].command(&["run", "-n2", "--mem=256M", "--script", "--", "sh", "-c", line]);
+        run.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
+    };
+    let ranks = "mpirun sh -c '[ $PMIX_RANK = 0 ] || kill -KILL $VICTIM; sleep 5' > log 2>&1";
+    let lost = wait_for_job(start(&ranks.replace("$VICTIM", "$PPID"))).unwrap();
+    assert!(lost.status.code().is_some_and(|code| code != 0 && code != 125), "{lost:?}");
+    // A rank's failure is the script's business.
+    let handled = wait_for_job(start(&(ranks.replace("$VICTIM", "$$") + " || mpirun echo again"))).unwrap();
+    assert!(handled.status.success() && handled.stdout == b"again\nagain\n", "{handled:?}");
+    assert!(!String::from_utf8_lossy(&handled.stderr).contains("killed"), "{handled:?}");
+    site.down().unwrap();
+}
+
+#[test]
 fn live_a_node_never_boots() {
     // Only here: in other tests this time-out would race with that for a lost host.
     play_with("boot_s = 15", Nodes::Containers, &[never_boot]);

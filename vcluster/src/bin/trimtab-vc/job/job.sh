@@ -6,6 +6,7 @@
 #                          the last answer follows LENGTH, so that the follower sees when the node has gone back to a checkpoint. Ends with
 #                          `exit STATUS FETCH`, and `late` if the time limit has ended it, or with `replaced` if another follower has come
 #   follow marks sums      the same, but an answer has a second word, and each stream begins with an empty part
+#   agent COMMAND...       runs what starts a daemon of a script's mpirun, and says if that daemon is killed
 # On every node:
 #   stop MOST              signals the ranks as the file `ending` says (SIGNAL GRACE), and kills them after GRACE or MOST seconds
 #   alarm UPTIME           does that by itself when the node has been up for so many seconds, instead of at any time named earlier
@@ -35,7 +36,7 @@ fi
 cd "$here" || exit
 
 # When a node's daemon dies, mpirun of Open MPI 5.0 kills the job and exits with 0: PRRTE's errmgr_dvm.c sets no exit status. Only this
-# message of help-errmgr-base.txt tells.
+# message of help-errmgr-base.txt tells. A script may redirect it, so there `agent` repeats it.
 LOST='PRTE has lost communication with a remote daemon'
 
 spool() {
@@ -101,14 +102,23 @@ inputs() { find . -type f ! -path '*[[:cntrl:]\\]*' -print0 | xargs -0r "$@"; }
 STAMP='%Z %i-%s-%Y %n'
 
 case $1 in
+  agent)
+    # mpirun kills its agents when it has lost a daemon, but not their children. dbclient reports no signal, only an exit status.
+    shift
+    {
+      "$@" '; exit $?'; status=$?
+      [ $status -le 128 ] || [ $status -gt 192 ] || printf '\n%s, which was killed by signal %s.\n' "$LOST" $((status - 128))
+      exit $status
+    } > err.pipe &
+    wait $!;;
   note-inputs)
-  cd "$2" && inputs stat -c "$STAMP" > "$here/inputs" && inputs sha1sum > "$here/inputs.sha1";;
-drop-inputs)
-  # A write through mmap need not change a file's times, so its contents are compared too.
-  ! signal_ranks 0 && cd "$2" || exit 0
-  inputs stat -c "$STAMP" | sort - "$here/inputs" | uniq -d | cut -d' ' -f3- | tr '\n' '\0' | xargs -0r sha1sum |
-    sort - "$here/inputs.sha1" | uniq -d | cut -c43- | tr '\n' '\0' | xargs -0r rm -f; :;;
-alarm)
+    cd "$2" && inputs stat -c "$STAMP" > "$here/inputs" && inputs sha1sum > "$here/inputs.sha1";;
+  drop-inputs)
+    # A write through mmap need not change a file's times, so its contents are compared too.
+    ! signal_ranks 0 && cd "$2" || exit 0
+    inputs stat -c "$STAMP" | sort - "$here/inputs" | uniq -d | cut -d' ' -f3- | tr '\n' '\0' | xargs -0r sha1sum |
+      sort - "$here/inputs.sha1" | uniq -d | cut -c43- | tr '\n' '\0' | xargs -0r rm -f; :;;
+  alarm)
     echo "${2%.*}" > due; [ ! -e rang ] || { echo rang; exit; }
     setsid busybox sh "$0" wait "$2" < /dev/null > /dev/null 2>&1 &;;
   wait)

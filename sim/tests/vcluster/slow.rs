@@ -1,9 +1,9 @@
 //! Slow is not dead: late answers and slow disks cost time, but no job and no checkpoint.
 
-use crate::checkpoints::{MINUTE, checkpoints, is_back, kill_node};
+use crate::checkpoints::{MINUTE, checkpoints, heal, is_back, kill_node};
 use crate::site::{Site, request};
 use crate::state::Host;
-use crate::story::{self, FIRST, SECOND};
+use crate::story::{self, FIRST, SECOND, SPARE};
 use crate::world::World;
 use std::ops::Range;
 use std::time::Duration;
@@ -64,4 +64,41 @@ async fn a_job_without_checkpoints_goes_on_for_as_long_as_its_nodes_answer() {
     assert!(!site.run_until(10 * MINUTE, &|site| !site.runs("a")).await);
     site.world.lock().power_off(SECOND);
     assert!(site.run_until(MINUTE, &|site| site.ending("a").is_some()).await);
+}
+
+/// A job on two hosts, some seconds into a first checkpoint of a minute.
+async fn in_first_checkpoint() -> Site {
+    let mut site = Site::new(1).await;
+    site.start(FIRST, request("a", 2, 1)).await;
+    site.reach("a", None, &|site| site.runs("a")).await;
+    site.slow_copies(MINUTE);
+    site.call("a", Call::Checkpoint);
+    site.run_for(MINUTE / 6).await;
+    site
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_checkpoint_outlasts_a_silent_host_or_deputy_beside_a_slow_disk() {
+    for (host, disk_ms) in [(SECOND, 0), (SPARE, 20_000), (FIRST, 20_000)] {
+        let mut site = in_first_checkpoint().await;
+        site.world.lock().disk_ms = disk_ms..disk_ms + 1;
+        site.world.lock().network.cut(host);
+        site.run_for(3 * MINUTE).await;
+        heal(&mut site);
+        site.world.lock().disk_ms = 0..1;
+        let has_one = |site: &Site| site.runs("a") && checkpoints(site).whole.len() == 1;
+        assert!(site.run_until(5 * MINUTE, &has_one).await, "host {host}: {:?}", site.record("a"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_host_that_dies_during_the_first_checkpoint_leaves_no_node_on_the_other() {
+    for host in [FIRST, SECOND] {
+        let mut site = in_first_checkpoint().await;
+        site.world.lock().power_off(host);
+        assert!(
+            site.run_until(8 * MINUTE, &|site| site.world.lock().domains().count() == 0).await,
+            "host {host}"
+        );
+    }
 }

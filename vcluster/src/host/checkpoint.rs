@@ -27,13 +27,12 @@ impl Host {
         Ok(dir.memory(id, &entry.allocation.nodes[index]))
     }
 
-    /// Checks that this host sees a cluster's checkpoints. From then on its nodes here end soon without a coordinator, and its addresses
-    /// outlive a reboot.
+    /// Checks that this host sees a cluster's checkpoints. From then on its addresses outlive a reboot.
     pub(super) async fn protect(&self, cluster: &str, epoch: Epoch) -> Result<()> {
         let dir = CheckpointDir::new(&self.config.park, cluster)?;
         self.park_dir.in_turn(move |machine| dir.check(&*machine.files, epoch.term)).await?;
         match self.book.entry(cluster) {
-            Ok(_) => self.book.change(cluster, |entry| _ = entry.allocation.epoch.get_or_insert(epoch)).await,
+            Ok(_) => self.book.change(cluster, |entry| entry.protect(epoch)).await,
             Err(_) => Ok(()),
         }
     }

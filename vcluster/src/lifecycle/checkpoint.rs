@@ -103,6 +103,7 @@ pub(crate) fn first_protection(cluster: &Cluster) -> Protection {
         epoch: Epoch { term: 1, restart: 0 },
         home: record.coordinator.clone(),
         spare_s: record.until.map_or(0, |until| until.saturating_sub(record.started)),
+        awaits_first: true,
         ..Protection::default()
     }
 }
@@ -155,7 +156,9 @@ pub(crate) fn step(cluster: &mut Cluster, reports: &Reports, now: Now) {
         (Goal::Paused, _) => cluster.intent.goal = Goal::Copied(checkpoint.id),
         (Goal::Copied(_), _) => {
             cluster.intent.goal = Goal::Running;
-            cluster.intent.protection.iter_mut().for_each(|it| (it.fruitless, it.unrestorable) = (0, None));
+            if let Some(it) = &mut cluster.intent.protection {
+                (it.fruitless, it.unrestorable, it.awaits_first) = (0, None, false);
+            }
             cluster.update(|record| record.checkpoints.whole.push(checkpoint));
         }
         _ => go_on(cluster, now),

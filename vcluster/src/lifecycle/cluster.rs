@@ -208,6 +208,11 @@ impl Cluster {
         self.intent.protection.is_some()
     }
 
+    /// Whether it has begun to take checkpoints, but none has been whole yet.
+    pub(super) fn awaits_first(&self) -> bool {
+        self.intent.protection.as_ref().is_some_and(|it| it.awaits_first)
+    }
+
     /// Whether a deputy may take it over. A mirror may know that only from the record.
     pub(crate) fn outlives_coordinator(&self) -> bool {
         self.is_protected() || !self.record.checkpoints.whole.is_empty()

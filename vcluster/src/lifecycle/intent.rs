@@ -52,6 +52,9 @@ pub(crate) struct Protection {
     pub is_taken_over: bool,
     /// Its user's program may have been lost with the coordinator.
     pub has_lost_client: bool,
+    /// No checkpoint has been whole yet.
+    #[serde(skip_serializing_if = "crate::is_default")]
+    pub awaits_first: bool,
     /// The checkpoint that is being taken or restored.
     pub checkpoint: Option<Checkpoint>,
     /// The id of one that libvirt could not restore.

@@ -136,10 +136,15 @@ pub(crate) fn directions(cluster: &Cluster, moves: &Moves, reports: &Reports, no
         let is_checkpoint = goal == Goal::Paused
             && cluster.is(Stage::Checkpointing)
             && !cluster.record().checkpoints.whole.is_empty();
-        let wanted = Directive { goal, leave: moves.leave(cluster, reports, host, now), is_checkpoint };
-        // An older host does not report that field.
+        let wanted = Directive {
+            goal,
+            leave: moves.leave(cluster, reports, host, now),
+            is_checkpoint,
+            awaits_first: cluster.awaits_first(),
+        };
+        // An older host does not report these fields.
         let is_told = status.directive == wanted
-            || status.directive == Directive { is_checkpoint: false, ..wanted.clone() };
+            || status.directive == Directive { is_checkpoint: false, awaits_first: false, ..wanted.clone() };
         Some(Directions {
             host: host.clone(),
             needs_boot: (status.needs_boot || status.servers != cluster.record().data.servers)

@@ -1,7 +1,7 @@
 //! Turns a round of the hosts' answers into the cluster's record, and notices what ends it: a lost host, a dead node, a late boot.
 
 use super::cluster::{Cluster, Placement};
-use super::time::{HOST_TIMEOUT, LEASE_S, Now, Timer};
+use super::time::{FIRST_PATIENCE, HOST_TIMEOUT, LEASE_S, Now, Timer};
 use crate::error::{Error, Result};
 use crate::order::{Answer, HostState, Status};
 use crate::record::{NodeState, Record, Stage};
@@ -57,6 +57,8 @@ pub(crate) struct Polling {
     silent_since: BTreeMap<String, Duration>,
     /// No order leaves this host.
     cut_off: Timer,
+    /// A host is silent during the first checkpoint.
+    excused: Timer,
     /// How far the start has come: the image's percentage, and the nodes that still wait for their turn.
     progress: (u8, usize),
     /// It has not come any further.
@@ -64,6 +66,14 @@ pub(crate) struct Polling {
 }
 
 impl Polling {
+    /// Whether the hosts that have not answered are waited for, because the cluster is taking its first checkpoint.
+    pub(crate) fn excuses(&mut self, cluster: &Cluster, answers: &[Result<Answer>], now: Now) -> bool {
+        let is_waiting = cluster.awaits_first()
+            && cluster.is(Stage::Checkpointing)
+            && answers.iter().any(|it| matches!(it, Err(Error::HostLost(..))));
+        !self.excused.has_lasted(now, is_waiting, FIRST_PATIENCE) && is_waiting
+    }
+
     /// Takes in the answers to `Status`, in the order of [`Cluster::places_in_use`] when the round began.
     ///
     /// # Errors

@@ -7,7 +7,7 @@
 use super::cluster::Cluster;
 use super::handover::point_to;
 use super::intent::Cause;
-use super::time::{Now, Timer};
+use super::time::{FIRST_PATIENCE, Now, Timer};
 use super::{ending, restart};
 use crate::error::{Error, Result};
 use crate::order::{Answer, Epoch};
@@ -46,7 +46,13 @@ pub(crate) fn time_left(cluster: &Cluster, now: Now) -> Duration {
     let Some(promised) = promises.map(|host| cluster.tenure.promises.get(host).copied()).min() else {
         return Duration::MAX;
     };
-    promised.max(cluster.tenure.beat.map(|at| at + TENURE)).unwrap_or_default().saturating_sub(now.uptime)
+    let until = promised.max(cluster.tenure.beat.map(|at| at + TENURE));
+    until.map_or(Duration::ZERO, |it| (it + patience(cluster)).saturating_sub(now.uptime))
+}
+
+/// How much longer both sides wait while a deputy could only end the job. The stored state lags, so a deputy never waits less.
+fn patience(cluster: &Cluster) -> Duration {
+    if cluster.awaits_first() { FIRST_PATIENCE } else { Duration::ZERO }
 }
 
 /// Notes that a rename of the token, begun at this time, has succeeded.
@@ -200,7 +206,9 @@ impl Watch {
             *self = Self(look.token, now.uptime);
         }
         // Without a promise of this run, it counts from the start of the service, since the last run may have made one.
-        let is_silent = now.since(self.1.max(mirror.tenure.promised + PROMISE_MARGIN)) >= SILENCE;
+        let silence = now.since(self.1.max(mirror.tenure.promised + PROMISE_MARGIN));
+        let of_another = look.stored.as_ref().filter(|it| !it.is_coordinated_by(own));
+        let is_silent = silence >= SILENCE + of_another.map_or(Duration::ZERO, patience);
         mirror.tenure.term = look.token.map_or(mirror.tenure.term, |it| it.term);
         let Some(stored) = look.stored else {
             return if look.is_gone && is_silent { Act::End } else { Act::Wait };

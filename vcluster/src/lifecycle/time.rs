@@ -10,6 +10,8 @@ pub(crate) const HOST_TIMEOUT: Duration = Duration::from_secs(15);
 pub(super) const LEASE_S: u64 = 60;
 /// They end the nodes of a cluster with checkpoints after this time already, so that it can be restarted elsewhere.
 pub(crate) const NODE_LEASE: Duration = Duration::from_secs(25);
+/// The silence that is borne during a cluster's first checkpoint, when a loss would end its job and its stopped nodes cannot answer.
+pub(crate) const FIRST_PATIENCE: Duration = Duration::from_secs(300);
 /// How long one small step in `park.dir` may take, on a server that other hosts are writing their memory to.
 pub(crate) const STORAGE_PATIENCE: Duration = Duration::from_secs(120);
 

@@ -15,6 +15,9 @@ pub struct Directive {
     /// Whether they stop only for a further checkpoint. Unlike nodes that are being parked, they then end if the coordinator falls silent.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_checkpoint: bool,
+    /// Whether the cluster has yet to get its first checkpoint. Nobody can restart it then, so they need not end soon in a silence.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_first: bool,
 }
 
 /// The steps of parking, in order. Unparking takes them in reverse, and a checkpoint goes from `Paused` to `Copied` and `Running`.

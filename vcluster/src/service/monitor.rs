@@ -93,7 +93,8 @@ impl<'a> Monitor<'a> {
             restart::advance((own, handle, store), &mut self.restarting, &reports).await?;
             reports
         } else {
-            let excused = join_all(answers.iter().map(|answer| self.is_excused(answer))).await;
+            let is_patient = handle.read(|cluster| self.polling.excuses(cluster, &answers, own.now()));
+            let excused = join_all(answers.iter().map(|answer| self.is_excused(answer, is_patient))).await;
             let answers =
                 places.into_iter().zip(answers).zip(excused).filter(|it| !it.1).map(|it| it.0).unzip();
             let reports =
@@ -117,9 +118,12 @@ impl<'a> Monitor<'a> {
         Ok(Some(if is_idle { IDLE_POLL } else { busy }))
     }
 
-    /// Whether a host is silent, but a job that could not be restarted still runs there.
-    async fn is_excused(&self, answer: &Result<Answer>) -> bool {
+    /// Whether a host is silent, but a job that could not be restarted may still be there.
+    async fn is_excused(&self, answer: &Result<Answer>, is_patient: bool) -> bool {
         let Err(Error::HostLost(host, _)) = answer else { return false };
+        if is_patient {
+            return true;
+        }
         let record = self.handle.record();
         let node = record.nodes.iter().find(|it| it.host == *host && it.state == NodeState::Up);
         let Some(address) = node.and_then(|it| it.address) else { return false };

@@ -1,8 +1,8 @@
 //! One cluster's allocation on this host.
 
 use crate::host::card::Card;
-use crate::lifecycle::time::NODE_LEASE;
-use crate::order::{Allocation, Goal, Leave, Status};
+use crate::lifecycle::time::{FIRST_PATIENCE, NODE_LEASE};
+use crate::order::{Allocation, Epoch, Goal, Leave, Status};
 use crate::record::NodeState;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -100,6 +100,14 @@ impl Entry {
         }
     }
 
+    /// Notes that its cluster takes checkpoints. Nodes that were here before have none yet.
+    pub(crate) fn protect(&mut self, epoch: Epoch) {
+        if self.allocation.epoch.is_none() {
+            self.allocation.epoch = Some(epoch);
+            self.status.directive.awaits_first = self.present() > 0;
+        }
+    }
+
     pub(crate) fn goal(&self) -> Goal {
         self.status.directive.goal
     }
@@ -180,7 +188,13 @@ impl Entry {
         let is_parked = matches!(self.goal(), Goal::Paused | Goal::Saved | Goal::Parked)
             && self.checkpoints.is_empty()
             && !self.status.directive.is_checkpoint;
-        let lease_s = if self.is_adopted { ADOPTED_LEASE_S } else { NODE_LEASE.as_secs() };
+        // The order that lets them run after the first checkpoint also shortens their lease.
+        let lease_s = match self.goal() {
+            _ if self.is_adopted => ADOPTED_LEASE_S,
+            _ if !self.status.directive.awaits_first => NODE_LEASE.as_secs(),
+            Goal::Running => self.allocation.lease_s,
+            _ => FIRST_PATIENCE.as_secs(),
+        };
         self.allocation.epoch.is_some()
             && self.present() > 0
             && !is_parked

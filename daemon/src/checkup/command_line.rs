@@ -6,6 +6,8 @@ use trimtab_policy::units::GuestId;
 
 /// Longer names are cut.
 const NAME_MAX: usize = 100;
+/// The usual options that take no value, from qemu-options.hx.
+const FLAGS: &str = "S s daemonize enable-kvm full-screen mem-prealloc no-reboot no-shutdown no-user-config nodefaults nographic snapshot usb";
 
 #[derive(Default)]
 pub(super) struct CommandLine {
@@ -34,6 +36,20 @@ impl CommandLine {
         self.arguments.iter().any(|it| Self::is(it, option))
     }
 
+    /// Whether it makes a PC, whose default devices are emulated.
+    pub(super) fn is_pc(&self) -> bool {
+        self.program.ends_with("x86_64") || self.program.ends_with("kvm")
+    }
+
+    /// Whether a word belongs to no option. qemu takes that for `-hda`.
+    pub(super) fn has_bare_image(&self) -> bool {
+        let takes_value = |it: &str| it.starts_with('-') && !FLAGS.split(' ').any(|flag| Self::is(it, flag));
+        let before = [&self.program].into_iter().chain(&self.arguments);
+        before
+            .zip(&self.arguments)
+            .any(|(before, it)| !it.is_empty() && !it.starts_with('-') && !takes_value(before))
+    }
+
     /// The value of each use of an option.
     pub(super) fn all(&self, option: &'static str) -> impl Iterator<Item = Options> {
         self.arguments.windows(2).filter(move |it| Self::is(&it[0], option)).map(|it| Options::parse(&it[1]))
@@ -47,10 +63,11 @@ impl CommandLine {
         self.all("machine").chain(self.all("M"))
     }
 
-    /// Any user can start a qemu, and must not be able to add lines to a report by its name.
+    /// Any user can start a qemu, and must not be able to add lines to a report by its name, or to reverse them.
     pub(super) fn name(&self) -> Option<String> {
-        let name: String =
-            self.last("name").main("guest").chars().filter(|c| !c.is_control()).take(NAME_MAX).collect();
+        let is_plain =
+            |c: &char| !c.is_control() && !matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+        let name: String = self.last("name").main("guest").chars().filter(is_plain).take(NAME_MAX).collect();
         Some(name).filter(|it| !it.is_empty())
     }
 

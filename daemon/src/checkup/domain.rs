@@ -9,11 +9,18 @@ const EMULATED_SCSI: [&str; 5] = ["lsi", "megasas", "mptsas", "am53c974", "dc390
 
 /// Of a guest with more devices, only so many are looked at.
 const MAX_DEVICES: usize = 1_024;
+/// The same for defaults of devices.
+const MAX_GLOBALS: usize = 64;
 
 pub(super) fn xml(line: &CommandLine) -> String {
     let arch =
         line.program.strip_prefix("qemu-system-").map(|it| format!("<os><type arch='{}'/></os>", word(it)));
-    let devices: Vec<Options> = line.all("device").take(MAX_DEVICES).collect();
+    let globals: Vec<Options> = line.all("global").take(MAX_GLOBALS).collect();
+    let devices: Vec<Options> = line
+        .all("device")
+        .take(MAX_DEVICES)
+        .map(|it| globals.iter().rfold(it, Options::with_global))
+        .collect();
     let parts = [arch.unwrap_or_default(), cpu(line), memory(line), io_threads(line)].concat();
     let devices =
         [disks(line, &devices), controllers(&devices), nics(line, &devices), passed_through(&devices)]
@@ -44,9 +51,7 @@ fn is_emulated(line: &CommandLine) -> bool {
 fn cpu(line: &CommandLine) -> String {
     let (smp, cpu) = (line.last("smp"), line.last("cpu"));
     let mut inner = match cpu.main("model") {
-        "" if line.program.ends_with("x86_64") || line.program.ends_with("kvm") => {
-            "<model>qemu64</model>".to_owned()
-        }
+        "" if line.is_pc() => "<model>qemu64</model>".to_owned(),
         "" | "host" | "max" => String::new(),
         model => format!("<model>{}</model>", word(model)),
     };
@@ -136,6 +141,7 @@ fn disks(line: &CommandLine, devices: &[Options]) -> String {
     for device in devices {
         let bus = match device.main("driver") {
             "ide-hd" | "usb-storage" => "ide",
+            "nvme" | "nvme-ns" if device.get("drive").is_some() => "ide",
             "scsi-hd" => "scsi",
             driver if driver.starts_with("virtio-blk") => "virtio",
             _ => continue,
@@ -149,8 +155,7 @@ fn disks(line: &CommandLine, devices: &[Options]) -> String {
                 .unwrap_or(&none),
         ));
     }
-    let usual =
-        if line.program.ends_with("x86_64") || line.program.ends_with("kvm") { "ide" } else { "none" };
+    let usual = if line.is_pc() { "ide" } else { "none" };
     for drive in drives.iter().take(line.all("drive").count()).filter(|it| it.get("media") != Some("cdrom")) {
         all.extend(
             ["ide", "virtio"]
@@ -160,6 +165,7 @@ fn disks(line: &CommandLine, devices: &[Options]) -> String {
         );
     }
     all.extend(["hda", "hdb", "hdc", "hdd"].iter().filter(|it| line.has(it)).map(|_| (usual, &none, &none)));
+    all.extend(line.has_bare_image().then_some((usual, &none, &none)));
     let disk = |(n, (bus, device, drive)): (u32, (&str, &Options, &Options))| {
         let flushing = if drive.switch("cache.direct") == Some(true) { "directsync" } else { "writethrough" };
         let cache =
@@ -196,7 +202,13 @@ fn nics(line: &CommandLine, devices: &[Options]) -> String {
         let id = it.get("netdev")?;
         Some(nic(it.main("driver"), backends.iter().find(|backend| backend.get("id") == Some(id))?))
     };
-    let short = line.all("nic").chain(line.all("net")).filter_map(|it| Some(nic(it.get("model")?, &it)));
+    let has_default = !["nodefaults", "readconfig", "netdev", "nic", "net"].iter().any(|it| line.has(it));
+    let short = line
+        .all("nic")
+        .filter(|it| it.main("type") != "none")
+        .chain(line.all("net").filter(|it| it.main("type") == "nic"))
+        .chain(has_default.then(Options::default));
+    let short = short.filter_map(|it| Some(nic(it.get("model").or(line.is_pc().then_some("e1000"))?, &it)));
     devices.iter().filter_map(of_device).chain(short).collect()
 }
 

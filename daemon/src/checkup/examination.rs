@@ -53,6 +53,8 @@ pub(super) struct Examination {
     /// The guests whose load was assessed at some time, and those that libvirt gave counters of.
     assessed: BTreeSet<GuestId>,
     counted: BTreeSet<GuestId>,
+    /// The name of every guest that was seen.
+    names: BTreeMap<GuestId, String>,
 }
 
 /// The report on a recording of a checkup or of the daemon.
@@ -75,6 +77,9 @@ impl Examination {
     /// Takes a tick, and returns the engine's findings; `None` if it is not newer than the last.
     pub(super) fn tick(&mut self, tick: RecordedTick) -> Option<BTreeMap<GuestId, Found>> {
         let at = tick.sample.at;
+        for (id, guest) in &tick.sample.guests {
+            self.names.entry(*id).or_insert_with(|| guest.name.clone());
+        }
         self.counted
             .extend(tick.sample.guests.iter().filter(|(_, it)| it.stats_at.is_some()).map(|(id, _)| *id));
         let replayed = self.replay.tick(tick.sample, tick.control)?;
@@ -108,7 +113,7 @@ impl Examination {
             host: header.host,
             system: header.system,
             seconds: (host.sampled_at.ms_since(self.began_at.unwrap_or_default()) + 500) / 1000,
-            guests: host.guests.values().map(|it| it.name.clone()).collect(),
+            guests: self.names.into_values().collect(),
             losses: self.tally.advice().into_iter().map(loss).collect(),
             unseen,
             layout: layout::record(self.replay.engine()),
@@ -119,18 +124,13 @@ impl Examination {
     fn unseen(&self) -> Vec<String> {
         let host = self.replay.host();
         let of = |is_so: &dyn Fn(&Guest) -> bool, what: &str, why: &str| {
-            let names: Vec<&str> = host.present().filter(|it| is_so(it)).map(|it| it.name.as_str()).collect();
-            let more = if names.len() > NAMED {
-                format!(" and {} more", names.len() - NAMED)
-            } else {
-                String::new()
-            };
-            (!names.is_empty())
-                .then(|| format!("{what} of {}{more}: {why}.", names[..names.len().min(NAMED)].join(", ")))
+            sentence(what, host.present().filter(|it| is_so(it)).map(|it| &it.name), why)
         };
+        let ended = self.names.iter().filter(|(id, _)| host.present().all(|it| it.id != **id));
         let has_nodes = host.topology.nodes.len() > 1;
         let usable = host.cpus();
         let all = [
+            sentence("The later load", ended.map(|(_, name)| name), "qemu ended during the checkup"),
             of(
                 &|it| it.vcpus.is_none(),
                 "The load",
@@ -168,4 +168,12 @@ impl Examination {
         ];
         all.into_iter().flatten().collect()
     }
+}
+
+/// Says what was not seen of these guests, if there are any.
+fn sentence<'a>(what: &str, names: impl Iterator<Item = &'a String>, why: &str) -> Option<String> {
+    let names: Vec<&str> = names.map(String::as_str).collect();
+    let more = if names.len() > NAMED { format!(" and {} more", names.len() - NAMED) } else { String::new() };
+    (!names.is_empty())
+        .then(|| format!("{what} of {}{more}: {why}.", names[..names.len().min(NAMED)].join(", ")))
 }

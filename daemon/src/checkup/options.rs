@@ -47,6 +47,19 @@ impl Options {
             .unwrap_or_default()
     }
 
+    /// A `-device` with the default that a `-global` gives it. A short driver such as `virtio-blk` stands for the one on PCI.
+    pub(super) fn with_global(mut self, global: &Self) -> Self {
+        let long = || Some(((global.get("driver")?, global.get("property")?), global.get("value")?));
+        let short = || global.0.first().and_then(|(key, value)| Some((key.split_once('.')?, value.as_str())));
+        if let Some(((driver, key), value)) = long().or_else(short)
+            && driver.trim_end_matches("-pci") == self.main("driver").trim_end_matches("-pci")
+            && self.get(key).is_none()
+        {
+            self.0.push((key.to_owned(), value.to_owned()));
+        }
+        self
+    }
+
     pub(super) fn number(&self, key: &str) -> Option<u32> {
         self.get(key)?.parse().ok()
     }

@@ -65,6 +65,37 @@ fn qemus_defaults_count_unless_a_file_may_replace_them() {
 }
 
 #[test]
+fn devices_count_that_the_line_only_implies() {
+    for (options, disks, nics, single_queues) in [
+        ("", 0, 1, 0),
+        ("-m 64 secret -nic none", 1, 0, 0),
+        ("-nodefaults secret -nic user", 1, 1, 0),
+        ("-net nic -net user -cdrom secret", 0, 1, 0),
+        ("-nic user,model=virtio -device nvme,drive=a", 1, 0, 0),
+        (
+            "-net none -global virtio-blk-pci.num-queues=1 -device virtio-blk -device virtio-blk,num-queues=2",
+            0,
+            0,
+            1,
+        ),
+        (
+            "-net none -global driver=virtio-blk-pci,property=num-queues,value=1 -device virtio-blk-pci",
+            0,
+            0,
+            1,
+        ),
+    ] {
+        let it = read(&format!("qemu-kvm {options}"));
+        assert_eq!(
+            (it.emulated_disks.len(), it.emulated_cards, it.one_queue_disks.len()),
+            (disks, nics, single_queues),
+            "{options}"
+        );
+    }
+    assert_eq!(line("kvm -name a\u{202e}b").unwrap().name().unwrap(), "ab");
+}
+
+#[test]
 fn other_processes_are_no_guests() {
     assert!(
         ["qemu-img convert", "less qemu-system-x86_64", "qemu-kvm -machine none,accel=kvm", ""]

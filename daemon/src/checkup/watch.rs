@@ -51,6 +51,7 @@ impl Guest {
             knobs.extend(defined::limits(roxmltree::Document::parse(&xml).ok()?.root_element(), groups));
         } else {
             found.definition.origin = line.origin();
+            found.definition.is_kvm &= !processes::lacks_kvm(pid);
         }
         let saved = held::read(
             id,
@@ -98,6 +99,15 @@ async fn find(header: &mut Header) -> BTreeMap<GuestId, Guest> {
         header.unseen.push(format!(
             "For {count} of the guests only qemu's command line was read, because {why}. Devices that were added in another way are missing."
         ));
+    }
+    if let count @ 1.. = qemus.iter().filter(|(_, line)| line.has("readconfig")).count() {
+        header.unseen.push(format!("For {count} of the guests, what the file of -readconfig sets was not examined, such as memory, cells and devices."));
+    }
+    let names: Vec<String> = guests.values().map(|it| it.tracked.next.name.clone()).collect();
+    for Guest { pid, tracked, .. } in guests.values_mut().filter(|it| !it.is_of_libvirt) {
+        if names.iter().filter(|it| **it == tracked.next.name).count() > 1 {
+            tracked.next.name += &format!(" (pid {pid})");
+        }
     }
     header.system.extend(libvirt.and_then(Result::ok));
     guests

@@ -22,7 +22,7 @@ fn emulation(case: Case) -> Option<Advice> {
         Cure { edits, nova, ..Cure::by_hand("Run it under KVM.") }
     } else {
         Cure::by_hand(
-            "This host has no KVM. Turn virtualisation on in its firmware, and load kvm_intel or kvm_amd.",
+            "This host has no KVM. Turn virtualisation on in its firmware, load kvm_intel or kvm_amd, and then run the guest under KVM.",
         )
     };
     let cure = Cure { xml: "<domain type='kvm'>".to_owned(), ..cure };

@@ -133,6 +133,23 @@ fn live_nova_makes_of_the_advised_properties_what_is_meant() {
     site.down().unwrap();
 }
 
+#[test]
+fn live_a_report_says_what_the_command_lines_do_not() {
+    let site = live!(Site::of(1));
+    let qemu = "qemu-system-x86_64 -S -display none -m 16 -nodefaults -name twin,debug-threads=on -readconfig /run/ram/conf";
+    let script = format!(
+        "printf '[machine]\\naccel = \"tcg\"\\n' > /run/ram/conf; {qemu} -daemonize -pidfile /run/ram/pid; {qemu} -daemonize
+         (sleep 6; kill $(cat /run/ram/pid)) & {}",
+        as_nobody("--json --for 12s")
+    );
+    let report: Value = serde_json::from_str(&shell(site.host(0), &script)).unwrap();
+    assert!(kinds(report["losses"].as_array().unwrap()).contains("emulation"), "{report:#}");
+    assert!(report["guests"][1].is_string() && report["guests"][0] != report["guests"][1], "{report:#}");
+    let unseen = report["unseen"].to_string();
+    assert!(unseen.contains("-readconfig") && unseen.contains("qemu ended"), "{unseen}");
+    site.down().unwrap();
+}
+
 /// Whether a line of `strace -y` changes something outside its process and its output.
 fn changes_something(line: &str) -> bool {
     const HARMLESS: &str = "access arch_prctl brk capget clock_gettime clock_nanosleep clone clone3 close close_range dup2 epoll_create1 \

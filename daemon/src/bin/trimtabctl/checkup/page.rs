@@ -14,6 +14,11 @@ const NAMED: usize = 3;
 
 pub(super) fn of(report: &Report) -> Page {
     let mut blocks = vec![Block::Text(summary(report)), Block::Text(report.system.join("; "))];
+    blocks.extend(
+        report
+            .cut_off
+            .then(|| Block::Text("The recording is cut off, and was read up to the cut.".to_owned())),
+    );
     blocks.extend(chart(&report.losses));
     blocks.push(Block::Heading("The cores, and the busy guests that last ran on them".to_owned()));
     blocks.extend(topology(&report.layout.cores));

@@ -18,6 +18,19 @@ const SIZE_TRIES: (u32, Duration) = (8, Duration::from_millis(150));
 /// See [`Inventory::has_old_qemu`].
 const PARALLEL_QEMU: u64 = 10_000_000;
 
+/// Separate storage networks often use the same addresses, and of the servers that qemu itself talks to, only Ceph says who it is.
+fn unidentified_server(guest: &Inventory) -> Option<Tie> {
+    let is_unvouched =
+        |disk: &&Disk| disk.role != Role::ReadOnly && !guest.allowed.contains(&format!("disk:{}", disk.name));
+    let mut sources =
+        guest.disks.iter().filter(is_unvouched).flat_map(|disk| &disk.chain).map(|it| &it.source);
+    let source = sources.find(|it| matches!(it, Source::Network(image, _) if !image.starts_with("rbd ")))?;
+    let why = format!(
+        "its disk {source} is known only by an address, at which another host may reach another server: see NBD in CLUSTER.md"
+    );
+    Some(Tie { token: Some("server-address".to_owned()), why })
+}
+
 impl<L: Lookups> Inspector<L> {
     /// Everything that a running guest has. Also returns what its XML said, for [`Self::is_unchanged`].
     ///
@@ -32,6 +45,7 @@ impl<L: Lookups> Inspector<L> {
         it.allowed.extend(self.allowed_by_rules(&domain));
         it.ties.extend(self.bookkeeping(guest).await?);
         it.ties.extend(self.poisoned(&domain, qemu).await);
+        it.ties.extend(unidentified_server(&it));
         if conditions.is_rdma && !domain.has_hard_limit {
             let why = "a move over RDMA needs a hard_limit for its memory: virsh memtune".to_owned();
             it.ties.push(Tie { token: None, why });

@@ -15,6 +15,8 @@ use std::time::Duration;
 pub const LOCAL: &str = "/var/lib/libvirt/images";
 /// The address of a storage server that both hosts reach.
 pub const NBD_SERVER: &str = "10.77.0.200";
+/// The rule by which an admin says that this address leads to the same server from every host.
+pub const ONE_NBD_SERVER: &str = "[rule.nbd]\nguests = '*'\nallow = ['server-address']";
 /// Each move waits for a tick, so ticks are frequent.
 const SENSORS: &str = "\n[sensors]\ninterval_ms = 500\nperf = false\n";
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -8,5 +8,5 @@ pub mod random;
 mod remote;
 pub(crate) mod scribe;
 
-pub use hosts::{Evacuation, Files, Hosts, LOCAL, NBD_SERVER};
+pub use hosts::{Evacuation, Files, Hosts, LOCAL, NBD_SERVER, ONE_NBD_SERVER};
 pub use scribe::{Scribe, Work, wrong_bytes};

@@ -4,7 +4,7 @@
 //! on a share or in Ceph, which the target may reach badly. Pairs with the same `cluster.disks` share one evacuation, under names of their own.
 
 use super::remote::Remote;
-use super::{Evacuation, Files, Hosts, LOCAL, NBD_SERVER, Scribe, Work, ceph};
+use super::{Evacuation, Files, Hosts, LOCAL, NBD_SERVER, ONE_NBD_SERVER, Scribe, Work, ceph};
 use crate::Error;
 use crate::scenario::Result;
 use rand::rngs::StdRng;
@@ -279,7 +279,7 @@ impl Tally {
     /// The pairs could not be set up, or a guest does not run exactly once.
     fn evacuate(&mut self, hosts: &Hosts, number: u64) -> Result<()> {
         let allowed = ALLOWED[number as usize % ALLOWED.len()];
-        hosts.reset(allowed, "")?;
+        hosts.reset(allowed, ONE_NBD_SERVER)?;
         let seeds = number * AT_ONCE..(number + 1) * AT_ONCE;
         let pairs: Vec<_> = seeds.map(|seed| Pair::draw(seed, allowed, &hosts.shared)).collect();
         let contents = pairs.iter().map(|pair| pair.set_up(hosts)).collect::<Result<Vec<_>>>()?;

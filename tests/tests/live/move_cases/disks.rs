@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 use trimtab_tests::outcome::can_run_with;
 use trimtab_tests::promise_eq;
-use trimtab_tests::scenario::disks::{Files, Hosts, LOCAL, NBD_SERVER, Scribe, Work, random};
+use trimtab_tests::scenario::disks::{Files, Hosts, LOCAL, NBD_SERVER, ONE_NBD_SERVER, Scribe, Work, random};
 use trimtab_tests::testbed::wait_for;
 
 /// Asserts that the files that a host had are as they were.
@@ -74,6 +74,8 @@ fn live_only_the_local_disk_is_copied_and_no_acknowledged_write_is_lost() {
         let [qcow2, raw] = ["qcow2", "raw"].map(|format| format!("{}/data.{format}", hosts.shared));
         let sources = [format!("{LOCAL}/app.qcow2"), qcow2, raw, format!("nbd://{NBD_SERVER}:10809")];
         let before = start(hosts, &Scribe::new("app", Work::Flood, &hosts.disks(&sources)));
+        has_stayed(hosts, &leave(hosts, 0, &[]), "app", "known only by an address");
+        hosts.configure("copied", ONE_NBD_SERVER).unwrap();
         leave(hosts, 0, &["app"]);
         promise_eq!(hosts.lost_bytes("app", &before).unwrap(), 0);
         let there: Vec<_> = hosts.sources(1, "app").unwrap().into_iter().map(|(source, _)| source).collect();

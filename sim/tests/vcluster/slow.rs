@@ -97,7 +97,7 @@ async fn a_host_that_dies_during_the_first_checkpoint_leaves_no_node_on_the_othe
         let mut site = in_first_checkpoint().await;
         site.world.lock().power_off(host);
         assert!(
-            site.run_until(8 * MINUTE, &|site| site.world.lock().domains().count() == 0).await,
+            site.run_until(10 * MINUTE, &|site| site.world.lock().domains().count() == 0).await,
             "host {host}"
         );
     }

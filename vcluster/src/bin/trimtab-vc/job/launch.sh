@@ -27,7 +27,7 @@ if "$job_is_script"; then
   # Open MPI 5 takes several cores for a rank only on its command line, and would otherwise put all threads on one.
   [ "$TRIMTAB_CPUS_PER_TASK" = 1 ] || export OMPI_MCA_hwloc_base_binding_policy=none PRTE_MCA_hwloc_default_binding_policy=none
   # Its daemons stay attached to their agents, which see how they end. It would wait for some to detach after starting 128.
-  export PRTE_MCA_prte_leave_session_attached=1 PRTE_MCA_plm_ssh_num_concurrent=65536
+  export PRTE_MCA_plm_ssh_num_concurrent=65536
   export PRTE_MCA_plm_ssh_agent="/usr/bin/busybox sh $job_files/job.sh agent $PRTE_MCA_plm_ssh_agent"
   # Opening /dev/stdin would block on a named pipe whose writer has gone.
   # shellcheck disable=SC3001 # busybox has it

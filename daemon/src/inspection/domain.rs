@@ -100,6 +100,10 @@ struct Reader {
 impl Reader {
     fn read(&mut self, domain: Node<'_, '_>) {
         for node in unjudged(domain) {
+            if let Some(files) = firmware_config(node) {
+                files.into_iter().for_each(|path| self.file(Some(path)));
+                continue;
+            }
             let name = node.tag_name().name();
             match name {
                 "filesystem" if self.is_node => {}
@@ -332,6 +336,24 @@ fn source(image: Node<'_, '_>) -> Option<Source> {
         }
         kind => Source::Other(format!("of type {kind}")),
     })
+}
+
+/// The files of a `<qemu:commandline>` that has nothing but `-fw_cfg name=…,file=…`, as Terraform and kcli write it for Ignition.
+fn firmware_config<'a>(node: Node<'a, '_>) -> Option<Vec<&'a str>> {
+    if node.tag_name().name() != "commandline" {
+        return None;
+    }
+    let argument = |it: Node<'a, '_>| it.attribute("value").filter(|_| it.tag_name().name() == "arg");
+    let arguments: Vec<&str> = children(Some(node)).map(argument).collect::<Option<_>>()?;
+    let file = |pair: &[&'a str]| {
+        let ["-fw_cfg", value] = *pair else { return None };
+        value
+            .split_once(',')?
+            .1
+            .strip_prefix("file=")
+            .filter(|path| path.starts_with('/') && !path.contains(','))
+    };
+    arguments.chunks(2).map(file).collect()
 }
 
 /// The monitors of RBD images that name another port than Ceph's usual two. Another cluster may answer on those.

@@ -53,8 +53,15 @@ impl<L: Lookups> Inspector<L> {
         if passage.copies.is_empty() && passage.nvram.is_none() {
             return Ok(passage);
         }
-        let claims = self.claims().await?;
+        let mut claims = self.claims().await?;
         found.claimed = claims.of_others(guest.guest);
+        // An overlay that no guest uses may be waiting for its backing file.
+        for pool in found.pools.iter().filter(|it| !unread.contains_key(&it.name)) {
+            match self.bases_in(pool).await {
+                Ok(bases) => found.claimed.extend(bases),
+                Err(why) => claims.unread = Some(why),
+            }
+        }
         passage = safety::judge(guest, Some(&found))?;
         // An image that cannot be read may name any ordinary path as its backing file, but none with this move's number.
         for copy in passage.copies.iter_mut().filter(|_| claims.unread.is_some()) {
@@ -174,6 +181,11 @@ impl<L: Lookups> Inspector<L> {
         let pool =
             pool_of(&pools, path).ok_or_else(|| format!("the storage pool of {path} is not active there"))?;
         self.libvirt.refresh(&pool.name).await.map_err(explain)?;
+        self.bases_in(pool).await
+    }
+
+    /// The backing files of a pool's volumes, as libvirt has last read them.
+    async fn bases_in(&self, pool: &Pool) -> Result<BTreeSet<String>> {
         let volumes = self.libvirt.volumes(&pool.name).await.map_err(explain)?;
         Ok(volumes.into_iter().filter_map(|it| it.backing).collect())
     }

@@ -99,6 +99,26 @@ fn what_is_tied_to_a_host_or_unknown_keeps_a_guest_until_it_is_allowed() {
 }
 
 #[test]
+fn a_file_for_ignition_is_needed_and_any_further_argument_ties_the_guest() {
+    let with = |more: &str| {
+        let ignition =
+            "<qemu:arg value='-fw_cfg'/><qemu:arg value='name=opt/com.coreos/config,file=/a.ign'/>";
+        read(&format!("<qemu:commandline>{ignition}{more}</qemu:commandline>"), None)
+    };
+    assert_eq!(
+        (judge_alone(&with("")), Vec::from_iter(with("").needs.keys().map(ToString::to_string))),
+        (Ok(()), vec!["/a.ign".to_owned()])
+    );
+    for more in [
+        "<qemu:arg value='-snapshot'/>",
+        "<qemu:arg value='-drive'/><qemu:arg value='if=ide,file=/b'/>",
+        "<qemu:env name='A' value='b'/>",
+    ] {
+        assert!(judge_alone(&with(more)).is_err(), "{more}");
+    }
+}
+
+#[test]
 fn a_disk_that_is_only_in_the_definition_is_listed() {
     let devices = |disks: &[&str]| {
         format!("<devices>{}</devices>", disks.iter().map(|it| disk(it)).collect::<String>())

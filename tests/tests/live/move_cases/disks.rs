@@ -84,6 +84,20 @@ fn live_only_the_local_disk_is_copied_and_no_acknowledged_write_is_lost() {
 }
 
 #[test]
+fn live_a_copy_does_not_become_the_missing_backing_file_of_an_overlay() {
+    with_hosts("copied", |hosts| {
+        hosts.sh(0, "image $LOCAL/a.raw raw 1; image $LOCAL/b.raw raw 2").unwrap();
+        hosts.sh(1, "cd $LOCAL; for it in a.raw $LOCAL/b.raw; do qemu-img create -f qcow2 -u -F raw -b $it $it.qcow2 1M; done").unwrap();
+        start(
+            hosts,
+            &Scribe::new("app", Work::Idle, &hosts.disks(&["a", "b"].map(|it| format!("{LOCAL}/{it}.raw")))),
+        );
+        leave(hosts, 0, &["app"]);
+        promise_eq!(hosts.sh(1, "cd $LOCAL; echo *.raw").unwrap(), "a-app.raw b-app.raw\n");
+    });
+}
+
+#[test]
 fn live_an_overlay_moves_whole_and_a_disk_that_is_only_defined_stays() {
     with_hosts("copied", |hosts| {
         hosts.sh(0, "for name in vm pending data; do image $LOCAL/$name.qcow2 qcow2 1; done").unwrap();

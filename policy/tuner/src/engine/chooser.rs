@@ -12,7 +12,7 @@ use crate::host::{Guest, Host};
 use crate::knob::Name;
 use crate::knowledge::Knowledge;
 use crate::objective::{Score, Term};
-use crate::propose::{Proposal, Proposals};
+use crate::propose::{CROWD, Proposal, Proposals};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use trimtab_base::mode::Mode;
@@ -25,6 +25,9 @@ const WRITES_PER_PRICE: f64 = 8.0;
 const WORTH_MAX: f64 = 0.3;
 /// A lesson raises it at most this many times: what a recipe has brought, it may not bring a second time.
 const LESSON_MAX: f64 = 3.0;
+/// Among many guests, a recipe that has helped goes first only if it promises this part of what the best does. A trial for one of them
+/// would hold up a plan for all.
+const PROVEN_PART: f64 = 0.25;
 /// The half-life of the count of wasted writes.
 const WASTE_HALF_LIFE_MS: f64 = 3_600_000.0;
 /// A plan counts as restoring floors if it returns this many CPUs to guests that have been clearly below theirs for
@@ -206,7 +209,10 @@ impl Chooser {
         let is_beside_the_point =
             |p: &mut Proposal| cures.get(&p.plan.beneficiary).is_some_and(|family| *family != p.plan.family);
         rejected.extend(offers.extract_if(.., is_beside_the_point).map(later));
-        let proven = |p: &Proposal| self.knowledge.is_proven(&p.profile, &p.plan.recipe);
+        let promise = |p: &Proposal| self.worth(p, host) * p.gainers.1;
+        let best = offers.iter().map(promise).fold(0.0, f64::max);
+        let is_minor = |p: &Proposal| host.score.terms.len() >= CROWD && promise(p) < PROVEN_PART * best;
+        let proven = |p: &Proposal| self.knowledge.is_proven(&p.profile, &p.plan.recipe) && !is_minor(p);
         let serves = |p: &Proposal| host.guests.get(&p.plan.beneficiary).is_some_and(Guest::serves);
         // A service waits for the plans for other guests only if one of them includes what it needs.
         let steps = offers.iter().filter(|p| !serves(p)).flat_map(|p| &p.plan.steps);
@@ -217,10 +223,7 @@ impl Chooser {
         let first = offers.iter().map(kind).max();
         let (mut offers, mut others): (Vec<_>, Vec<_>) =
             offers.into_iter().partition(|p| Some(kind(p)) == first);
-        let promises: Vec<_> = offers
-            .iter()
-            .map(|p| (self.worth(p, host) * p.gainers.1, floor_margin(p, &host.score)))
-            .collect();
+        let promises: Vec<_> = offers.iter().map(|p| (promise(p), floor_margin(p, &host.score))).collect();
         let share = offers.iter().map(|p| p.gainers.1).fold(0.0, f64::max);
         let taken = safest_of_best(&promises, share * host.config.arbiter.min_gain_pct / 100.0);
         let mut taken = taken.map(|taken| offers.swap_remove(taken));

@@ -394,14 +394,7 @@ impl Probations {
         if !is_unread && decisions.iter().flat_map(|it| &it.changes).all(|step| host.held(step).is_none()) {
             return false;
         }
-        let works =
-            |id: GuestId| host.guests.get(&id).is_some_and(|it| host.is_present(it) && it.is_counted());
-        let is_needed = |it: &&Decision| {
-            core.families.recipe(&it.recipe).saves_energy
-                || works(it.guest)
-                || gainers(host, core.families, it).into_iter().any(works)
-        };
-        if is_unread || decisions.iter().any(is_needed) {
+        if is_unread || decisions.iter().any(|it| is_needed(core, it)) {
             it.needed = host.now;
         } else {
             let is_over = host.now.ms_since(it.needed) >= IDLE_MAX_MS
@@ -423,9 +416,13 @@ impl Probations {
             && !changed().any(|it| self.is_taken(trials, jobs, it.id))
         {
             it.modelled = host.now;
-            if let Some(why) =
-                model_objection(core, it.family, &decisions).or_else(|| it.overdraws(host, &decisions))
-            {
+            let objection = model_objection(core, it.family, &decisions);
+            // Among many guests some load is always changing. The model also vets the next plan, so that need not wait.
+            if let Some(why) = objection.as_ref().filter(|_| host.score.terms.len() >= CROWD) {
+                it.dismiss(core, trials, why);
+                return false;
+            }
+            if let Some(why) = objection.or_else(|| it.overdraws(host, &decisions)) {
                 it.fail(core, trials, &why, None);
                 return false;
             }
@@ -452,6 +449,15 @@ impl Probations {
             core.accounts.book(&it.tallies);
         }
     }
+}
+
+/// Whether a decision saves energy, or one of the guests that it is for works.
+fn is_needed(core: &Core, decision: &Decision) -> bool {
+    let host = &core.host;
+    let works = |id: GuestId| host.guests.get(&id).is_some_and(|it| host.is_present(it) && it.is_counted());
+    core.families.recipe(&decision.recipe).saves_energy
+        || works(decision.guest)
+        || gainers(host, core.families, decision).into_iter().any(works)
 }
 
 /// Whether a guest that these decisions are not for is among those that have long been below their floors. An accepted decision has

@@ -142,9 +142,14 @@ pub(crate) fn directions(cluster: &Cluster, moves: &Moves, reports: &Reports, no
             is_checkpoint,
             awaits_first: cluster.awaits_first(),
         };
-        // An older host does not report these fields.
+        // An older host does not report these fields. The target of a move has yet to hear of the second.
         let is_told = status.directive == wanted
-            || status.directive == Directive { is_checkpoint: false, awaits_first: false, ..wanted.clone() };
+            || status.directive
+                == Directive {
+                    is_checkpoint: false,
+                    awaits_first: wanted.awaits_first && is_target,
+                    ..wanted.clone()
+                };
         Some(Directions {
             host: host.clone(),
             needs_boot: (status.needs_boot || status.servers != cluster.record().data.servers)

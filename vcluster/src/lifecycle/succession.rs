@@ -50,7 +50,7 @@ pub(crate) fn time_left(cluster: &Cluster, now: Now) -> Duration {
     until.map_or(Duration::ZERO, |it| (it + patience(cluster)).saturating_sub(now.uptime))
 }
 
-/// How much longer both sides wait while a deputy could only end the job. The stored state lags, so a deputy never waits less.
+/// How much longer both sides wait while a deputy could only end the job. A deputy reads that from the stored state, which lags.
 fn patience(cluster: &Cluster) -> Duration {
     if cluster.awaits_first() { FIRST_PATIENCE } else { Duration::ZERO }
 }

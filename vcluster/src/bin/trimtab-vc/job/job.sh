@@ -104,10 +104,15 @@ STAMP='%Z %i-%s-%Y %n'
 case $1 in
   agent)
     # mpirun kills its agents when it has lost a daemon, but not their children. dbclient reports no signal, only an exit status.
-    # Without this option, prted.c forks, and its parent takes a signal for a success.
-    shift
+    # Without the option, prted.c forks, and its parent takes a signal for a success. The command may end with a parenthesis.
+    shift; option=--leave-session-attached
+    for word; do
+      shift
+      if [ "$word" = --prtemca ] && [ "$option" ]; then set -- "$@" "$option"; option=; fi
+      set -- "$@" "$word"
+    done
     {
-      "$@" '--leave-session-attached; exit $?'; status=$?
+      "$@" '; exit $?'; status=$?
       [ $status -le 128 ] || [ $status -gt 192 ] || printf '\n%s, which was killed by signal %s.\n' "$LOST" $((status - 128))
       exit $status
     } > err.pipe &

@@ -101,7 +101,9 @@ async fn find(header: &mut Header) -> BTreeMap<GuestId, Guest> {
         ));
     }
     if let count @ 1.. = qemus.iter().filter(|(_, line)| line.has("readconfig")).count() {
-        header.unseen.push(format!("For {count} of the guests, what the file of -readconfig sets was not examined, such as memory, cells and devices."));
+        header
+            .unseen
+            .push(format!("For {count} of the guests, what the file of -readconfig sets was not examined."));
     }
     let names: Vec<String> = guests.values().map(|it| it.tracked.next.name.clone()).collect();
     for Guest { pid, tracked, .. } in guests.values_mut().filter(|it| !it.is_of_libvirt) {

@@ -22,8 +22,13 @@ const PARALLEL_QEMU: u64 = 10_000_000;
 fn unidentified_server(guest: &Inventory) -> Option<Tie> {
     let is_unvouched =
         |disk: &&Disk| disk.role != Role::ReadOnly && !guest.allowed.contains(&format!("disk:{}", disk.name));
-    let mut sources =
-        guest.disks.iter().filter(is_unvouched).flat_map(|disk| &disk.chain).map(|it| &it.source);
+    let mut sources = guest
+        .disks
+        .iter()
+        .filter(is_unvouched)
+        .flat_map(|disk| &disk.chain)
+        .chain(&guest.nvram)
+        .map(|it| &it.source);
     let source = sources.find(|it| matches!(it, Source::Network(image, _) if !image.starts_with("rbd ")))?;
     let why = format!(
         "its disk {source} is known only by an address, at which another host may reach another server: see NBD in CLUSTER.md"
@@ -45,7 +50,6 @@ impl<L: Lookups> Inspector<L> {
         it.allowed.extend(self.allowed_by_rules(&domain));
         it.ties.extend(self.bookkeeping(guest).await?);
         it.ties.extend(self.poisoned(&domain, qemu).await);
-        it.ties.extend(unidentified_server(&it));
         if conditions.is_rdma && !domain.has_hard_limit {
             let why = "a move over RDMA needs a hard_limit for its memory: virsh memtune".to_owned();
             it.ties.push(Tie { token: None, why });
@@ -53,6 +57,7 @@ impl<L: Lookups> Inspector<L> {
         for disk in it.disks.iter_mut().filter(|disk| disk.role == Role::Defined) {
             self.complete_chain(disk).await?;
         }
+        it.ties.extend(unidentified_server(&it));
         // With this token no monitor is pinged, since a ping that a firewall drops takes seconds.
         let compares_ceph = !it.allowed.contains("ceph-address");
         it.fsids.retain(|_, _| compares_ceph);

@@ -74,7 +74,9 @@ impl Fault {
     pub(crate) fn duration(self, state: &mut State) -> Duration {
         state.some_ms(match self {
             Self::LongPartition => 16_000..70_000,
-            Self::Loss | Self::Delay | Self::Partition | Self::FailingMigrations => 2_000..9_000,
+            Self::Loss | Self::Delay | Self::Partition => 2_000..9_000,
+            // The first copy may end only then.
+            Self::FailingMigrations => 5_000..9_000,
             _ => 0..5_000,
         })
     }

@@ -143,9 +143,13 @@ impl Allocations {
     /// Replaces an allocation's directive.
     ///
     /// # Errors
-    /// The allocation is unknown, or parked nodes no longer fit or have lent their addresses.
-    pub(super) fn direct(&mut self, cluster: &str, directive: Directive) -> Result<()> {
+    /// The allocation is unknown or of a later epoch, or parked nodes no longer fit or have lent their addresses.
+    pub(super) fn direct(&mut self, cluster: &str, mut directive: Directive) -> Result<()> {
         let entry = self.get(cluster)?;
+        // It would let a restored node run before the others are there.
+        if directive.epoch.take().is_some_and(|sent| Some(sent) < entry.allocation.epoch) {
+            return Err(Error::BadRequest("the order is from before the cluster's restart"));
+        }
         if entry.goal() == Goal::Parked && directive.goal != Goal::Parked {
             if self.is_lent(entry) {
                 return Err(Error::AddressesLent);

@@ -141,6 +141,7 @@ pub(crate) fn directions(cluster: &Cluster, moves: &Moves, reports: &Reports, no
             leave: moves.leave(cluster, reports, host, now),
             is_checkpoint,
             awaits_first: cluster.awaits_first(),
+            epoch: None,
         };
         // An older host does not report these fields. The target of a move has yet to hear of the second.
         let is_told = status.directive == wanted
@@ -155,7 +156,7 @@ pub(crate) fn directions(cluster: &Cluster, moves: &Moves, reports: &Reports, no
             needs_boot: (status.needs_boot || status.servers != cluster.record().data.servers)
                 && (is_target || cluster.is_on(host) && intent.goal != Goal::Parked),
             vacate: strays.map(|(index, _)| index).collect(),
-            directive: (!is_told).then_some(wanted),
+            directive: (!is_told).then_some(Directive { epoch: cluster.epoch(), ..wanted }),
         })
     };
     reports.places.iter().filter_map(direct).collect()

@@ -1,5 +1,6 @@
 //! What a host is to do with an allocation, and what it reports.
 
+use super::Epoch;
 use crate::data::Servers;
 use crate::is_default;
 use crate::record::NodeState;
@@ -18,6 +19,9 @@ pub struct Directive {
     /// Whether the cluster has yet to get its first checkpoint. Nobody can restart it then, so they need not end soon in a silence.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub awaits_first: bool,
+    /// The epoch in which it was sent. A host does not report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub epoch: Option<Epoch>,
 }
 
 /// The steps of parking, in order. Unparking takes them in reverse, and a checkpoint goes from `Paused` to `Copied` and `Running`.

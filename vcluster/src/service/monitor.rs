@@ -296,7 +296,10 @@ impl<'a> Monitor<'a> {
             self.hurry_move();
             return Ok(());
         }
-        let reserve = Order::Set(self.id.clone(), Directive { goal: Goal::Saved, ..Directive::default() });
+        let reserve = Order::Set(
+            self.id.clone(),
+            Directive { goal: Goal::Saved, epoch: handle.read(Cluster::epoch), ..Directive::default() },
+        );
         let reserved = join_all(hosts.iter().map(|host| own.hosts.order(host, reserve.clone()))).await;
         let refusal =
             hosts.into_iter().zip(reserved).find_map(|(host, reserved)| Some((host, reserved.err()?)));

@@ -151,7 +151,7 @@ async fn remove_checkpoints(own: &Coordinator, handle: &Handle) {
 /// Leaves the nodes that hold a job's results until nobody has fetched for `grace_s`, or `trimtab-vc` has them.
 async fn wait_for_fetch(own: &Coordinator, handle: &Handle) {
     let (id, places) = (handle.id(), handle.read(Cluster::places_in_use));
-    let resume = Order::Set(id, Directive::default());
+    let resume = Order::Set(id, Directive { epoch: handle.read(Cluster::epoch), ..Directive::default() });
     let renew_leases = async {
         let (mut stay, grace) = (Stay::default(), Duration::from_secs(own.config.grace_s));
         loop {

@@ -76,6 +76,9 @@ fn heavy_a_full_link_is_named_and_shared_and_no_limit_is_left() {
         why.starts_with("asker waits for the link to-hostb, which is full of what is sent by sender"),
         "{why}"
     );
+    // A check would lift the limit for as long as the measurement takes.
+    link.daemon.ctl(&["pause"]).unwrap();
+    std::thread::sleep(BACK);
     let round_trip_ms = link.round_trip_ms().unwrap();
     assert!(round_trip_ms < 30.0, "{round_trip_ms} ms");
     link.daemon.restore().unwrap();

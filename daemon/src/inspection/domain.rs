@@ -101,7 +101,7 @@ impl Reader {
     fn read(&mut self, domain: Node<'_, '_>) {
         for node in unjudged(domain) {
             if let Some(files) = firmware_config(node) {
-                files.into_iter().for_each(|path| self.file(Some(path)));
+                files.into_iter().for_each(|path| self.configuration(Some(path)));
                 continue;
             }
             let name = node.tag_name().name();
@@ -123,7 +123,8 @@ impl Reader {
                 "secret" => self.need(Need::Secret, node.attribute("uuid")),
                 "encryption" => self.need(Need::Secret, node.attribute("secret")),
                 "filterref" => self.need(Need::Filter, node.attribute("filter")),
-                "entry" | "rom" => self.file(node.attribute("file")),
+                "entry" => self.configuration(node.attribute("file")),
+                "rom" => self.file(node.attribute("file")),
                 "table" => self.file(node.text()),
                 _ => {}
             }
@@ -143,6 +144,19 @@ impl Reader {
 
     fn file(&mut self, path: Option<&str>) {
         self.need(Need::File, path.filter(|path| !self.is_node && path.starts_with('/')));
+    }
+
+    /// A file that the guest reads through fw_cfg. On the target, its path may hold another guest's secrets, so it is judged
+    /// like a read-only disk.
+    fn configuration(&mut self, path: Option<&str>) {
+        let Some(path) = path.filter(|_| !self.is_node) else { return };
+        let source = Source::File(path.to_owned());
+        let medium =
+            Medium { is_removable: false, is_optional: false, is_only_stored: self.is_stored, digest: None };
+        if self.inventory.media.insert(source.clone(), medium).is_none() {
+            let (name, chain, format) = ("fw_cfg".to_owned(), vec![layer(source)], "raw".to_owned());
+            self.inventory.disks.push(Disk { name, chain, role: Role::ReadOnly, format, ..Disk::default() });
+        }
     }
 
     fn firmware(&mut self, node: Node<'_, '_>) {

@@ -99,16 +99,18 @@ fn what_is_tied_to_a_host_or_unknown_keeps_a_guest_until_it_is_allowed() {
 }
 
 #[test]
-fn a_file_for_ignition_is_needed_and_any_further_argument_ties_the_guest() {
+fn a_file_for_ignition_is_a_read_only_disk_and_any_further_argument_ties_the_guest() {
     let with = |more: &str| {
         let ignition =
             "<qemu:arg value='-fw_cfg'/><qemu:arg value='name=opt/com.coreos/config,file=/a.ign'/>";
         read(&format!("<qemu:commandline>{ignition}{more}</qemu:commandline>"), None)
     };
-    assert_eq!(
-        (judge_alone(&with("")), Vec::from_iter(with("").needs.keys().map(ToString::to_string))),
-        (Ok(()), vec!["/a.ign".to_owned()])
-    );
+    let entry = "<sysinfo type='fwcfg'><entry name='opt/com.coreos/config' file='/a.ign'/></sysinfo>";
+    for guest in [with(""), read(entry, Some(entry))] {
+        let [disk] = &guest.disks[..] else { panic!("{:?}", guest.disks) };
+        assert_eq!((disk.name.as_str(), &disk.role, &guest.ties[..]), ("fw_cfg", &Role::ReadOnly, &[][..]));
+        assert!(!guest.media[&Source::File("/a.ign".into())].is_removable);
+    }
     for more in [
         "<qemu:arg value='-snapshot'/>",
         "<qemu:arg value='-drive'/><qemu:arg value='if=ide,file=/b'/>",

@@ -42,6 +42,20 @@ fn live_a_guest_leaves_with_an_equal_cd_or_without_one_that_it_may_lose() {
 }
 
 #[test]
+fn live_a_guest_never_gets_the_ignition_file_of_another() {
+    with_hosts("copied", |hosts| {
+        hosts.sh(0, "cd $LOCAL; echo own | tee same.ign other.ign").unwrap();
+        hosts.sh(1, "cd $LOCAL; echo own > same.ign; echo foe > other.ign").unwrap();
+        for name in ["same", "other"] {
+            let entry = format!("<entry name='opt/com.coreos/config' file='{LOCAL}/{name}.ign'/>");
+            let more = format!("<sysinfo type='fwcfg'>{entry}</sysinfo>");
+            hosts.start(0, &Scribe { more, ..Scribe::new(name, Work::Idle, "") }).unwrap();
+        }
+        has_stayed(hosts, &leave(hosts, 0, &["same"]), "other", "the same contents");
+    });
+}
+
+#[test]
 fn live_the_plan_names_what_libvirt_would_refuse() {
     with_hosts("shared", |hosts| {
         let vnc =

@@ -6,11 +6,14 @@ use super::host::Host;
 use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
 use std::collections::BTreeSet;
+use std::time::Duration;
 use trimtab_policy::topology::CpuSet;
 use trimtab_stats::row::Bound;
 
 /// Keeps using most of the guest's memory, as a job does. The kernel moves only pages that are used.
 const LOAD: &str = "dd if=/dev/zero of=/dev/null bs=380M";
+/// A look keeps an emulated CPU busy for seconds. On a machine with two cores, the guests wait for the emulator meanwhile.
+const BETWEEN_LOOKS: Duration = Duration::from_secs(20);
 const LOCAL_PCT: f64 = 95.0;
 
 /// The output of `trimtabctl layout`.
@@ -69,6 +72,7 @@ pub(super) fn layout(host: &Host) -> Result<()> {
     for guest in guests {
         let local =
             host.wait_for(&format!("{} is where it is planned, with its memory", guest.name), 400, || {
+                std::thread::sleep(BETWEEN_LOOKS);
                 let local = place(host, guest)?.map(|node| local_pct(host, guest, node)).transpose()?;
                 Ok(local.filter(|local| *local >= LOCAL_PCT))
             })?;

@@ -142,6 +142,22 @@ fn a_guest_that_waits_beside_idle_cpus_is_set_free() {
 }
 
 #[test]
+fn a_vcpu_that_sleeps_is_set_free_by_lasting_waits_and_not_by_a_burst() {
+    let (mut w, [a, ..]) = laid_out();
+    w.sensing = |tick, sample| {
+        let threads = &mut sample.guests.values_mut().next().unwrap().threads;
+        let thread = threads.iter_mut().find(|it| it.role == ThreadRole::Vcpu(2)).unwrap();
+        let off_cpu = (tick.max(14) - 14) * 400_000_000;
+        let waited = (tick.clamp(30, 34) - 30 + tick.max(90) - 90) * 200_000_000;
+        (thread.run_ns, thread.wait_ns) = (thread.run_ns.map(|ns| ns - off_cpu), Some(waited));
+    };
+    w.seconds(60);
+    assert_eq!(cpus(&w, a).len(), 8, "{}", w.story());
+    w.seconds(40);
+    assert_eq!(cpus(&w, a).len(), 32, "{}", w.story());
+}
+
+#[test]
 fn spread_memory_is_gathered_only_if_it_can_follow() {
     for (balancing, gib, expected) in [(0.7, 4, 1), (0.0, 4, 2), (0.7, 30, 2)] {
         let mut w = host(balancing);

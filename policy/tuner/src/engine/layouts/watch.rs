@@ -4,6 +4,7 @@ use crate::family::layout::is_placed;
 use crate::host::{Guest, Host};
 use crate::knowledge::backoff_ms;
 use crate::locality::local_memory;
+use crate::sample::ThreadRole;
 use std::collections::{BTreeMap, BTreeSet};
 use trimtab_base::units::{GuestId, MonoNs};
 
@@ -11,6 +12,9 @@ use trimtab_base::units::{GuestId, MonoNs};
 const WAITING: f64 = 0.03;
 /// Threads that do I/O also wait for each other, so they must wait for this part of their run time as well.
 const SERVICE_WAITING: f64 = 0.25;
+/// A thread that sleeps also waits for its CPU to wake, now briefly and now for long, with or without pins. So its waits count only once
+/// they have added up to this much more than those parts.
+const EXCESS_S: f64 = 2.0;
 /// Freedom helps only if this many CPUs are idle.
 const IDLE_CPUS: f64 = 0.5;
 /// Less local memory than this has to grow by `PROGRESS` in each `PATIENCE_MS`.
@@ -23,6 +27,8 @@ const PATIENCE_MS: u64 = 180_000;
 struct Seen {
     pid: Option<i32>,
     moved_at: MonoNs,
+    /// How much longer than it may each thread has waited. Shorter waits make up for that.
+    excess_s: BTreeMap<ThreadRole, f64>,
     /// How often it was set free, and until when.
     loose: (u32, MonoNs),
     /// Its local memory when that last grew, and the time.
@@ -32,6 +38,7 @@ struct Seen {
 #[derive(Default)]
 pub(super) struct Watch {
     guests: BTreeMap<GuestId, Seen>,
+    looked_at: MonoNs,
     /// The guests whose memory the kernel has not brought to their vCPUs.
     pub(super) stuck: BTreeSet<GuestId>,
 }
@@ -58,17 +65,23 @@ impl Watch {
         self.guests.retain(|id, seen| host.guests.get(id).is_some_and(|guest| guest.pid == seen.pid));
         self.stuck.retain(|id| self.guests.contains_key(id));
         let idle: f64 = host.busy.values().map(|busy| 1.0 - busy).sum();
+        let elapsed_s = host.now.ms_since(self.looked_at).min(host.config.identify.window_ms) as f64 / 1e3;
+        self.looked_at = host.now;
         let mut notes = Vec::new();
         for guest in host.present() {
             let (name, is_loose) = (&guest.name, self.is_loose(host, guest.id));
             let seen = self.of(guest);
             if is_loose || !guest.finding.role.is_active() || !is_placed(guest) {
                 seen.local = None;
+                seen.excess_s.clear();
                 continue;
             }
             let is_settled =
                 host.now.ms_since(seen.moved_at) > host.config.identify.window_ms + host.tick_ms();
-            if let Some(wait) = longest_wait(guest).filter(|_| is_settled && idle >= IDLE_CPUS) {
+            if is_settled
+                && idle >= IDLE_CPUS
+                && let Some(wait) = seen.longest_wait(guest, elapsed_s)
+            {
                 let config = &host.config.arbiter;
                 let is_forgiven = host.now.ms_since(seen.loose.1) > config.backoff_max_ms;
                 let times = if is_forgiven { 1 } else { seen.loose.0 + 1 };
@@ -97,16 +110,20 @@ impl Seen {
         });
         self.local.is_some_and(|(_, since)| host.now.ms_since(since) >= PATIENCE_MS)
     }
-}
 
-/// The longest wait of the guest's threads, if it is too long. A quota shows as waiting, but no other CPU would end that.
-fn longest_wait(guest: &Guest) -> Option<f64> {
-    let features = &guest.finding.features;
-    let too_long = features.roles.iter().filter(|it| {
-        it.wait >= WAITING + features.throttled * it.run / features.run.max(1e-9)
-            && ((!it.role.is_service() && !guest.finding.role.does_io())
-                || it.wanted() > 0.9
-                || it.wait >= SERVICE_WAITING * it.run)
-    });
-    too_long.map(|it| it.wait).max_by(f64::total_cmp)
+    /// The longest wait of the guest's threads, if it is too long. A quota shows as waiting, but no other CPU would end that.
+    fn longest_wait(&mut self, guest: &Guest, elapsed_s: f64) -> Option<f64> {
+        let features = &guest.finding.features;
+        let too_long = features.roles.iter().filter(|it| {
+            let sleeps = it.wanted() <= 0.9;
+            let mut limit = WAITING + features.throttled * it.run / features.run.max(1e-9);
+            if sleeps && (it.role.is_service() || guest.finding.role.does_io()) {
+                limit = limit.max(SERVICE_WAITING * it.run);
+            }
+            let excess_s = self.excess_s.entry(it.role).or_default();
+            *excess_s = (*excess_s + (it.wait - limit) * elapsed_s).max(0.0);
+            it.wait >= limit && (!sleeps || *excess_s >= EXCESS_S)
+        });
+        too_long.map(|it| it.wait).max_by(f64::total_cmp)
+    }
 }

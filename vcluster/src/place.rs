@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 /// Resources that nodes consume on a host.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Capacity {
     /// Number of vCPUs.
     pub vcpus: u32,
@@ -99,8 +99,10 @@ impl Extras {
         if !request.data.is_empty() && !self.takes_data {
             return "no support for data sets (nbdkit, libnbd-bin)".to_owned();
         }
-        let cards =
-            request.devices.iter().map(|kind| format!("{} {kind} cards", self.cards.get(kind).unwrap_or(&0)));
+        let cards = request
+            .devices
+            .iter()
+            .map(|kind| format!("{} {kind} devices", self.cards.get(kind).unwrap_or(&0)));
         let scratch = (request.scratch_mib > 0).then(|| format!("{} MiB of scratch space", self.scratch_mib));
         let withheld = self.withheld.as_ref().filter(|_| !request.devices.is_empty());
         let link =

@@ -49,17 +49,28 @@ pub(super) struct Cores {
     /// How many CPUs the host has for nodes.
     count: u32,
     nodes: Vec<NumaNode>,
-    /// NUMA node and size of each confined guest, by UUID.
-    pub(super) assigned: BTreeMap<String, (u32, Shape)>,
+    /// For each confined guest, by UUID: the NUMA node of each of its cells, and its whole size.
+    pub(super) assigned: BTreeMap<String, (Vec<u32>, Shape)>,
 }
 
 /// One NUMA node of the host.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct NumaNode {
     /// The kernel's node number.
     pub(super) id: u32,
     pub(super) cpus: Vec<u32>,
-    capacity: Capacity,
+    pub(super) capacity: Capacity,
+}
+
+impl NumaNode {
+    fn holds(&self, free: Capacity, cell: Shape) -> bool {
+        free.fits(cell) > 0 && cell.vcpus as usize <= self.cpus.len()
+    }
+}
+
+/// The size of one of a guest's so many cells.
+fn cell(shape: Shape, cells: usize) -> Shape {
+    Shape { vcpus: shape.vcpus / cells as u32, memory_mib: shape.memory_mib.div_ceil(cells as u64) }
 }
 
 impl Cores {
@@ -83,24 +94,41 @@ impl Cores {
         self.nodes.iter().flat_map(|node| &node.cpus).copied().collect()
     }
 
-    /// Assigns a guest to a NUMA node that still has room for it: the one that has its card or memory, if `near` names one, or else the
-    /// emptiest. Returns `None` if the host has only one, or if none has room: sharing cores would slow an MPI job far more than remote
-    /// memory does.
-    pub(super) fn assign(&mut self, uuid: &str, shape: Shape, near: Option<u32>) -> Option<NumaNode> {
+    /// [`Self::assign`] for a guest that is yet to start, and whose card is on the NUMA node `near`. If it is too large for any NUMA node, it
+    /// gets as few equal cells as find room.
+    pub(super) fn assign_new(&mut self, uuid: &str, shape: Shape, near: Option<u32>) -> Vec<NumaNode> {
+        let is_wide = !self.nodes.iter().any(|node| node.holds(node.capacity, shape));
+        let most = if is_wide { self.nodes.len() } else { 1 };
+        let counts = (1..=most).filter(|cells| shape.vcpus.is_multiple_of(*cells as u32));
+        counts
+            .map(|cells| self.assign(uuid, shape, &vec![near; cells]))
+            .find(|it| !it.is_empty())
+            .unwrap_or_default()
+    }
+
+    /// Assigns each cell of a guest to a different NUMA node that still has room for it: the one that `near` names for the cell, or else the
+    /// emptiest. Returns none if the host has only one, or if a cell finds no room: sharing cores would slow an MPI job far more than
+    /// remote memory does.
+    pub(super) fn assign(&mut self, uuid: &str, shape: Shape, near: &[Option<u32>]) -> Vec<NumaNode> {
         self.assigned.remove(uuid);
         let free = |node: &NumaNode| {
-            let guests = self.assigned.values().filter(|(id, _)| *id == node.id);
-            guests.fold(node.capacity, |free, (_, shape)| free.minus(*shape))
+            let guests = self.assigned.values().filter(|(ids, _)| ids.contains(&node.id));
+            guests.fold(node.capacity, |free, (ids, shape)| free.minus(cell(*shape, ids.len())))
         };
-        let fits = |node: &&NumaNode| free(node).fits(shape) > 0 && shape.vcpus as usize <= node.cpus.len();
-        let best = self
-            .nodes
-            .iter()
-            .filter(fits)
-            .min_by_key(|node| (Some(node.id) != near, Reverse(free(node).vcpus)));
-        let node = best.filter(|_| self.nodes.len() > 1)?.clone();
-        self.assigned.insert(uuid.to_owned(), (node.id, shape));
-        Some(node)
+        let mut chosen = Vec::new();
+        for own in near {
+            let fits =
+                |node: &&NumaNode| !chosen.contains(*node) && node.holds(free(node), cell(shape, near.len()));
+            let rank = |node: &&NumaNode| {
+                (Some(node.id) != *own, near.contains(&Some(node.id)), Reverse(free(node).vcpus))
+            };
+            match self.nodes.iter().filter(fits).min_by_key(rank) {
+                Some(node) if self.nodes.len() > 1 => chosen.push(node.clone()),
+                _ => return Vec::new(),
+            }
+        }
+        self.assigned.insert(uuid.to_owned(), (chosen.iter().map(|node| node.id).collect(), shape));
+        chosen
     }
 }
 
@@ -144,7 +172,7 @@ mod tests {
     fn a_guest_stays_in_the_emptiest_numa_node_that_it_fits_into() {
         let mut cores = Cores::read(machine().path(), false, 1.0);
         let shape = |vcpus, memory_mib| Shape { vcpus, memory_mib };
-        let mut take = |uuid, shape| cores.assign(uuid, shape, None).map(|node| node.id);
+        let mut take = |uuid, shape| cores.assign_new(uuid, shape, None).pop().map(|node| node.id);
         assert_eq!(take("a", shape(2, 1024)), Some(0));
         assert_eq!(take("b", shape(1, 1024)), Some(1));
         assert_eq!(take("cpus", shape(2, 1024)), None, "only one core is left");
@@ -153,14 +181,30 @@ mod tests {
         assert_eq!(take("d", shape(3, 1024)), None);
         assert_eq!(take("e", shape(1, 9000)), None);
         cores.assigned.remove("a");
-        assert_eq!(cores.assign("f", shape(1, 1024), None).map(|node| node.cpus), Some(vec![0, 1, 4, 5]));
+        assert_eq!(
+            cores.assign_new("f", shape(1, 1024), None).pop().map(|node| node.cpus),
+            Some(vec![0, 1, 4, 5])
+        );
+    }
+
+    #[test]
+    fn a_guest_that_is_too_large_for_a_numa_node_gets_cells() {
+        let mut cores = Cores::read(machine().path(), false, 1.0);
+        let mut take = |uuid, vcpus, memory_mib, near| {
+            Vec::from_iter(cores.assign_new(uuid, Shape { vcpus, memory_mib }, near).iter().map(|it| it.id))
+        };
+        assert!(take("a", 3, 1024, None).is_empty(), "its cells would differ");
+        assert_eq!(take("a", 4, 1024, None), [0, 1]);
+        assert_eq!(take("a", 2, 9000, Some(1)), [1, 0]);
+        assert!(take("b", 1, 4000, None).is_empty(), "each has given 4,500 of its 8,192 MiB");
+        assert_eq!([take("b", 1, 3000, None), take("c", 1, 3000, None)], [[0], [1]]);
     }
 
     #[test]
     fn a_guest_goes_to_its_card_or_memory_while_there_is_room() {
         let mut cores = Cores::read(machine().path(), false, 1.0);
         let shape = Shape { vcpus: 1, memory_mib: 1024 };
-        let mut near = |uuid, id| cores.assign(uuid, shape, Some(id)).map(|node| node.id);
+        let mut near = |uuid, id| cores.assign(uuid, shape, &[Some(id)]).pop().map(|node| node.id);
         let ids = [near("a", 1), near("b", 1), near("b", 1), near("c", 1), near("d", 7), near("e", 1)];
         assert_eq!(ids, [Some(1), Some(1), Some(1), Some(0), Some(0), None]);
     }

@@ -196,7 +196,7 @@ impl Cards {
             .flatten()
             .filter(|card| card.functions.iter().all(|it| seen.insert(it.clone())));
         deal(free.collect(), kinds, nodes)
-            .map_err(|kind| Error::Remote(format!("too few {kind} cards are free")))
+            .map_err(|kind| Error::Remote(format!("too few {kind} devices are free")))
     }
 
     /// Puts on record that these cards are about to be lent.

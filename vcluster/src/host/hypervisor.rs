@@ -48,6 +48,10 @@ pub trait Hypervisor: Send + Sync {
     async fn set_settings(&self, uuid: &str, xml: &str) -> Result<()>;
     /// Lets a domain's vCPUs and its other threads run on these CPUs.
     async fn pin(&self, uuid: &str, vcpus: u32, cpus: &[u32]) -> Result<()>;
+    /// The same with CPUs for each of its cells, which have equally many vCPUs.
+    async fn pin_cells(&self, uuid: &str, vcpus: u32, cells: &[Vec<u32>]) -> Result<()> {
+        self.pin(uuid, vcpus, &cells.concat()).await
+    }
     /// Resets a PCI function that no domain has, and gives it back to the host's driver.
     async fn reattach(&self, function: &str) -> Result<()>;
     /// A domain's XML.
@@ -140,8 +144,8 @@ impl Queued {
         self.calls.snapshot(uuid, file).await
     }
 
-    pub(super) async fn pin(&self, uuid: &str, vcpus: u32, cpus: &[u32]) -> Result<()> {
-        self.short(self.calls.pin(uuid, vcpus, cpus)).await
+    pub(super) async fn pin_cells(&self, uuid: &str, vcpus: u32, cells: &[Vec<u32>]) -> Result<()> {
+        self.short(self.calls.pin_cells(uuid, vcpus, cells)).await
     }
 
     pub(super) async fn reattach(&self, function: &str) -> Result<()> {

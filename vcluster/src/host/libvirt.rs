@@ -133,13 +133,19 @@ impl Hypervisor for LibvirtClient {
     }
 
     async fn pin(&self, uuid: &str, vcpus: u32, cpus: &[u32]) -> Result<()> {
-        let map: Vec<bool> =
-            (0..=cpus.iter().copied().max().unwrap_or(0)).map(|cpu| cpus.contains(&cpu)).collect();
+        self.pin_cells(uuid, vcpus, &[cpus.to_vec()]).await
+    }
+
+    async fn pin_cells(&self, uuid: &str, vcpus: u32, cells: &[Vec<u32>]) -> Result<()> {
+        let map = |cpus: &[u32]| -> Vec<bool> {
+            (0..=cpus.iter().copied().max().unwrap_or(0)).map(|cpu| cpus.contains(&cpu)).collect()
+        };
         let domain = self.domain(uuid).await?;
-        for vcpu in 0..vcpus {
+        let of_vcpus = cells.iter().flat_map(|cpus| vec![map(cpus); vcpus as usize / cells.len()]);
+        for (vcpu, map) in (0..).zip(Vec::from_iter(of_vcpus)) {
             domain.pin_vcpu(vcpu, &map, LIVE).await.map_err(describe)?;
         }
-        domain.pin_emulator(&map, LIVE).await.map_err(describe)
+        domain.pin_emulator(&map(&cells.concat()), LIVE).await.map_err(describe)
     }
 
     async fn reattach(&self, function: &str) -> Result<()> {
@@ -152,7 +158,13 @@ impl Hypervisor for LibvirtClient {
     }
 
     async fn restore(&self, file: &Path) -> Result<()> {
-        self.connect().await?.domain_restore(&file.to_string_lossy(), "", THEN_PAUSED).await.map_err(describe)
+        let (connect, file) = (self.connect().await?, file.to_string_lossy());
+        let Err(why) = connect.domain_restore(&file, "", THEN_PAUSED).await else { return Ok(()) };
+        // The host that saved it may have had CPUs or NUMA nodes that this one lacks. libvirt-dbus passes on no error codes.
+        let saved = connect.domain_save_image_get_xml_desc(&file, 0).await.unwrap_or_default();
+        let Some(xml) = super::placement::removed(&saved) else { return Err(describe(why)) };
+        tracing::warn!(%file, %why, "a restore has failed, and is tried without the node's CPUs and NUMA nodes");
+        connect.domain_restore(&file, &xml, THEN_PAUSED).await.map_err(describe)
     }
 
     async fn is_incomplete(&self, file: &Path) -> Result<bool> {

@@ -16,6 +16,7 @@ mod libvirt;
 mod moves;
 mod park;
 mod park_dir;
+mod placement;
 mod run;
 mod scratch;
 mod standing;
@@ -174,7 +175,9 @@ impl Host {
         self.book.load();
         let all: Vec<Entry> = self.book.lock().entries().cloned().collect();
         for Entry { allocation: Allocation { cluster, shape, .. }, numa, .. } in all {
-            locked(&self.cores).assigned.extend(numa.into_iter().map(|(uuid, id)| (uuid, (id, shape))));
+            for (uuid, id) in numa {
+                locked(&self.cores).assigned.entry(uuid).or_insert((Vec::new(), shape)).0.push(id);
+            }
             tracing::info!(cluster, "adopted after a restart");
             self.wake(&cluster);
         }

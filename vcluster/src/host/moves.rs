@@ -43,19 +43,21 @@ impl Host {
         self.book.change(cluster, |entry| drop(entry.rules.insert(index, rule))).await
     }
 
-    /// Books a node that has come from elsewhere on one of this host's NUMA nodes, and moves its threads there. Its XML names the CPUs of
+    /// Books a node that has come from elsewhere on this host's NUMA nodes, and moves its threads there. Its XML names the CPUs of
     /// the host that started it.
     pub(super) async fn confine(&self, entry: &Entry, index: usize) -> Result<()> {
         if !entry.unbooked.contains(&index) {
             return Ok(());
         }
         let (Allocation { cluster, shape, .. }, uuid) = (&entry.allocation, &entry.uuids[index]);
-        let memory_on = xml::numa_node(&self.libvirt.xml(uuid).await?);
-        let numa = locked(&self.cores).assign(uuid, *shape, memory_on);
-        let cpus = numa.as_ref().map_or_else(|| locked(&self.cores).cpus(), |numa| numa.cpus.clone());
-        if (numa.is_some() || memory_on.is_some())
-            && !cpus.is_empty()
-            && let Err(why) = self.libvirt.pin(uuid, shape.vcpus, &cpus).await
+        let memory_on = super::placement::memory_nodes(&self.libvirt.xml(uuid).await?);
+        let numa = locked(&self.cores).assign(uuid, *shape, &memory_on);
+        let mut cells = Vec::from_iter(numa.iter().map(|numa| numa.cpus.clone()));
+        if cells.is_empty() && memory_on.iter().any(Option::is_some) {
+            cells.push(locked(&self.cores).cpus());
+        }
+        if cells.iter().any(|cpus| !cpus.is_empty())
+            && let Err(why) = self.libvirt.pin_cells(uuid, shape.vcpus, &cells).await
         {
             tracing::warn!(uuid, %why, "a node stays on the CPUs that it had on its last host");
         }
@@ -63,7 +65,7 @@ impl Host {
             .change(cluster, |entry| {
                 entry.unbooked.remove(&index);
                 entry.numa.retain(|(other, _)| other != uuid);
-                entry.numa.extend(numa.map(|numa| (uuid.clone(), numa.id)));
+                entry.numa.extend(numa.iter().map(|numa| (uuid.clone(), numa.id)));
             })
             .await
     }

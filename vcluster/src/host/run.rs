@@ -225,9 +225,10 @@ impl Host {
         let (cards, scratch) =
             (entry.cards.get(index).map_or(&[][..], Vec::as_slice), self.scratch.make(entry, index).await?);
         self.cards.note_loans(cards).await?;
-        let numa = locked(&self.cores).assign(uuid, *shape, cards.iter().find_map(|card| card.numa));
+        let numa = locked(&self.cores).assign_new(uuid, *shape, cards.iter().find_map(|card| card.numa));
         self.book.lock().update(cluster, |entry| {
-            entry.numa.extend(numa.as_ref().map(|numa| (uuid.clone(), numa.id)));
+            entry.numa.retain(|(other, _)| other != uuid);
+            entry.numa.extend(numa.iter().map(|numa| (uuid.clone(), numa.id)));
         });
         let task = locked(&self.tasks)
             .get(cluster)

@@ -2,6 +2,7 @@
 
 use super::card::Card;
 use super::cores::NumaNode;
+use super::placement;
 use crate::address::{mac, tagged_mac};
 use crate::config::Config;
 use crate::data;
@@ -63,8 +64,8 @@ pub(super) struct Node<'a> {
     pub data_sets: usize,
     /// Tells whether a bridge is one of Open vSwitch.
     pub is_open_vswitch: &'a (dyn Fn(&str) -> bool + Sync),
-    /// The host NUMA node to confine it to, if any.
-    pub numa: Option<NumaNode>,
+    /// The host's NUMA node for each of its cells; none if it is not confined.
+    pub numa: Vec<NumaNode>,
     /// The host's cards that it gets.
     pub cards: &'a [Card],
     /// The VLAN of its network card, if any.
@@ -90,12 +91,6 @@ pub(super) fn domain(node: &Node<'_>, image: &Image, images: &dyn Images) -> Str
     } else {
         ("qemu", EMULATED_CPU)
     };
-    let (cpuset, numa) = node.numa.as_ref().map_or_else(Default::default, |NumaNode { id, cpus, .. }| {
-        // With `strict`, the guest would be killed when that NUMA node runs out of memory.
-        let memory = format!("<numatune><memory mode='preferred' nodeset='{id}'/></numatune>");
-        let cpus = cpus.iter().map(u32::to_string).collect::<Vec<_>>().join(",");
-        (format!(" placement='static' cpuset='{cpus}'"), memory)
-    });
     let mpi_interface = node
         .network
         .mpi_interface(node.address.0)
@@ -119,12 +114,12 @@ pub(super) fn domain(node: &Node<'_>, image: &Image, images: &dyn Images) -> Str
         "<domain type='{kind}'><name>{name}</name><uuid>{uuid}</uuid><metadata>\
          <trimtab:guest xmlns:trimtab='urn:trimtab:guest:1'><trimtab:job{gang}>{cluster}</trimtab:job><trimtab:stay/></trimtab:guest>\
          <vc:node xmlns:vc='{NAMESPACE}' cluster='{cluster}'{named}/></metadata>\
-         <memory unit='MiB'>{memory}</memory><vcpu{cpuset}>{vcpus}</vcpu>{numa}{backing}\
+         <memory unit='MiB'>{memory}</memory>{placement}{backing}\
          <sysinfo type='fwcfg'><entry name='opt/trimtab/name'>{name}</entry>\
          <entry name='opt/trimtab/address'>{address}/{prefix}</entry>{fw_cfg_entries}</sysinfo>\
          <os><type arch='x86_64' machine='pc'>hvm</type><kernel>{kernel}</kernel><initrd>{initrd}</initrd>\
          <cmdline>console=ttyS0 quiet loglevel=4 panic=1{mitigations} no_timer_check net.ifnames=0 {ANNOUNCE}</cmdline></os>\
-         <features><acpi/><apic/></features>{cpu}<topology sockets='1' dies='1' cores='{vcpus}' threads='1'/></cpu><clock offset='utc'/>\
+         <features><acpi/><apic/></features>{cpu}{topology}</cpu><clock offset='utc'/>\
          <on_poweroff>destroy</on_poweroff><on_reboot>restart</on_reboot><on_crash>destroy</on_crash>\
          <devices><disk type='file' device='disk'><driver name='qemu' type='raw'/>\
          <source file='{root}'><seclabel model='dac' relabel='no'/></source><backingStore/>\
@@ -138,7 +133,8 @@ pub(super) fn domain(node: &Node<'_>, image: &Image, images: &dyn Images) -> Str
         data = (0..node.data_sets).map(|index| data_disk(node.dir, index)).collect::<String>(),
         cards = node.cards.iter().map(|it| card(node, it)).collect::<String>(),
         memory = shape.memory_mib,
-        vcpus = shape.vcpus,
+        placement = placement::elements(*shape, &node.numa),
+        topology = placement::topology(*shape, &node.numa),
         kernel = blob(&image.kernel),
         initrd = blob(&image.initrd),
         root = blob(&image.root),
@@ -185,11 +181,6 @@ pub(super) fn snapshot(file: &Path) -> String {
         "<domainsnapshot><memory snapshot='external' file='{}'/><disks><disk name='vda' snapshot='no'/></disks></domainsnapshot>",
         escape(file)
     )
-}
-
-/// The NUMA node that a domain's memory is on, if [`domain`] has named one.
-pub(super) fn numa_node(xml: &str) -> Option<u32> {
-    xml.split_once("<memory mode='preferred' nodeset='")?.1.split_once('\'')?.0.parse().ok()
 }
 
 /// What a new node's metadata says about migration.

@@ -105,6 +105,27 @@ fn live_a_full_disk_and_a_damaged_checkpoint_do_not_end_a_job_but_fruitless_rest
 }
 
 #[test]
+fn live_a_node_comes_back_on_a_host_that_lacks_its_cpus_and_numa_node() {
+    let site = live!(Site::of(1).vcd(Nodes::Guests, "boot_s = 600\n[park]\ndir = '$WORK/parked'"));
+    site.vc(0, &["up", JOB, "-n1", "--mem=128M"]).unwrap();
+    site.vc(0, &["ssh", JOB, "--", "sh", "-c", "echo 42 > /tmp/result"]).unwrap();
+    site.vc(0, &["park", JOB]).unwrap();
+    let far = "<vcpu cpuset='4000'>1</vcpu><numatune><memory mode='preferred' nodeset='99'/></numatune>";
+    let edit = format!(
+        "set -- {}/parked/*/*/*.save
+         virsh save-image-dumpxml $1 | sed \"/<numatune/,/numatune>/d; s|<vcpu .*|{far}|\" > /run/far.xml
+         virsh save-image-define $1 /run/far.xml",
+        site.work().display()
+    );
+    site.host(0).exec(&["sh", "-ec", &edit]).unwrap();
+    site.vc(0, &["unpark", JOB]).unwrap();
+    assert!(site.services[0].log().contains("tried without the node's CPUs"));
+    assert_eq!(site.vc(0, &["ssh", JOB, "--", "cat", "/tmp/result"]).unwrap().trim(), "42");
+    site.vc(0, &["down", JOB]).unwrap();
+    site.down().unwrap();
+}
+
+#[test]
 fn live_a_node_has_a_queue_for_each_vcpu_the_mtu_of_its_bridge_and_a_scratch_disk() {
     let config =
         "boot_s = 600\nshared = ['$WORK/shared']\nscratch_dir = '$WORK/parked'\n[park]\ndir = '$WORK/parked'";

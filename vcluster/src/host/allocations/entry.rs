@@ -22,7 +22,7 @@ pub(in crate::host) struct Entry {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) borrowed: Vec<Ipv4Addr>,
     pub uuids: Vec<String>,
-    /// The NUMA node of each confined guest, by UUID.
+    /// The NUMA node of each cell of the confined guests, with the guest's UUID.
     #[serde(default)]
     pub numa: Vec<(String, u32)>,
     /// Absent in files of version 0.1.0, where all nodes are up.

@@ -13,6 +13,7 @@ pub mod host;
 pub mod metadata;
 pub mod proxy;
 pub mod records;
+pub mod stored;
 pub mod systemd;
 
 pub use client::{Client, ClientError, HistoryQuery, Objects};

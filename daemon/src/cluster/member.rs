@@ -153,7 +153,7 @@ fn derive_identity(member: &mut Member, other: &str, name: &str, addresses: &[Ip
 /// Reads a JSON file that the daemon can do without. One that cannot be read is reported, and renamed to FILE.unreadable-N so that the
 /// next write does not destroy it.
 pub(crate) fn read_or_set_aside<T: serde::de::DeserializeOwned>(file: &Path) -> Option<T> {
-    let error = match fs::read(file).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
+    let error = match fs::read(file).and_then(|bytes| Ok(trimtab_client::stored::from_json(&bytes)?)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => error,
         read => return read.ok(),
     };

@@ -189,7 +189,7 @@ impl Store {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 text => text.context(path.display())?,
             };
-            images.push((tag, serde_json::from_str(&text).context(path.display())?));
+            images.push((tag, trimtab_client::stored::from_json(text.as_bytes()).context(path.display())?));
         }
         images.sort_by(|(a, _): &(Tag, Image), (b, _)| a.cmp(b));
         Ok(images)

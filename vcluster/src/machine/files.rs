@@ -84,7 +84,7 @@ impl dyn Files {
 
     /// Reads a JSON file; `None` only if there is none.
     pub(crate) fn try_load<T: DeserializeOwned>(&self, path: &Path) -> Result<Option<T>> {
-        match self.read(path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
+        match self.read(path).and_then(|bytes| Ok(trimtab_client::stored::from_json(&bytes)?)) {
             Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
                 Ok(None)
             }

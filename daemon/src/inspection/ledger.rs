@@ -119,3 +119,20 @@ impl Entry {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::fs;
+
+    #[tokio::test]
+    async fn a_released_file_opens_whole_and_one_of_a_later_format_is_kept() {
+        let released = include_str!("../../../tests/released/6dec2fdc/copies.json");
+        for (text, kept_in) in [(released, FILE), (r#"{"format_version":2}"#, "copies.json.unreadable-1")] {
+            let dir = tempfile::tempdir().unwrap();
+            fs::write(dir.path().join(FILE), text).unwrap();
+            Ledger::read(dir.path()).save().await.unwrap();
+            assert_eq!(fs::read_to_string(dir.path().join(kept_in)).unwrap(), text);
+        }
+    }
+}

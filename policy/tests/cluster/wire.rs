@@ -197,7 +197,7 @@ fn neighbouring_versions_understand_each_other() {
     assert_eq!(Frame::decode(newer), None, "a message that only a newer version knows");
 }
 
-/// What 0.2.0 has added to the summary. `released_frames.rs` has the frames of earlier releases.
+/// What 0.2.0 has added to the summary. `released_frames/` has the frames of earlier releases.
 #[test]
 fn a_summary_goes_on_with_the_version_and_whether_guests_are_inspected() {
     let Message::Summary(untold) = summary() else { unreachable!() };

@@ -52,7 +52,7 @@ enum Command {
     /// Call the services of a test host too often, or with too much (used by tests)
     #[command(hide = true, subcommand)]
     Calls(vcluster::calls::Calls),
-    /// Build the programs of release 0.1.0 (used by `cargo xtask test`)
+    /// Build the programs of earlier releases (used by `cargo xtask test`)
     #[command(hide = true)]
     Released,
     /// Start two libvirt hosts with guests and run a command, which can reach them with `node NAME`
@@ -111,8 +111,12 @@ fn main() -> ExitCode {
         return made.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
     }
     if let Command::Released = &cli.command {
-        let built = released::programs().inspect_err(|error| eprintln!("error: {error}"));
-        return built.map_or(ExitCode::FAILURE, |_| ExitCode::SUCCESS);
+        let build = |commit| released::programs_of(commit).map(drop);
+        let built = [released::COMMIT, released::LATE_0_2]
+            .into_iter()
+            .try_for_each(build)
+            .inspect_err(|error| eprintln!("error: {error}"));
+        return built.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
     }
     if let Err(error) = prepare() {
         return conclude(&Err(error));

@@ -16,12 +16,16 @@ fn keys_of_configurations_are_still_taken() {
 /// These files set every key to its released default, so they have to mean the same as empty ones.
 #[test]
 fn defaults_are_the_released_ones() {
-    let (file, text) = released("c00ea48/trimtab.toml");
+    ["c00ea48", "6dec2fdc"].into_iter().for_each(has_the_defaults_of);
+}
+
+fn has_the_defaults_of(commit: &str) {
+    let (file, text) = released(&format!("{commit}/trimtab.toml"));
     let read = |text: &str| trimtabd::config::from_bytes(&file, text.into()).unwrap().to_toml();
     assert_eq!(read(""), read(&text));
     // The default of `store.state_dir` follows from the bus.
     assert_eq!(trimtabd::dbus::Bus::System.state_dir(), Some("/var/lib/trimtab".into()));
-    let (file, text) = released("c00ea48/vcluster.toml");
+    let (file, text) = released(&format!("{commit}/vcluster.toml"));
     let read = |text| trimtab_vc::config::Config::parse(&file, text).unwrap();
     assert_eq!(read(""), read(&text));
 }

@@ -19,7 +19,12 @@ use trimtabd::machine::saved::{Saved, SavedFile as _};
 /// Every row of a journal written by an earlier version can still be read.
 #[test]
 fn journals_open_whole() {
-    for name in ["../../store/tests/schema4.sql", "journal6-decisions.sql", "journal6-moves.sql"] {
+    for name in [
+        "../../store/tests/schema4.sql",
+        "journal6-decisions.sql",
+        "journal6-moves.sql",
+        "6dec2fdc/journal.sql",
+    ] {
         let dump = released(name).1;
         let rows = |table: &str| {
             let is_row = |line: &&str| {
@@ -42,7 +47,12 @@ fn journals_open_whole() {
         decisions.iter().for_each(|row| drop(journal::decode_decision(row).unwrap()));
         moves.iter().for_each(|row| drop(journal::decode_move(row).unwrap()));
         let lessons = journal::decode_lessons(&loaded.lessons).0;
-        let found = [decisions.len(), moves.len(), notes.len(), lessons.len()];
+        let gains = journal::decode_gains(&loaded.lessons);
+        if let Some(row) = loaded.lessons.iter().find(|row| row.recipe == "gains") {
+            assert_kept(name, &parsed(&row.body), &json!(gains));
+        }
+        let lessons = lessons.len() + usize::from(!gains.is_empty());
+        let found = [decisions.len(), moves.len(), notes.len(), lessons];
         assert_eq!(found, ["decisions", "moves", "notes", "lessons"].map(rows), "{name}");
         drop(store);
         let journal = rusqlite::Connection::open(&file).unwrap();

@@ -3,6 +3,7 @@
 use crate::bus::{Bus, TRIMTAB_VCD};
 use crate::lists::{assert_kept, field_lines, parsed, released};
 use serde_json::{Value, json};
+use std::time::{Duration, UNIX_EPOCH};
 use trimtab_vc::order::{Answer, Order};
 
 /// trimtab-vcd exchanges these as JSON on D-Bus, and trimtab-vc prints the record.
@@ -27,25 +28,53 @@ fn requests_and_records_of_virtual_clusters_survive_a_round_trip() {
 /// What is read and written again has to be what a host that has not been upgraded sends and expects.
 #[test]
 fn orders_and_answers_between_hosts_survive_a_round_trip() {
-    for line in released("c00ea48/orders.jsonl").1.lines() {
+    let all = |name| ["c00ea48", "6dec2fdc"].map(|commit| released(&format!("{commit}/{name}")).1).concat();
+    for line in all("orders.jsonl").lines() {
         assert_kept(line, &parsed(line), &parsed(Order::parse(line.as_bytes()).expect(line).to_json()));
     }
-    for line in released("c00ea48/answers.jsonl").1.lines() {
+    for line in all("answers.jsonl").lines() {
         assert_kept(line, &parsed(line), &parsed(Answer::parse(line.as_bytes()).expect(line).into_json()));
     }
 }
 
-/// The service removes a file that it cannot read, and with it the only way back to a parked job.
+/// Writes a released file below the bus's directory, as one of this host and this user.
+fn plant(bus: &Bus, from: &str, to: &str) -> String {
+    let owner = format!("\"owner\":{}", rustix::process::getuid().as_raw());
+    let text = released(from).1.replace("hosta", &host()).replace("\"owner\":1000", &owner);
+    bus.write(to, &text);
+    text
+}
+
+fn host() -> String {
+    std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap().trim().to_owned()
+}
+
 #[test]
 fn a_parked_cluster_is_taken_over_whole() {
     let Some(bus) = Bus::start() else { return };
-    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap();
-    let owner = format!("\"owner\":{}", rustix::process::getuid().as_raw());
-    let files = ["job.json", "job-0a1b2c3d.part"].map(|name| {
-        let text = released(&format!("c00ea48/parked/{name}")).1;
-        let text = text.replace("hosta", host.trim()).replace("\"owner\":1000", &owner);
-        bus.write(&format!("clusters/{name}"), &text);
-        (name, parsed(text))
+    take_over(&bus, "c00ea48", "job-0a1b2c3d.part", 1);
+}
+
+#[test]
+fn a_checkpoint_is_taken_over_with_its_cluster() {
+    let Some(bus) = Bus::start() else { return };
+    let dir = "parked/.checkpoints/job-d6f95a0c";
+    for name in ["1.json", "1-3.token", "97531c6d/job-1.cpu", "97531c6d/job-1.stamp"] {
+        plant(&bus, &format!("6dec2fdc/checkpoint/{name}"), &format!("{dir}/{name}"));
+    }
+    // An empty file with the size and the time of its stamp stands in for the node's memory.
+    let memory = bus.dir().join(dir).join("97531c6d/job-1.save");
+    let file = std::fs::File::create(&memory).unwrap();
+    file.set_len(77_327_104).unwrap();
+    file.set_modified(UNIX_EPOCH + Duration::from_secs(1_798_874_350)).unwrap();
+    take_over(&bus, "6dec2fdc", "job-d6f95a0c.part", 2);
+    assert!(memory.exists());
+}
+
+/// Runs the service on a commit's parked cluster, which leaves `free` of the host's three addresses.
+fn take_over(bus: &Bus, commit: &str, part: &str, free: u32) {
+    let files = ["job.json", part].map(|name| {
+        (name, parsed(plant(bus, &format!("{commit}/parked/{name}"), &format!("clusters/{name}"))))
     });
     let [(_, cluster), _] = &files;
     bus.write("images/names/mpi@1", &cluster["image"].to_string());
@@ -53,13 +82,16 @@ fn a_parked_cluster_is_taken_over_whole() {
 
     assert_kept("ls", &json!([cluster["record"]]), &parsed(bus.run("trimtab-vc --json ls").stdout));
     assert_eq!(json!(bus.call(&TRIMTAB_VCD, "org.trimtab1.VCluster.Key", &["job"]).unwrap()), cluster["key"]);
-    // Its nodes keep two of the host's three addresses.
     let plan = |nodes: u32| {
         let request = json!({ "nodes": nodes, "shape": cluster["request"]["shape"], "image": "mpi" });
         bus.call(&TRIMTAB_VCD, "org.trimtab1.VCluster.Plan", &[&request.to_string()])
     };
-    assert_eq!(parsed(plan(1).unwrap().concat()), json!([[host.trim(), 1]]));
-    assert!(plan(2).is_err_and(|error| error.contains("org.trimtab1.Error.Conflict")), "{:?}", plan(2));
+    assert_eq!(parsed(plan(free).unwrap().concat()), json!([[host(), free]]));
+    assert!(
+        plan(free + 1).is_err_and(|error| error.contains("org.trimtab1.Error.Conflict")),
+        "{:?}",
+        plan(free + 1)
+    );
 
     assert_eq!(service.stop(), Some(0));
     for (name, mut old) in files {

@@ -24,7 +24,7 @@ pub(super) enum Area {
     Lab,
     /// The installed packages, the release build and the licences of dependencies (needs cargo-deny)
     Packages,
-    /// Release 0.1.0 beside today's programs
+    /// Releases 0.1.0 and 0.2.0 beside today's programs
     Versions,
     /// The packages on a booted host with KVM guests
     Kvm,
@@ -106,7 +106,7 @@ impl Area {
             Self::Slurm => &["tests/tests/live/slurm"],
             Self::Lab => &["tests/tests/live/lab.rs"],
             Self::Packages => &["tests/tests/live/package", "tests/unpackaged"],
-            Self::Versions => &["tests/tests/live/versions.rs"],
+            Self::Versions => &["tests/tests/live/versions"],
             Self::Kvm => &["tests/src/kvm", "xtask/src/ground/kvm"],
             // The tuner's area shares portable/environments.sh.
             Self::Bench => &[

@@ -53,7 +53,7 @@ impl Crates {
     }
 }
 
-/// Builds release 0.1.0, which a live test runs. Needs [`Crates::build`] first.
+/// Builds the earlier releases, which live tests run. Needs [`Crates::build`] first.
 pub(crate) fn build_old_release() -> Command {
     let mut command = Command::new(workspace::target_dir().join("debug/trimtab-scenario"));
     command.arg("released");

@@ -1,9 +1,12 @@
-//! A host of release 0.1.0 and a host of today form a site, exchange guests, and end up with one version, as
+//! A host of an earlier release and a host of today form a site, exchange guests, and end up with one version, as
 //! docs/guide/UPGRADE.md describes.
+
+mod disks;
+mod jobs;
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use trimtab_tests::outcome::{can_migrate, only_with};
 use trimtab_tests::scenario::moves::{SHARED, moving};
@@ -18,6 +21,19 @@ const TODAY: &str = env!("CARGO_PKG_VERSION");
 const SOON: Duration = Duration::from_secs(60);
 /// A daemon keeps its knobs when systemd restarts it; these hosts have no systemd. The rule turns a knob without a trial.
 const TUNING: &str = "[policy]\non_stop = 'keep'\n[rule.cap]\nguests = 'bare'\ncpu_max = 0.5\n";
+
+/// The programs of a commit, unless the test has to be skipped.
+fn programs(commit: &str) -> Option<PathBuf> {
+    let found = can_migrate().then(|| released::programs_of(commit).unwrap())?;
+    if found.is_none() {
+        only_with(&format!("a clone that has the commit {commit}"));
+    }
+    found
+}
+
+fn today() -> PathBuf {
+    program("trimtabd").unwrap().parent().unwrap().to_owned()
+}
 
 /// Waits until `trimtabctl --json` on a host prints something that `is_right`, and returns that.
 fn until(site: &Site, at: usize, arguments: &[&str], is_right: impl Fn(&Value) -> bool) -> Value {
@@ -51,10 +67,14 @@ fn has_moved(site: &Site, guest: &Guest, to: usize) {
 }
 
 /// The new host has joined the old one; now the old one joins the new one.
-fn join_each_other(site: &Site) {
+fn join_each_other(site: &Site, version: &str) {
     let versions =
         [OLD, NEW].map(|at| site.daemons[at].json::<Value>(&["status"]).unwrap()["version"].take());
-    assert!(versions[OLD] == "0.1.0" && versions[NEW].as_str().unwrap().starts_with(TODAY), "{versions:?}");
+    assert!(
+        versions[OLD].as_str().unwrap().starts_with(version)
+            && versions[NEW].as_str().unwrap().starts_with(TODAY),
+        "{versions:?}"
+    );
     site.daemons[OLD].ctl(&["cluster", "leave"]).unwrap();
     until(site, NEW, &["cluster", "peers"], |peers| peers[0].is_null());
     site.daemons[OLD].join(&site.daemons[NEW]).unwrap();
@@ -62,18 +82,28 @@ fn join_each_other(site: &Site) {
     assert_eq!(peer(site, NEW, "open")["name"], "hosta");
 }
 
-/// Every guest leaves the old host, but only one without disks goes back: that host cannot show that it has the same disks.
+/// The guests leave the old host and go back, except that 0.1.0 gets none with disks: it cannot show that it has the same ones.
 fn move_both_ways(site: &Site, release: &Path, bare: &Guest, with_disk: &Guest) {
     site.daemons[OLD].ctl(&["evacuate", "--wait"]).unwrap();
     has_moved(site, bare, NEW);
     has_moved(site, with_disk, NEW);
+    ask_with_the_old_ctl(site, release);
     site.daemons[OLD].ctl(&["uncordon"]).unwrap();
     peer(site, NEW, "open");
 
-    let said = old_ctl(site, release, &["evacuate", "--wait"]).unwrap_err().to_string();
-    assert!(said.contains("exit status: 6") && said.contains("too old to check it: upgrade it"), "{said}");
+    let evacuated = old_ctl(site, release, &["evacuate", "--wait"]);
     has_moved(site, bare, OLD);
-    assert_eq!(site.settled(with_disk).unwrap(), NEW);
+    if release.ends_with(released::COMMIT) {
+        let said = evacuated.unwrap_err().to_string();
+        assert!(
+            said.contains("exit status: 6") && said.contains("too old to check it: upgrade it"),
+            "{said}"
+        );
+        assert_eq!(site.settled(with_disk).unwrap(), NEW);
+    } else {
+        evacuated.unwrap();
+        has_moved(site, with_disk, OLD);
+    }
     old_ctl(site, release, &["uncordon"]).unwrap();
 }
 
@@ -149,8 +179,7 @@ fn upgrade_in_place(site: &mut Site) {
     let before = state(site);
 
     stop(site);
-    let today = program("trimtabd").unwrap();
-    install(site.host(OLD), today.parent().unwrap()).unwrap();
+    install(site.host(OLD), &today()).unwrap();
     site.daemons[OLD].restart_with(&tuning).unwrap();
     site.ctl(OLD, &["pause"]).unwrap();
     until(site, NEW, &["cluster", "peers"], |peers| peers[0]["version"] == TODAY);
@@ -169,12 +198,16 @@ fn upgrade_in_place(site: &mut Site) {
 
 #[test]
 fn live_two_releases_form_a_cluster_until_the_older_is_upgraded() {
-    if !can_migrate() {
-        return;
-    }
-    let Some(release) = released::programs().unwrap() else {
-        return only_with(&format!("a clone that has the commit {}", released::COMMIT));
-    };
+    form_a_cluster(released::COMMIT, "0.1.0");
+}
+
+#[test]
+fn live_the_last_release_does_so_too() {
+    form_a_cluster(released::LATE_0_2, "0.2.0");
+}
+
+fn form_a_cluster(commit: &str, version: &str) {
+    let Some(release) = programs(commit) else { return };
     let mut site = Site::of(2).calm().start().unwrap();
     install(site.host(OLD), &release).unwrap();
     for _ in [OLD, NEW] {
@@ -185,12 +218,11 @@ fn live_two_releases_form_a_cluster_until_the_older_is_upgraded() {
     let bare = GuestSpec { name: "bare".to_owned(), disk: None, ..spec.clone() };
     let [bare, with_disk] = site.host(OLD).guests(&[bare, spec]).unwrap().try_into().unwrap();
 
-    join_each_other(&site);
+    join_each_other(&site, version);
     move_both_ways(&site, &release, &bare, &with_disk);
-    ask_with_the_old_ctl(&site, &release);
     upgrade_in_place(&mut site);
 
-    // The upgraded host takes the guest that it could not check before.
+    // The upgraded host takes any guest that it could not check before.
     site.daemons[OLD].ctl(&["uncordon"]).unwrap();
     peer(&site, NEW, "open");
     site.daemons[NEW].ctl(&["evacuate", "--wait"]).unwrap();

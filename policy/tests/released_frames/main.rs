@@ -3,6 +3,8 @@
 //! If one of these tests fails, mend the code. The frames are what hosts that have not been upgraded send and expect.
 #![expect(clippy::unwrap_used, reason = "a step that fails fails the test")]
 
+mod late;
+
 use trimtab_policy::cluster::board::{Notice, Posting};
 use trimtab_policy::cluster::peer::{HostId, Peer};
 use trimtab_policy::cluster::peers::{self, Peers};
@@ -11,15 +13,17 @@ use trimtab_policy::cluster::promise::{Answer, MoveId, Needs, Question};
 use trimtab_policy::cluster::room::{Cpu, Memory};
 use trimtab_policy::cluster::settle::{Instance, State};
 use trimtab_policy::cluster::summary::{Admission, Label, Summary};
+use trimtab_policy::cluster::version::Version;
 use trimtab_policy::cluster::wire::{Frame, Keys, Message, Wire};
 use trimtab_policy::health::{self, HealthNotice};
 use trimtab_policy::power::{self, Call, PowerNotice, Size, Sleeper};
 use trimtab_policy::topology::CpuGroups;
 use trimtab_policy::units::{GuestId, MonoNs, UnixMs};
 
-const RELEASES: [(&str, &str); 2] = [
-    ("6851d0d", include_str!("../../tests/released/6851d0d/frames.txt")),
-    ("c00ea48", include_str!("../../tests/released/c00ea48/frames.txt")),
+const RELEASES: [(&str, &str); 3] = [
+    ("6851d0d", include_str!("../../../tests/released/6851d0d/frames.txt")),
+    ("c00ea48", include_str!("../../../tests/released/c00ea48/frames.txt")),
+    ("6dec2fdc", include_str!("../../../tests/released/6dec2fdc/frames.txt")),
 ];
 const KEY: [u8; 32] = [1; 32];
 const NONCE: [u8; 24] = [7; 24];
@@ -48,7 +52,7 @@ fn all() -> Vec<Released> {
             all.push(Released { commit, name, plain: bytes(plain), sealed: bytes(sealed) });
         }
     }
-    assert_eq!(all.len(), 18 + 25, "a released frame is gone");
+    assert_eq!(all.len(), 18 + 25 + 33, "a released frame is gone");
     all
 }
 
@@ -90,7 +94,7 @@ impl Released {
             "order" => Message::Order(b"\"room\"".into()),
             "guests" => Message::Guests(vec!["g".to_owned(), "h".to_owned()], 3),
             "notices" => Message::Notices(notices()),
-            name => Message::Summary(summary(name)),
+            name => late::message(name).unwrap_or_else(|| Message::Summary(summary(name))),
         };
         Frame { from: SENDER, boot: 2, count: 3, to: (self.name == "swim-ping").then_some(RECEIVER), message }
     }
@@ -133,6 +137,9 @@ fn summary(name: &str) -> Summary {
             Summary { admission: Admission::Evacuating, more_labels: true, next_key: Some(5), ..plain }
         }
         "summary-cordoned" => Summary { admission: Admission::Cordoned, ..plain },
+        "summary-inspects" => {
+            Summary { version: Some(Version(0, 2, 0)), inspects: true, copy_mib_per_s: Some(900), ..plain }
+        }
         "summary-cgroup-v1" => with(CpuGroups::V1),
         "summary-cgroup-v2" => with(CpuGroups::V2),
         "summary-cgroup-none" => with(CpuGroups::None),

@@ -111,7 +111,7 @@ export function heldBack(guest) {
     case "vcpus": return "Its vCPUs are all busy, and the host has idle CPUs";
     case "quota": return "Its quota of CPU time";
     case "cache": return "It shares cores or caches, and gets less done (tested only in simulation)";
-    case "network": return "Its packets wait: for a full link, a limit on its card, or a CPU to carry them";
+    case "network": return "Its packets wait: for a full link, a limit on its NIC, or a CPU to carry them";
     case "unknown": return "Not known yet";
     default: return guest.Bottleneck;
     }

@@ -117,14 +117,14 @@ impl Devices {
         }
         let is_open = self.has(Device::Infiniband) || self.has(Device::Network) && self.first_vlan == 0;
         if self.has(Device::Network) && self.addresses.is_empty() {
-            Err(Error::key("devices.addresses", "not set, but network cards are listed"))
+            Err(Error::key("devices.addresses", "not set, but NICs are listed"))
         } else if self.first_vlan > 0 && self.first_vlan.saturating_add(count) > LAST_VLAN {
             Err(Error::key(
                 "devices.first_vlan",
                 format!("`count` + 1 VLANs from there go beyond {LAST_VLAN}"),
             ))
         } else if isolates && is_open && !self.unfiltered {
-            let why = "cards bypass the filter that keeps clusters apart. Set it to true if you accept that; \
+            let why = "passed-through NICs bypass the filter that keeps clusters apart. Set it to true if you accept that; \
                        for Ethernet, `first_vlan` keeps them apart";
             Err(Error::key("devices.unfiltered", why))
         } else {
@@ -166,10 +166,10 @@ mod tests {
             ("gpu.c = ['0000:3b:02.0']", "devices.gpu: c is not one of the hosts"),
             (&format!("{network}\ngpu.a = ['0000:3b:02.0']"), "devices.gpu: a: 0000:3b:02.0 is listed twice"),
             ("network.a = ['0000:3b:02.0']", "devices.addresses: not set"),
-            (network, "devices.unfiltered: cards bypass the filter"),
+            (network, "devices.unfiltered: passed-through NICs bypass the filter"),
             (
                 "infiniband.a = ['0000:3b:02.0']\nfirst_vlan = 9",
-                "devices.unfiltered: cards bypass the filter",
+                "devices.unfiltered: passed-through NICs bypass the filter",
             ),
             (&format!("{network}\nfirst_vlan = 4000"), "devices.first_vlan"),
             ("addresses = '10.77.0.1/24'", "devices.addresses: overlaps"),

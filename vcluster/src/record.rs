@@ -108,7 +108,7 @@ fn tie(devices: &BTreeSet<Device>, scratch_mib: u64) -> Option<&'static str> {
     if devices.is_empty() {
         (scratch_mib > 0).then_some("its nodes have scratch disks on their hosts")
     } else {
-        Some("its nodes have cards of their hosts")
+        Some("its nodes have PCI devices of their hosts")
     }
 }
 

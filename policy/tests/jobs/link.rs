@@ -291,7 +291,7 @@ fn the_admins_limit_is_named_and_never_touched() {
     w.guests[1].limit = 50_000;
     w.seconds(120);
     let why = w.engine.why_nothing(w.known(1).id).unwrap();
-    assert!(why.contains("limit on its network card allows, 50.0 MB/s") && w.decisions.is_empty(), "{why}");
+    assert!(why.contains("limit on its NIC allows, 50.0 MB/s") && w.decisions.is_empty(), "{why}");
 }
 
 #[test]

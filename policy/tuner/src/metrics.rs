@@ -152,7 +152,7 @@ pub static METRICS: [Metric; 71] = [
     lost!(disk, "a device that others use, or to a limit on the disk"),
     lost!(memory, "reading back what a shortage of memory has displaced"),
     lost!(cache, "cores and caches that other threads share"),
-    lost!(network, "the queue of a full link, or to a limit on the network card"),
+    lost!(network, "the queue of a full link, or to a limit on the NIC"),
     metric(
         "disk_read_bytes_per_s",
         "bytes/s",

@@ -73,7 +73,7 @@ pub(crate) fn cause(host: &Host, guest: &Guest, bottleneck: Bottleneck) -> Strin
 
 fn network_cause(host: &Host, guest: &Guest) -> String {
     if let Some(limit) = network::reached_limit(guest) {
-        return format!("gets all that the limit on its network card allows, {:.1} MB/s", limit / 1e6);
+        return format!("gets all that the limit on its NIC allows, {:.1} MB/s", limit / 1e6);
     }
     match network::filled_by(host, guest).filter(|_| guest.finding.lost.network > 0.0) {
         Some((link, direction, large)) => {

@@ -34,7 +34,7 @@ pub(super) fn cards(host: &Host) -> Result<()> {
     host.run(&format!("echo '{VCLUSTER}\nvcpus_per_cpu = 2.0\n{devices}' > /etc/trimtab/vcluster.toml; systemctl restart trimtab-vcd"))?;
     let nodes = "--mem 256M --image cards --device network";
     let refusal = host.run(&format!("trimtab-vc run -n 3 {nodes} --dry-run -- true 2>&1 || true"))?;
-    ensure!(refusal.contains("has 2 network cards free") && refusal.contains("cannot move"), "{refusal}");
+    ensure!(refusal.contains("has 2 network devices free") && refusal.contains("cannot move"), "{refusal}");
 
     for round in 0..ROUNDS {
         let (kill, after_s) = (KILLS[round % KILLS.len()], 0.5 + 1.5 * (round / KILLS.len()) as f64);

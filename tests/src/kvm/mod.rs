@@ -165,7 +165,7 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     let host = match machine {
         Ok(machine) => Host::new(machine),
         Err(error) => {
-            println!("FAULT OF THE GROUND: {error:#}");
+            println!("FAULT OF THE TEST ENVIRONMENT: {error:#}");
             return Ok(ExitCode::from(Fault::Ground as u8));
         }
     };
@@ -268,7 +268,7 @@ fn step(host: &Host, name: &str, suspect: Fault, work: impl FnOnce() -> Result<(
     let crash = || host.crashed_guest().map(|name| format!("{name} has crashed"));
     let ground = host.machine.fault().or_else(crash).or(waited.filter(|share| *share > STARVED).map(starved));
     let fault = if ground.is_some() { Fault::Ground } else { suspect };
-    let verdict = if fault == Fault::Ground { "FAULT OF THE GROUND in" } else { "FAILED" };
+    let verdict = if fault == Fault::Ground { "FAULT OF THE TEST ENVIRONMENT in" } else { "FAILED" };
     let why = ground.map_or_else(String::new, |why| format!("{why}; then "));
     println!("{verdict} {name} ({took_s:.0} s): {why}{error:#}");
     Err(fault)

@@ -68,7 +68,7 @@ const CASES: [Case; 5] = [
 pub(super) fn run(options: &Options) -> Result<(), Fault> {
     println!("Starting two hosts");
     let pair = Pair::start(options).map_err(|error| {
-        println!("FAULT OF THE GROUND: {error:#}");
+        println!("FAULT OF THE TEST ENVIRONMENT: {error:#}");
         Fault::Ground
     })?;
     let first = &pair.0[0];

@@ -102,14 +102,14 @@ pub(crate) fn check(request: &Request) -> Result<()> {
         (!(request.urgent && (request.may_park || request.slurm)), "this kind of cluster cannot be urgent"),
         (
             !(request.urgent && request.tie().is_some()),
-            "parking frees neither cards nor scratch disks, so it cannot be urgent",
+            "parking frees neither PCI devices nor scratch disks, so it cannot be urgent",
         ),
         (request.checkpoint_every_s.is_none_or(|it| it >= 5), "checkpoints must be at least 5 s apart"),
         (request.scratch_mib == 0 || request.scratch_mib >= 64, "a scratch disk has at least 64 MiB"),
         (request.bandwidth_mbit <= 1_000_000, "a node's bandwidth is at most 1000G"),
         (
             request.bandwidth_mbit == 0 || request.devices.iter().all(|it| *it == Device::Gpu),
-            "the bandwidth of a card cannot be limited",
+            "the bandwidth of a passed-through NIC cannot be limited",
         ),
         (request.data.is_empty() || !request.slurm, "Slurm's nodes have no data sets"),
     ];
@@ -120,9 +120,9 @@ pub(crate) fn check(request: &Request) -> Result<()> {
 pub(crate) fn check_extras(request: &Request, config: &Config, tag: &Tag, image: &Image) -> Result<()> {
     let lacks = |ability: &str| !image.packages.contains_key(ability);
     let why = if let Some(kind) = request.devices.iter().find(|kind| !config.devices.has(**kind)) {
-        format!("the admin has listed no {kind} cards in vcluster.toml (devices.{kind})")
+        format!("the admin has listed no {kind} devices in vcluster.toml (devices.{kind})")
     } else if !request.devices.is_empty() && lacks(image::DRIVERS) {
-        format!("the image {tag} has no drivers for cards; the admin builds one with --drivers")
+        format!("the image {tag} has no drivers for NICs and GPUs; the admin builds one with --drivers")
     } else if request.scratch_mib > 0 && config.scratch_dir.as_os_str().is_empty() {
         "the admin has not set scratch_dir in vcluster.toml".to_owned()
     } else if request.scratch_mib > 0 && lacks(image::SCRATCH) {

@@ -42,13 +42,13 @@ enum Ground {
 /// Runs the command and returns its exit status.
 pub(crate) fn run(args: &Args) -> Result<ExitCode> {
     if !cmd::is_root() {
-        bail!("another ground needs root for its mounts: run this as root");
+        bail!("a test environment needs root for its mounts: run this as root");
     }
     if args.ground == Ground::Kvm {
         return kvm::run(args.packages.as_deref(), &args.command);
     }
     if args.packages.is_some() {
-        bail!("--packages is only for the ground kvm");
+        bail!("--packages is only for `ground kvm`");
     }
     let root = if args.ground == Ground::Debian13 { Some(debian13::root()?) } else { None };
     // A signal stops the command, but this process must survive to restore the mounts.

@@ -14,7 +14,7 @@ use std::time::Instant;
 /// nextest's exit status if tests have failed (`NextestExitCode::TEST_RUN_FAILED`).
 const TESTS_FAILED: i32 = 100;
 /// The booted host prints this when its emulator has failed, and then gives the test a second try.
-const GROUND_FAULT: &str = "FAULT OF THE GROUND";
+const GROUND_FAULT: &str = "FAULT OF THE TEST ENVIRONMENT";
 
 /// Builds and installs what the part needs.
 pub(super) fn prepare(part: Part) -> Result<()> {

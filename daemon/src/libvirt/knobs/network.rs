@@ -37,7 +37,7 @@ impl KnobIo for NetworkIo {
             let average = value.number().and_then(|it| u32::try_from(it).ok());
             let average = average.ok_or_else(|| refused(format!("{knob} takes kB a second, not {value}")))?;
             let limit = limits(target.xml().await?.root_element()).into_iter().find(|it| it.knob == knob);
-            let limit = limit.ok_or_else(|| refused(format!("there is no card for {knob}")))?;
+            let limit = limit.ok_or_else(|| refused(format!("there is no NIC for {knob}")))?;
             let written = limit.set(target, average).await;
             // A call that fails halfway, for want of a kernel module, leaves a limit on the tap that libvirt does not report.
             if written.is_err() {

@@ -165,7 +165,7 @@ pub(crate) struct ClusterArgs {
     /// If there is no room, have clusters parked that were started with --may-park, the youngest first
     #[arg(long, conflicts_with = "may_park")]
     urgent: bool,
-    /// Give each node a card of its own; may be repeated. Such nodes cannot move, be parked or take checkpoints
+    /// Give each node a NIC or GPU of its own; may be repeated. Such nodes cannot move, be parked or take checkpoints
     #[arg(long = "device", value_name = "KIND", value_parser = device())]
     devices: Vec<Device>,
     /// Keep /tmp on a disk of this size, such as 100G, instead of in memory. Such nodes stay on their hosts, too
@@ -214,10 +214,10 @@ pub(crate) struct SlurmArgs {
     /// Image, also used as node name prefix and feature (sbatch -C mpi); may be repeated
     #[arg(long, value_name = "NAME", default_value = "mpi")]
     pub(crate) image: Vec<String>,
-    /// Also define nodes that have a card of this kind, with it as a feature (sbatch -C gpu); may be repeated, for nodes that have all
+    /// Also define nodes that have a device of this kind, with it as a feature (sbatch -C gpu); may be repeated, for nodes that have all
     #[arg(long = "device", value_name = "KIND", value_parser = device(), requires = "device_nodes")]
     pub(crate) devices: Vec<Device>,
-    /// Number of those nodes for each image and shape; no more in all than the hosts have cards
+    /// Number of those nodes for each image and shape; no more in all than the hosts have devices
     #[arg(long, value_name = "N", requires = "devices", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) device_nodes: Option<u32>,
     /// For a Slurm with no other nodes: also print global settings and make the partition the default
@@ -347,7 +347,7 @@ pub(crate) enum ImageCommand {
         /// Add a program to /usr/bin, with its libraries; may be repeated
         #[arg(long, value_name = "FILE")]
         add: Vec<PathBuf>,
-        /// For nodes with cards (--device): use the distribution's full kernel, and add its drivers, rdma-core and UCX
+        /// For nodes with NICs or GPUs (--device): use the distribution's full kernel, and add its drivers, rdma-core and UCX
         #[arg(long)]
         drivers: bool,
     },

@@ -42,7 +42,8 @@ pub(super) fn plan(host: &Host, seats: &Seats) -> Option<Plan> {
     });
     let beneficiary = strays.first()?.0.id;
     let names = names(strays.iter().map(|(guest, ..)| *guest));
-    let what = format!("All threads of {names} go to the NUMA node that has their card or their memory");
+    let what =
+        format!("All threads of {names} go to the NUMA node that has their PCI device or their memory");
     Some(Plan::new(&SPEC, RECIPE, beneficiary, strays.into_iter().flat_map(|it| it.1).collect(), what))
 }
 

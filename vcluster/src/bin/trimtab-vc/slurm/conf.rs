@@ -154,7 +154,7 @@ pub(crate) fn sets(
     let mut set = |image: &String, shape: Shape, devices: BTreeSet<Device>| {
         if devices.iter().any(|kind| kind.name() == image) {
             return Err(format!(
-                "-C {image} would mean both the image and the card: give the image another name"
+                "-C {image} would mean both the image and the device: give the image another name"
             )
             .into());
         }

@@ -38,7 +38,8 @@ impl<'a> Recording<'a> {
         Ok(Self { host, name, seconds })
     }
 
-    /// Waits for its end and fetches it. Its replay must equal the daemon's findings, and half of it must be refused.
+    /// Waits for its end and fetches it. Its replay must equal the daemon's findings. Without its last tenth it must be replayed with a
+    /// warning; the first state alone takes half of such a short file.
     pub(super) fn finish(self) -> Result<Vec<Tick>> {
         let Self { host, name, seconds } = self;
         host.machine.run(seconds + COMMAND_S, &format!("until [ -e {name}.done ]; do sleep 2; done"))?;
@@ -55,7 +56,7 @@ impl<'a> Recording<'a> {
             ticks.len()
         );
         let warning = host.run(&format!(
-            "head -c $(($(stat -c %s {name}.rec) / 2)) {name}.rec > cut.rec; trimtabctl replay cut.rec 2>&1 > /dev/null"
+            "head -c $(($(stat -c %s {name}.rec) * 9 / 10)) {name}.rec > cut.rec; trimtabctl replay cut.rec 2>&1 > /dev/null"
         ))?;
         ensure!(warning.contains("cut.rec is cut off"), "a recording that is cut off: {warning}");
         Ok(ticks)

@@ -4,7 +4,7 @@ use super::{programs, today};
 use rustix::process::Signal;
 use trimtab_tests::outcome::can_run_with;
 use trimtab_tests::released::{self, LATE_0_2};
-use trimtab_tests::scenario::vcluster::survive::{self, JOB, Job, record, until};
+use trimtab_tests::scenario::vcluster::survive::{self, JOB, Job, until};
 use trimtab_tests::testbed::proc;
 use trimtab_tests::trimtab::install;
 use trimtab_tests::{Site, live};
@@ -24,7 +24,9 @@ fn play(order: [usize; 2]) {
     let mut site = live!(can_run_with("mpicc.openmpi"), hosts);
     let mut job = Job::start_exact(&site, &["-n", "2"]).unwrap();
     site.vc(0, &["checkpoint", JOB]).unwrap();
-    let taken = record::<Record>(&site).unwrap().checkpoints.whole;
+    job.goes_on(&site).unwrap();
+    let is_done = |it: &Record| it.stage == Stage::Ready && !it.checkpoints.is_wanted;
+    let taken = until(&site, "the end of its checkpoints", is_done).unwrap().checkpoints.whole;
 
     for (host, restarts) in order.into_iter().zip(1..) {
         upgrade(&mut site, host);

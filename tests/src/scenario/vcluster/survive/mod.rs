@@ -110,7 +110,7 @@ impl Job {
         }
         self.client.wait().map_err(Error::io("wait for trimtab-vc"))?;
         drop(self.reader.join());
-        Self::follow(site, host, &["attach", JOB], self.lines)
+        Ok(Self { exact: self.exact, ..Self::follow(site, host, &["attach", JOB], self.lines)? })
     }
 
     /// Attaches from a host, after the job's client has died with another.

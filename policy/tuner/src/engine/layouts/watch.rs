@@ -13,7 +13,7 @@ const WAITING: f64 = 0.03;
 /// Threads that do I/O also wait for each other, so they must wait for this part of their run time as well.
 const SERVICE_WAITING: f64 = 0.25;
 /// A thread that sleeps also waits for its CPU to wake, now briefly and now for long, with or without pins. So its waits count only once
-/// they have added up to this much more than those parts.
+/// they have added up to this many seconds beyond the limits above.
 const EXCESS_S: f64 = 2.0;
 /// Freedom helps only if this many CPUs are idle.
 const IDLE_CPUS: f64 = 0.5;
@@ -27,7 +27,7 @@ const PATIENCE_MS: u64 = 180_000;
 struct Seen {
     pid: Option<i32>,
     moved_at: MonoNs,
-    /// How much longer than it may each thread has waited. Shorter waits make up for that.
+    /// For each thread, the time that it has waited beyond its limit. It shrinks while the thread stays below that.
     excess_s: BTreeMap<ThreadRole, f64>,
     /// How often it was set free, and until when.
     loose: (u32, MonoNs),

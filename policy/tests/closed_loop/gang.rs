@@ -1,12 +1,13 @@
 //! MPI guests whose ranks spin, beside neighbours on two CPUs.
 
-use super::world::host::Load;
+use super::hosts::{self, Shape};
+use super::world::host::{Constants, Load};
 use super::world::{PRIORITY, Priorities, QUOTA, SHARES, World};
 use trimtab_policy::decision::{Decision, Mode, Verdict};
 use trimtab_policy::family::gang::{NO_LIMIT, PERIOD_US};
 use trimtab_policy::identify::Bottleneck;
 use trimtab_policy::knob::{KnobValue, Name};
-use trimtab_policy::sample::GuestMeta;
+use trimtab_policy::sample::{GuestMeta, Sample};
 use trimtab_policy::tuners::Tuner;
 use trimtab_policy::units::GuestId;
 
@@ -104,6 +105,35 @@ fn a_gang_pays_its_part_of_a_trial_and_nothing_afterwards() {
         assert!(cpus >= quota as f64 / PERIOD_US as f64, "the burner gets no less than the job: {story}");
         assert!(afterwards[2..].iter().all(|(it, _)| *it == afterwards[2].0 && *it >= 90_000), "{story}");
     }
+}
+
+/// The burner's work under turns over that untouched, beside so many single vCPUs that are busy for 3 % of the time from the third minute on.
+fn kept_by_the_burner(idlers: usize, sensing: fn(u64, &mut Sample)) -> f64 {
+    let mut w = Shape::flat(4).host(Constants { turn_gap: 0.0, ..Constants::default() }, 1);
+    hosts::deny_perf(&mut w);
+    w.sensing = sensing;
+    let [job, _] = [Load::Ranks, Load::Burner].map(|load| hosts::start(&mut w, load, 4));
+    w.seconds(120);
+    for _ in 0..idlers {
+        let id = hosts::start(&mut w, Load::Burner, 1);
+        hosts::guest(&mut w, id).program.pauses = 0.97;
+    }
+    w.seconds(60);
+    let done = hosts::during(&mut w, |w| w.seconds(60));
+    assert!(is_limited(&w, job) && done[0].gain() > 0.25, "{:?}\n{}", done[0], w.story());
+    1.0 + done[1].gain()
+}
+
+#[test]
+fn a_gang_pays_its_part_of_what_idle_guests_use() {
+    let kept = kept_by_the_burner(12, |_, _| ());
+    assert!(kept > 0.98, "{kept}");
+}
+
+#[test]
+fn a_gang_pays_its_part_of_a_small_lasting_load_of_other_processes() {
+    let kept = kept_by_the_burner(8, |_, sample| sample.guests.retain(|_, it| it.name.as_str() < "g002"));
+    assert!(kept > 0.98, "{kept}");
 }
 
 #[test]

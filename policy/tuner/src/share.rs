@@ -6,6 +6,7 @@
 //! overestimate. The unit is CPUs.
 
 use crate::host::{Guest, Host};
+use crate::identify::GuestRole;
 use crate::objective::Term;
 use std::collections::{BTreeMap, BTreeSet};
 use trimtab_base::topology::CpuSet;
@@ -94,9 +95,15 @@ fn constraints(claims: &[Claim]) -> Vec<CpuSet> {
     sets.into_iter().collect()
 }
 
-/// Each guest's weighted max-min fair share of the host, in CPUs.
+/// The CPUs that the active guests can have. An idle guest takes its little whenever it wakes, and dozens of them take whole CPUs.
+pub(crate) fn shared_capacity(host: &Host) -> f64 {
+    let idle = host.present().filter(|it| it.finding.role == GuestRole::Idle && !it.is_transient);
+    (host.capacity() - idle.map(|it| it.finding.features.run).sum::<f64>()).max(0.1 * host.capacity())
+}
+
+/// Each active guest's weighted max-min fair share of those CPUs.
 pub(crate) fn fair_shares(host: &Host) -> BTreeMap<GuestId, f64> {
-    share_out(host, host.score.terms.iter(), host.capacity())
+    share_out(host, host.score.terms.iter(), shared_capacity(host))
 }
 
 /// The same for only these guests, on this many CPUs.

@@ -7,7 +7,7 @@ use crate::family::{reach, step};
 use crate::host::{Guest, Host};
 use crate::identify::GuestRole;
 use crate::knob::KnobValue;
-use crate::share::{fair_shares, share_out};
+use crate::share::{fair_shares, share_out, shared_capacity};
 use crate::spin::Coupling;
 use std::collections::BTreeMap;
 use trimtab_base::units::GuestId;
@@ -37,7 +37,8 @@ const NODE_FRACTION_MIN: f64 = 0.8;
 const CROWDED: f64 = 0.9;
 /// Turns that are in force go on until they are worse by this factor than those that would begin.
 const HYSTERESIS: f64 = 1.03;
-/// The quota is rewritten only if it is off by more than this fraction, to save libvirt calls.
+/// The quota is rewritten only if it is off by more than this fraction, to save libvirt calls. The neighbours pay for a quota that is too
+/// high, so a guest that leaves them only a small margin gets a small tolerance.
 const REFIT_TOLERANCE: f64 = 0.07;
 const REFIT_TOLERANCE_UNKNOWN: f64 = 0.03;
 
@@ -138,7 +139,7 @@ impl<'h> Turns<'h> {
         let others = host.score.terms.iter().filter(|term| all.iter().all(|it| it.id != term.guest));
         let (light, others): (Vec<_>, Vec<_>) =
             others.partition(|it| host.guests.get(&it.guest).is_some_and(|it| priority::is_light(host, it)));
-        let capacity = host.capacity() - light.iter().map(|it| it.want).sum::<f64>();
+        let capacity = shared_capacity(host) - light.iter().map(|it| it.want).sum::<f64>();
         let width = all.iter().map(|it| ranks(it)).sum::<f64>().min(capacity);
         let [during, after] =
             [capacity - width, capacity].map(|cpus| share_out(host, others.iter().copied(), cpus));
@@ -239,14 +240,14 @@ impl<'h> Turns<'h> {
         let (host, fair) = (self.host, *self.fair.get(&guest.id)?);
         // A refit keeps libvirt busy, so a quota that followed every burst of other processes would chase its own.
         let usual = host.usual_capacity.map_or(fair, |usual| fair * usual / host.capacity().max(1e-9));
-        let too_low = if guest.coupling() == Coupling::Unknown && !guest.is_node {
+        let tolerance = if guest.coupling() == Coupling::Unknown && !guest.is_node {
             REFIT_TOLERANCE_UNKNOWN
         } else {
             REFIT_TOLERANCE
         };
         let quota = quota_for(fraction * usual);
         let off = quota as f64 / guest.knobs.number(QUOTA).unwrap_or(NO_LIMIT) as f64 - 1.0;
-        let fits = is_held(guest) && (-REFIT_TOLERANCE..=too_low).contains(&off);
+        let fits = is_held(guest) && off.abs() <= tolerance;
         step(guest, QUOTA, KnobValue::Number(quota)).filter(|_| !fits)
     }
 

@@ -10,11 +10,11 @@ use std::time::Duration;
 use trimtab_policy::topology::CpuSet;
 use trimtab_stats::row::Bound;
 
-/// Keeps using most of the guest's memory, as a job does. The kernel moves only pages that are used.
-const LOAD: &str = "dd if=/dev/zero of=/dev/null bs=380M";
+/// The memory that each guest keeps using, as a job does. The kernel moves only pages that are used, and not those of the guest's boot.
+const USED_MIB: u32 = 380;
+const PAGES_PER_MIB: f64 = 256.0;
 /// A look keeps an emulated CPU busy for seconds. On a machine with two cores, the guests wait for the emulator meanwhile.
 const BETWEEN_LOOKS: Duration = Duration::from_secs(20);
-const LOCAL_PCT: f64 = 95.0;
 
 /// The output of `trimtabctl layout`.
 #[derive(Deserialize)]
@@ -40,14 +40,14 @@ fn affinities(host: &Host, guest: Guest, name: &str) -> Result<BTreeSet<CpuSet>>
     in_proc(host, guest, &script)?.lines().map(|list| Ok(list.parse()?)).collect()
 }
 
-/// The percentage of the guest's RAM, which is qemu's largest mapping, on this node.
-fn local_pct(host: &Host, guest: Guest, node: u32) -> Result<f64> {
+/// The MiB of the guest's RAM, which is qemu's largest mapping, on this node and on all.
+fn memory(host: &Host, guest: Guest, node: u32) -> Result<[f64; 2]> {
     let pages =
         |line: &str, key: &str| line.split(' ').find_map(|it| it.strip_prefix(key)?.parse::<u32>().ok());
     let maps = in_proc(host, guest, "cat numa_maps")?;
     let (all, ram) =
         maps.lines().filter_map(|line| Some((pages(line, "anon=")?, line))).max().context("no RAM")?;
-    Ok(100.0 * f64::from(pages(ram, &format!("N{node}=")).unwrap_or(0)) / f64::from(all))
+    Ok([pages(ram, &format!("N{node}=")).unwrap_or(0), all].map(|it| f64::from(it) / PAGES_PER_MIB))
 }
 
 /// The guest's node, if each of its vCPUs is on one of the cores that are planned for it there.
@@ -61,22 +61,28 @@ fn place(host: &Host, guest: Guest) -> Result<Option<u32>> {
     Ok((is_there && first.node == second.node).then_some(first.node))
 }
 
-/// Each guest's vCPUs get whole cores of one node, its memory ends up there, and `observe` undoes the pins.
+/// Each guest's vCPUs get whole cores of one node, that node holds as much as the guest uses, and `observe` undoes the pins.
 pub(super) fn layout(host: &Host) -> Result<()> {
     let guests = [JOB, BURNER];
     let all = || guests.iter().map(|guest| affinities(host, *guest, "")).collect::<Result<Vec<_>>>();
     let before = all()?;
-    guests.iter().try_for_each(|guest| guest.work(&host.machine, &[LOAD]))?;
+    let load = format!("dd if=/dev/zero of=/dev/null bs={USED_MIB}M");
+    guests.iter().try_for_each(|guest| guest.work(&host.machine, &[&load]))?;
     configure(host, "[policy.placement]\nlayout = true", "trimtabctl reload")?;
     host.run("trimtabctl mode enforce")?;
     for guest in guests {
-        let local =
+        let [local, all] =
             host.wait_for(&format!("{} is where it is planned, with its memory", guest.name), 400, || {
                 std::thread::sleep(BETWEEN_LOOKS);
-                let local = place(host, guest)?.map(|node| local_pct(host, guest, node)).transpose()?;
-                Ok(local.filter(|local| *local >= LOCAL_PCT))
+                let found = place(host, guest)?.map(|node| memory(host, guest, node)).transpose()?;
+                Ok(found.filter(|[local, _]| *local >= 0.95 * f64::from(USED_MIB)))
             })?;
-        host.figure(&format!("local memory of {}", guest.name), Some(local), Bound::AtLeast(LOCAL_PCT), "%");
+        host.figure(
+            &format!("local memory of {}", guest.name),
+            Some(100.0 * local / all),
+            Bound::Reported,
+            "%",
+        );
     }
     println!("{}", host.run("trimtabctl layout; trimtabctl notes")?);
     host.run("trimtabctl mode observe")?;

@@ -135,6 +135,8 @@ fn a_guest_that_waits_beside_idle_cpus_is_set_free() {
         (thread.run_ns, thread.wait_ns) = (thread.run_ns.map(|ns| ns - stolen), Some(stolen));
     };
     w.seconds(14);
+    assert_eq!(cpus(&w, a).len(), 8, "a moment is not enough: {}", w.story());
+    w.seconds(5);
     assert_eq!([a, b].map(|id| cpus(&w, id).len()), [32, 6], "{}", w.story());
     w.seconds(70);
     assert_eq!(cpus(&w, a).len(), 8, "{}", w.story());

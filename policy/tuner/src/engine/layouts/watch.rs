@@ -12,9 +12,10 @@ use trimtab_base::units::{GuestId, MonoNs};
 const WAITING: f64 = 0.03;
 /// Threads that do I/O also wait for each other, so they must wait for this part of their run time as well.
 const SERVICE_WAITING: f64 = 0.25;
-/// A thread that sleeps also waits for its CPU to wake, now briefly and now for long, with or without pins. So its waits count only once
-/// they have added up to this many seconds beyond the limits above.
-const EXCESS_S: f64 = 2.0;
+/// Waits count once they have added up to this many seconds beyond the limits above, since a moment's disturbance costs less than a minute
+/// without pins. A thread that sleeps also waits for its CPU to wake, now briefly and now for long, with or without pins.
+const EXCESS_S: f64 = 0.25;
+const SLEEPING_EXCESS_S: f64 = 2.0;
 /// Freedom helps only if this many CPUs are idle.
 const IDLE_CPUS: f64 = 0.5;
 /// Less local memory than this has to grow by `PROGRESS` in each `PATIENCE_MS`.
@@ -122,7 +123,7 @@ impl Seen {
             }
             let excess_s = self.excess_s.entry(it.role).or_default();
             *excess_s = (*excess_s + (it.wait - limit) * elapsed_s).max(0.0);
-            it.wait >= limit && (!sleeps || *excess_s >= EXCESS_S)
+            it.wait >= limit && *excess_s >= if sleeps { SLEEPING_EXCESS_S } else { EXCESS_S }
         });
         too_long.map(|it| it.wait).max_by(f64::total_cmp)
     }

@@ -299,7 +299,7 @@ pub struct Host {
     pub links: BTreeMap<String, Link>,
     /// The CPUs that are set aside for the guests' service threads; `engine/refit.rs` writes this.
     pub service_cpus: CpuSet,
-    /// Whether a layout places the busy guests, or is about to; `engine/layouts.rs` writes this.
+    /// Whether a layout places the busy guests, is about to, or has found pins too risky; `engine/layouts.rs` writes this.
     pub has_layout: bool,
     /// The state of the memory on its NUMA nodes.
     pub numa: Arc<Numa>,

@@ -85,6 +85,58 @@ fn a_newcomer_moves_only_the_vcpus_in_its_way_and_a_departure_none() {
 }
 
 #[test]
+fn a_newcomer_never_ends_the_layout() {
+    for wait_s in 30..32 {
+        let (mut w, _) = laid_out();
+        w.seconds(wait_s);
+        let new = start(&mut w, 4, [0, 8]);
+        w.seconds(10);
+        assert_eq!((cpus(&w, new).len(), w.count(Verdict::Reverted)), (8, 0), "{}", w.story());
+    }
+}
+
+#[test]
+fn a_host_that_was_full_waits_for_minutes() {
+    let (mut w, _) = laid_out();
+    let large = start(&mut w, 24, [4, 4]);
+    w.seconds(6);
+    w.host.stop(large);
+    for (seconds, is_back) in [(280, false), (40, true)] {
+        w.seconds(seconds);
+        assert_eq!(w.engine.layout_in_force().is_some(), is_back, "{}", w.story());
+    }
+}
+
+#[test]
+fn a_host_that_idle_guests_could_fill_waits_too() {
+    let mut w = host(0.7);
+    start(&mut w, 4, [8, 0]);
+    hosts::start(&mut w, Load::Idle, 16);
+    for (seconds, is_set) in [(280, false), (40, true)] {
+        w.seconds(seconds);
+        assert_eq!(w.engine.layout_in_force().is_some(), is_set, "{}", w.story());
+    }
+}
+
+#[test]
+fn its_outcome_has_what_was_observed() {
+    let mut w = host(0.0);
+    w.has_perf = true;
+    w.sensing = |_, _| ();
+    _ = [[8, 0], [0, 8]].map(|gib| start(&mut w, 8, gib));
+    w.seconds(80);
+    let outcome = &w.decisions().next().unwrap().outcome;
+    let figure = |name: &str| {
+        let words = Vec::from_iter(outcome.split_once(name).expect(outcome).1.split(' '));
+        [words[1], words[3]].map(|it| it.parse::<u32>().unwrap())
+    };
+    let (local, misses) = (figure("local memory (estimated)"), figure("cache misses"));
+    assert!(local[0] < 100 && local[1] == 100 && misses[0] > 500 && misses[1] == 300, "{outcome}");
+    assert_eq!(figure("the look before")[1], 0, "{outcome}");
+    w.assert_clean();
+}
+
+#[test]
 fn every_way_out_frees_all_guests() {
     let ways: [fn(&mut World); 8] = [
         |w| configure(w, |w| w.config.placement.layout = false),
@@ -186,12 +238,12 @@ fn a_guest_leaves_its_memory_only_with_permission_and_returns_if_that_stays() {
         let mut w = host(0.7);
         configure(&mut w, |w| w.config.placement.move_memory = may);
         w.large.as_mut().unwrap().constants.pages_bytes_per_s = bytes_per_s;
-        let [_, small] = [5, 3].map(|vcpus| start(&mut w, vcpus, [8, 0]));
-        for (seconds, node) in [(15, 0), (35, first), (200, last)] {
+        let guests = [5, 3].map(|vcpus| start(&mut w, vcpus, [8, 0]));
+        for (seconds, away) in [(15, 0), (200, first), (420, last)] {
             w.seconds(seconds);
             assert_eq!(
-                nodes(&w, small)[0],
-                node,
+                guests.iter().filter(|id| nodes(&w, **id) == [1]).count(),
+                away,
                 "{may}, {bytes_per_s}: {:?}\n{}",
                 w.engine.layout().err(),
                 w.story()

@@ -137,6 +137,18 @@ fn any_layout_has_room_and_hardly_ever_changes_by_itself() {
     assert!(found > 100 && 10 * changed < found, "{changed} of {found}");
 }
 
+#[test]
+fn two_guests_are_not_squeezed_into_one_cache_for_the_sake_of_their_memory() {
+    let cpu = |cpu| Cpu { cpu, core: cpu, llc: cpu / 8, package: cpu / 8, node: cpu / 8 };
+    let topology = Topology { cpus: (0..16).map(cpu).collect(), ..Topology::default() };
+    let are_at_home = |homes: [u32; 2]| {
+        let cells = [0, 1].map(|n| Cell { movable_kib: Some(1), ..cell(n, 4, homes[n]) });
+        let is_at = |(pins, home): (&Pins, u32)| all(pins).iter().all(|cpu| cpu / 8 == home);
+        lay_out(&topology, &cells).is_ok_and(|pins| pins.iter().zip(homes).all(is_at))
+    };
+    assert_eq!([[0, 1], [0, 0]].map(are_at_home), [true, false]);
+}
+
 /// `MACHINES` is a directory with the output of `lscpu --parse=CPU,CORE,NODE,CACHE` for each machine.
 #[test]
 #[ignore = "needs the topologies of real machines"]

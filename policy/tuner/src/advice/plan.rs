@@ -63,7 +63,7 @@ pub(super) fn cells(case: Case) -> Option<Vec<CpuSet>> {
         return (union(&cells) == CpuSet::first(vcpus) && !cells.iter().any(CpuSet::is_empty))
             .then_some(cells);
     }
-    let count = (width(case)..=nodes(case.host).len() as u32).find(|count| vcpus.is_multiple_of(*count))?;
+    let count = layout::start::cell_counts(vcpus, width(case)..=nodes(case.host).len() as u32).next()?;
     Some((0..count).map(|n| (n * vcpus / count..(n + 1) * vcpus / count).collect()).collect())
 }
 

@@ -3,18 +3,20 @@
 //! It has no trial: Linux leaves a thread where it is when its pin is lifted, so "off" would look like "on". One decision holds all its
 //! pins, including those of guests that come later, so that undoing it undoes everything.
 
+mod evidence;
 mod watch;
 
 use super::Engine;
 use super::trials::{Blame, End};
 use crate::decision::{BEFORE_THAT, Decision, Effect, Step, Verdict};
-use crate::family::layout::{Demand, FAMILY, Layout, RECIPE, is_placed, is_vcpu, matters};
+use crate::family::layout::{Demand, FAMILY, Layout, NoLayout, RECIPE, is_placed, is_vcpu, matters};
 use crate::family::{Plan, names};
 use crate::host::{Guest, Host};
 use crate::identify::GuestRole;
 use crate::knob::{Knob, KnobValue};
-use crate::layout::union;
+use crate::layout::{Misfit, union};
 use crate::propose::Proposal;
+use evidence::Evidence;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use trimtab_base::mode::Mode;
 use trimtab_base::topology::CpuSet;
@@ -23,13 +25,19 @@ use watch::Watch;
 
 /// The profile of its decisions. The admin's veto thus holds whatever the guests do next.
 const PROFILE: &str = "any load";
+const OUTCOME: &str = "accepted: computed from the topology, and watched; its gain in speed is not measured";
 /// The pause between two looks at the guests, and the same while the plan is only shown.
 const LOOK_MS: u64 = 2_000;
 const PREVIEW_MS: u64 = 10_000;
 /// After a start, the daemon waits this long for guests that it does not know yet.
 const STARTING_MS: u64 = 30_000;
+/// It waits this long for the settings of a guest that has begun to work, which would otherwise end the layout.
+const READING_MS: u64 = 5_000;
 /// After the end of a layout, the guests must fit for this long.
 const AGAIN_MS: u64 = 20_000;
+/// The same after they have competed for cores, or if they would once the idle ones work. Threads and pages stay where a layout has put them,
+/// which costs whoever fills the host next.
+const AFTER_FULL_MS: u64 = 300_000;
 /// A layout that has to change this often within a minute is given up.
 const RESTLESS: usize = 12;
 
@@ -38,12 +46,15 @@ const RESTLESS: usize = 12;
 pub(super) struct Layouts {
     next_look: MonoNs,
     /// The latest layout, or why there is none, and the demand for which it was computed.
-    planned: Option<(Result<Layout, String>, Option<Demand>)>,
+    planned: Option<(Result<Layout, NoLayout>, Option<Demand>)>,
     /// Since when there has been one without a break.
     fits_since: Option<MonoNs>,
     has_ended: bool,
+    /// When the busy guests last wanted more cores than there are.
+    full_at: Option<MonoNs>,
     changed: VecDeque<MonoNs>,
     watch: Watch,
+    evidence: Evidence,
 }
 
 impl Layouts {
@@ -60,7 +71,7 @@ impl Engine {
     /// Why there is none.
     pub fn layout(&self) -> Result<&Layout, &str> {
         match &self.layouts.planned {
-            Some((planned, _)) => planned.as_ref().map_err(String::as_str),
+            Some((planned, _)) => planned.as_ref().map_err(|it| it.why.as_str()),
             None => Err("the guests are not known well enough yet"),
         }
     }
@@ -75,16 +86,27 @@ impl Engine {
         let host = &self.core.host;
         let is_unknown = |it: &Guest| !it.knobs.is_known() || it.finding.role == GuestRole::Unknown;
         let is_starting = self.core.started_at.is_some_and(|at| host.now.ms_since(at) < STARTING_MS);
-        if host.now < self.layouts.next_look || (is_starting && host.present().any(is_unknown)) {
+        let is_being_read = |it: &Guest| {
+            (!it.knobs.is_known() || it.definition.is_none())
+                && it.active_since.is_some_and(|since| host.now.ms_since(since) < READING_MS)
+        };
+        let must_wait = |it: &Guest| is_being_read(it) || (is_starting && is_unknown(it));
+        if host.now < self.layouts.next_look || host.present().any(must_wait) {
             return;
         }
         self.layouts.next_look =
             host.now.after_ms(if host.config.placement.layout { LOOK_MS } else { PREVIEW_MS });
         self.plan_layout();
+        self.record_evidence();
         let (now, mode) = (self.core.host.now, self.core.host.config.mode);
         let is_on = self.core.host.config.placement.layout;
         let fits = is_on && self.layout().is_ok_and(|layout| !layout.is_empty());
-        self.core.host.has_layout = fits;
+        let misfit = self.layouts.planned.as_ref().and_then(|(planned, _)| planned.as_ref().err()?.misfit);
+        if misfit == Some(Misfit::Full) {
+            self.layouts.full_at = Some(now);
+        }
+        // Where pins are too risky, a trial of some would not show their harm either.
+        self.core.host.has_layout = fits || (is_on && matches!(misfit, Some(Misfit::Risky(_))));
         self.layouts.fits_since = fits.then(|| self.layouts.fits_since.unwrap_or(now));
         if is_on && !fits {
             self.drop_stray_pins();
@@ -95,6 +117,17 @@ impl Engine {
             Ok(_) if self.layout_in_force().is_none() => self.begin_layout(),
             Ok(_) if mode != Mode::Enforce => self.end_layout("the mode is not enforce", Blame::Nothing),
             Ok(_) => self.refit_layout(),
+        }
+    }
+
+    fn record_evidence(&mut self) {
+        let Some((Ok(layout), _)) = &self.layouts.planned else { return };
+        self.layouts.evidence.look(&self.core.host, layout);
+        if let Some(decision) = self.trials.kept.values_mut().find(|it| it.recipe == RECIPE)
+            && let Some(observed) = self.layouts.evidence.comparison(&self.core.host)
+        {
+            decision.outcome = format!("{OUTCOME}; {observed}");
+            self.core.log.effects.push(Effect::Record(decision.clone()));
         }
     }
 
@@ -117,13 +150,14 @@ impl Engine {
         let host = &self.core.host;
         let rests = self.core.chooser.knowledge.backoff_until(PROFILE, RECIPE, host.now);
         let demand = if !matters(host) {
-            Err("all cores share one cache and one NUMA node".to_owned())
+            Err("all cores share one cache and one NUMA node".to_owned().into())
         } else if !host.service_cpus.is_empty() {
-            Err("service cores are in force".to_owned())
+            Err("service cores are in force".to_owned().into())
         } else if let Some(until) = rests {
-            Err(format!("the last one was taken back, and the next waits until {}", host.time_of(until)))
+            Err(format!("the last one was taken back, and the next waits until {}", host.time_of(until))
+                .into())
         } else {
-            Demand::of(host, &self.layouts.watch.stuck)
+            Demand::of(host, &self.layouts.watch.pages)
         };
         let earlier = self.layouts.planned.as_ref().and_then(|(_, demand)| demand.as_ref());
         if demand.as_ref().ok().zip(earlier).is_some_and(|(now, then)| now.is_like(then)) {
@@ -131,7 +165,8 @@ impl Engine {
         }
         let within_limit = |layout: Layout| match layout.values().map(BTreeMap::len).sum::<usize>() {
             pins if pins > host.max_changes() => {
-                Err(format!("its {pins} pins are more than policy.arbiter.changes_per_decision allows"))
+                Err(format!("its {pins} pins are more than policy.arbiter.changes_per_decision allows")
+                    .into())
             }
             _ => Ok(layout),
         };
@@ -143,12 +178,20 @@ impl Engine {
 
     fn begin_layout(&mut self) {
         let (host, config) = (&self.core.host, &self.core.host.config);
-        let hold_ms = config.arbiter.hold_ms.max(if self.layouts.has_ended { AGAIN_MS } else { 0 });
         let Ok(layout) = self.layout() else { return };
+        let vcpus: u32 = host.present().map(Guest::known_vcpus).sum();
+        let could_fill =
+            host.present().count() > layout.len() && vcpus as usize > host.topology.cores_in(&host.cpus());
+        let hold_ms = config.arbiter.hold_ms.max(match (could_fill, self.layouts.has_ended) {
+            (true, _) => AFTER_FULL_MS,
+            (false, true) => AGAIN_MS,
+            (false, false) => 0,
+        });
         let guests = || layout.keys().filter_map(|id| host.guests.get(id));
         let must_wait = config.mode == Mode::Observe
             || self.core.paused
             || self.layouts.fits_since.is_none_or(|since| host.now.ms_since(since) < hold_ms)
+            || self.layouts.full_at.is_some_and(|at| host.now.ms_since(at) < AFTER_FULL_MS)
             || self.is_trying()
             || self.core.chooser.why_rate_limited(host.now, &config.arbiter).is_some()
             || guests().any(|guest| !host.may_tune(guest, FAMILY.name));
@@ -183,11 +226,11 @@ impl Engine {
         }
         let decision = Decision {
             verdict: Verdict::Accepted,
-            outcome: "accepted: computed from the topology, and watched; its gain in speed is not measured"
-                .to_owned(),
+            outcome: OUTCOME.to_owned(),
             closed: Some(self.core.log.wall),
             ..self.core.log.decide(&self.core.host, &proposal)
         };
+        self.layouts.evidence.begin(&self.core.host);
         self.core.chooser.decided(self.core.host.now);
         self.core.log.effects.push(Effect::Record(decision.clone()));
         self.trials.kept.insert(decision.id, decision);

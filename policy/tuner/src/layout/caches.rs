@@ -13,16 +13,21 @@ struct Part<'a> {
     left: usize,
     /// By cache: its cores, and the part of its vCPUs that is there now.
     cores: Vec<usize>,
-    now: Vec<f64>,
+    now: &'a [f64],
+}
+
+/// The part of each cell's vCPUs that is in each cache now.
+pub(super) fn presences(machine: &Machine, cells: &[Cell]) -> Vec<Vec<f64>> {
+    cells.iter().map(|cell| machine.caches.iter().map(|it| presence(cell, &it.cpus)).collect()).collect()
 }
 
 /// The cores of each cell in each cache. Cells share a cache only if their node has too few.
-pub(super) fn share_out(machine: &Machine, cells: &[Cell], shares: &[Share]) -> Counts {
+pub(super) fn share_out(machine: &Machine, cells: &[Cell], shares: &[Share], now: &[Vec<f64>]) -> Counts {
     let mut counts = vec![vec![0; machine.caches.len()]; cells.len()];
     for (n, node) in machine.nodes.iter().enumerate() {
         let caches = &machine.caches[node.caches.clone()];
         let part = |at: usize| {
-            let now = caches.iter().map(|cache| presence(&cells[at], &cache.cpus)).collect();
+            let now = &now[at][node.caches.clone()];
             Part { cell: &cells[at], at, left: shares[at].cores[n], cores: vec![0; caches.len()], now }
         };
         let mut parts: Vec<Part> = (0..cells.len()).filter(|at| shares[*at].cores[n] > 0).map(part).collect();

@@ -59,6 +59,11 @@ impl Machine {
         Self { nodes, caches, threads }
     }
 
+    /// The busy vCPUs for each core, or 1 if each has its own.
+    pub(super) fn crowding(&self, cells: &[Cell]) -> f64 {
+        (cells.iter().map(|it| it.busy).sum::<usize>() as f64 / self.cores().max(1) as f64).max(1.0)
+    }
+
     pub(super) fn cores(&self) -> usize {
         self.nodes.iter().map(|node| node.cores).sum()
     }

@@ -3,21 +3,21 @@
 //! [`compute`] decides in turn how many cores each cell gets, on which NUMA nodes, in which caches, and which core each vCPU takes.
 
 mod caches;
+mod choice;
 mod machine;
 mod nodes;
 mod pins;
 mod risk;
+pub mod start;
+mod unpinned;
 
 use crate::sample::Numa;
 use machine::Machine;
-use nodes::Care;
 use std::collections::{BTreeMap, BTreeSet};
 use trimtab_base::topology::{CpuSet, Topology};
 
 /// Where cores are shared, rounding leaves each cell at least this part of its even share of them.
 const ROUNDED: f64 = 0.97;
-/// How often the nodes are shared out until no guest is at risk.
-const ATTEMPTS: usize = 16;
 
 /// The host, as far as a layout depends on it.
 #[derive(Clone, Copy, Debug)]
@@ -51,6 +51,10 @@ pub struct Cell {
     pub service: f64,
     /// The part of its memory on each node; empty if that is unknown.
     pub memory: BTreeMap<u32, f64>,
+    /// The same before any layout drew it elsewhere; empty if none has.
+    pub first_memory: BTreeMap<u32, f64>,
+    /// The node of its passed-through NIC or GPU.
+    pub card: Option<u32>,
     /// The size of its memory, if the kernel can move that.
     pub movable_kib: Option<u64>,
     /// Whether it has not yet worked for long enough to repay such a move.
@@ -68,6 +72,11 @@ impl Cell {
     /// Whether its work keeps passing between vCPUs and service threads, each of which then needs any idle CPU at once.
     pub(crate) fn does_io(&self) -> bool {
         self.sleeps() && self.service > 0.25 * self.load
+    }
+
+    /// Whether NUMA balancing can keep its threads and pages together without pins.
+    fn is_balanced(&self) -> bool {
+        self.movable_kib.is_some() && !self.does_io()
     }
 
     fn cpus(&self) -> CpuSet {
@@ -107,17 +116,8 @@ type Counts = Vec<Vec<usize>>;
 /// The kernel should place these guests.
 pub fn compute(site: Site<'_>, cells: &[Cell]) -> Result<Vec<Pins>, Misfit> {
     let (machine, needs) = measure(site, cells)?;
-    let (mut care, mut attempts) = (vec![Care::Usual; cells.len()], 0);
-    loop {
-        let shares = nodes::share_out(site, &machine, cells, &needs, &care).ok_or(Misfit::Full)?;
-        let counts = caches::share_out(&machine, cells, &shares);
-        let (pooled, at_risk) = risk::assess(site, &machine, cells, &shares, &counts);
-        let Some(at) = at_risk else { return Ok(pins::of(&machine, cells, &counts, &pooled)) };
-        attempts += 1;
-        if attempts == ATTEMPTS || !nodes::protect(at, &shares, &mut care) {
-            return Err(Misfit::Risky(cells[at].guest));
-        }
-    }
+    let choice = choice::choose(site, &machine, cells, &needs)?;
+    Ok(pins::of(&machine, cells, &choice.counts, &choice.pooled))
 }
 
 /// The same for guests that are yet to start, and whose memory will be put where their cores are. Each cell gets a single node.
@@ -127,7 +127,7 @@ pub fn compute(site: Site<'_>, cells: &[Cell]) -> Result<Vec<Pins>, Misfit> {
 pub fn compute_for_start(site: Site<'_>, cells: &[Cell]) -> Result<Vec<Pins>, Misfit> {
     let (machine, needs) = measure(site, cells)?;
     let shares = nodes::one_each(site, &machine, cells, &needs).ok_or(Misfit::Full)?;
-    let counts = caches::share_out(&machine, cells, &shares);
+    let counts = caches::share_out(&machine, cells, &shares, &caches::presences(&machine, cells));
     Ok(pins::of(&machine, cells, &counts, &BTreeSet::new()))
 }
 

@@ -1,78 +1,90 @@
 //! Chooses the NUMA nodes of each cell.
 
 use super::machine::{Machine, Node, presence};
+use super::risk::BALANCED;
+use super::start::{self, Size, Wish};
+use super::unpinned::{self, home};
 use super::{Cell, Site, best};
 use std::cmp::Reverse;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
-/// A node with this part of a cell's memory is its home.
-const HOME: f64 = 0.75;
 /// A node with less than this part has none to speak of.
 const TRACE: f64 = 0.05;
 /// Memory is drawn to a node only if it fits into this part of what is free there.
 const ROOM: f64 = 0.9;
-/// The part of the threads that the kernel's NUMA balancing brings to their memory by itself.
-const BALANCED: f64 = 0.7;
 /// What speaks for a node, relative to its having all of the memory: caches of one's own, cores for all vCPUs, and being empty.
 const OWN_CACHES: f64 = 0.5;
 const ALL_CORES: f64 = 0.6;
 const EMPTY: f64 = 0.2;
 
 /// What a cell has on each node.
+#[derive(Clone, Default)]
 pub(super) struct Share {
     pub(super) cores: Vec<usize>,
     /// The parts of its memory. Where those are unknown, it is taken to be where the vCPUs are, which touched it first.
     pub(super) memory: Vec<f64>,
+    /// The same before any layout.
+    pub(super) first_memory: Vec<f64>,
+    /// How strongly each node draws it. Memory that is on its way counts as there.
+    pull: Vec<f64>,
     /// The parts of its vCPUs that the kernel would run there without pins.
-    pub(super) unpinned: Vec<f64>,
+    unpinned: Vec<f64>,
     /// Whether the kernel will bring the memory to the cores.
     pub(super) follows: bool,
 }
 
-/// The node that has most of these parts, if it is a home.
-fn home(parts: &[f64]) -> Option<usize> {
-    parts.iter().position(|part| *part >= HOME)
+impl Share {
+    /// The parts of its memory once this part has `arrived` from the nodes on which it has no cores.
+    pub(super) fn memory_after(&self, arrived: f64) -> Vec<f64> {
+        let each = || self.memory.iter().zip(&self.cores);
+        let away: f64 = each().filter(|it| *it.1 == 0).map(|it| it.0).sum();
+        let per_core = arrived * away / self.cores.iter().sum::<usize>().max(1) as f64;
+        each()
+            .map(
+                |(part, &cores)| {
+                    if cores == 0 { (1.0 - arrived) * part } else { part + per_core * cores as f64 }
+                },
+            )
+            .collect()
+    }
 }
 
-/// The kernel draws threads to their memory while the node has cores, and spreads the others over the cores that are left.
-fn unpinned(site: Site<'_>, machine: &Machine, cells: &[Cell], shares: &[Share]) -> Vec<Vec<f64>> {
-    let homes: Vec<_> = shares.iter().map(|it| home(&it.memory).filter(|_| site.numa.balances)).collect();
-    let drawn = |node: usize| {
-        let at_home = cells.iter().zip(&homes).filter(|(_, home)| **home == Some(node));
-        BALANCED * at_home.map(|(cell, _)| cell.load).sum::<f64>()
+/// The share of each cell, still without cores.
+pub(super) fn locate(site: Site<'_>, machine: &Machine, cells: &[Cell]) -> Vec<Share> {
+    let nodes = || machine.nodes.iter();
+    let known = |parts: &BTreeMap<u32, f64>, otherwise: &[f64]| match parts.is_empty() {
+        true => otherwise.to_vec(),
+        false => nodes().map(|node| parts.get(&node.id).copied().unwrap_or_default()).collect(),
     };
-    let cores = |node: usize| machine.nodes[node].cores as f64;
-    let of = |(cell, home): (&Cell, &Option<usize>)| {
-        let is_open = |node: usize| !cell.barred.contains(&machine.nodes[node].id);
-        let left = |node: usize| if is_open(node) { (cores(node) - drawn(node)).max(0.1) } else { 0.0 };
-        let all: f64 = (0..machine.nodes.len()).map(left).sum();
-        let stays = home.map_or(0.0, |node| BALANCED * (cores(node) / drawn(node)).min(1.0));
-        let part = |node| stays * f64::from(*home == Some(node)) + (1.0 - stays) * left(node) / all;
-        (0..machine.nodes.len()).map(part).collect()
-    };
-    cells.iter().zip(&homes).map(of).collect()
+    let shares = Vec::from_iter(cells.iter().map(|cell| {
+        let now: Vec<f64> = nodes().map(|node| presence(cell, &node.cpus)).collect();
+        let memory = known(&cell.memory, &now);
+        let first_memory = known(&cell.first_memory, &memory);
+        let follows = site.numa.balances && cell.movable_kib.is_some() && !cell.is_young;
+        let pull = if follows && cell.is_placed { now } else { memory.clone() };
+        Share { cores: vec![0; memory.len()], memory, first_memory, pull, unpinned: Vec::new(), follows }
+    }));
+    let first = Vec::from_iter(shares.iter().map(|it| it.first_memory.clone()));
+    let parts = unpinned::parts(machine, cells, &first, f64::from(site.numa.balances) * BALANCED[1]);
+    shares.into_iter().zip(parts).map(|(share, unpinned)| Share { unpinned, ..share }).collect()
 }
 
-/// What is done for a cell that has been at risk.
+/// How a cell gets its nodes. Cells choose in this order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Care {
     /// It is spread over the nodes as the kernel would spread it.
     Unpinned,
     /// It chooses before the others.
     First,
+    /// It gets as few nodes as possible, even if its memory stays behind. A job then meets the worst neighbour of fewer nodes.
+    Gathered,
+    /// It is spread as its memory is.
+    Stays,
     Usual,
 }
 
-/// Takes the next step for a cell at risk: for the cell itself, or at last against its closest neighbour. Returns whether there was one.
-pub(super) fn protect(at: usize, shares: &[Share], care: &mut [Care]) -> bool {
-    if care[at] != Care::Unpinned {
-        care[at] = if care[at] == Care::Usual { Care::First } else { Care::Unpinned };
-        return true;
-    }
-    let closeness =
-        |other: &usize| shares[at].cores.iter().zip(&shares[*other].cores).map(|(a, b)| (a * b) as f64).sum();
-    let neighbour = best((0..care.len()).filter(|other| care[*other] != Care::Unpinned), closeness);
-    neighbour.inspect(|other| care[*other] = Care::Unpinned).is_some()
+impl Care {
+    pub(super) const ALL: [Self; 5] = [Self::Usual, Self::First, Self::Gathered, Self::Stays, Self::Unpinned];
 }
 
 /// What is left of a node.
@@ -96,14 +108,12 @@ pub(super) fn share_out(
     cells: &[Cell],
     needs: &[usize],
     care: &[Care],
+    mut shares: Vec<Share>,
 ) -> Option<Vec<Share>> {
     let free = |node: &Node| ROOM * site.numa.free_kib.get(&node.id).map_or(0.0, |kib| *kib as f64);
     let room = |node: &Node| Room { cores: node.cores, unshared: node.cores, kib: free(node) };
     let mut nodes = Nodes { site, machine, rooms: machine.nodes.iter().map(room).collect() };
-    let (mut shares, pulls): (Vec<Share>, Vec<Vec<f64>>) = cells.iter().map(|it| nodes.locate(it)).unzip();
-    for (parts, share) in unpinned(site, machine, cells, &shares).into_iter().zip(&mut shares) {
-        share.unpinned = parts;
-    }
+    let pulls = Vec::from_iter(shares.iter().map(|it| it.pull.clone()));
     let fits_at_home = |nodes: &Nodes, at: usize, follows: bool| {
         let must_share = |node: usize| nodes.rooms[node].unshared < needs[at] && site.moves_memory && follows;
         home(&pulls[at]).filter(|node| nodes.free(&cells[at], *node) >= needs[at] && !must_share(*node))
@@ -111,7 +121,16 @@ pub(super) fn share_out(
     let mut order: Vec<usize> = (0..cells.len()).collect();
     order.sort_by_key(|&at| {
         let cell = &cells[at];
-        (cell.barred.is_empty(), care[at], !cell.is_placed, cell.movable_kib.is_some(), Reverse(needs[at]))
+        // Those that are spread choose from the smallest on, since a few cores more or less change little for a large one.
+        let size = if matches!(care[at], Care::Unpinned | Care::Stays) { needs[at] } else { 0 };
+        (
+            cell.barred.is_empty(),
+            care[at],
+            size,
+            !cell.is_placed,
+            cell.movable_kib.is_some(),
+            Reverse(needs[at]),
+        )
     });
     // Those that fit at home choose before the others.
     let mut queue: VecDeque<(usize, bool)> =
@@ -120,6 +139,7 @@ pub(super) fn share_out(
         let (cell, share, need, pull) = (&cells[at], &mut shares[at], needs[at], &pulls[at]);
         match fits_at_home(&nodes, at, share.follows) {
             _ if care[at] == Care::Unpinned => share.cores = nodes.spread(cell, &share.unpinned, need)?,
+            _ if care[at] == Care::Stays => share.cores = nodes.spread(cell, &share.memory, need)?,
             Some(node) => share.cores[node] = need,
             None if may_wait => queue.push_back((at, false)),
             None => {
@@ -130,7 +150,7 @@ pub(super) fn share_out(
                 share.cores = nodes.gather(cell, share.follows, pull, need, width)?;
                 share.follows &= nodes.has_memory(cell, share);
                 // Threads that do I/O change places all the time, so none of them has its pages near anyway.
-                if !share.follows && !cell.does_io() {
+                if !share.follows && !cell.does_io() && care[at] != Care::Gathered {
                     share.cores = nodes.spread(cell, &share.memory, need)?;
                 }
             }
@@ -147,36 +167,28 @@ pub(super) fn one_each(
     cells: &[Cell],
     needs: &[usize],
 ) -> Option<Vec<Share>> {
-    let room = |node: &Node| (node.cores, site.numa.free_kib.get(&node.id).copied().unwrap_or_default());
-    let mut rooms: Vec<(usize, u64)> = machine.nodes.iter().map(room).collect();
-    let empty =
-        |_| Share { cores: vec![0; rooms.len()], memory: Vec::new(), unpinned: Vec::new(), follows: true };
-    let mut shares: Vec<Share> = cells.iter().map(empty).collect();
-    let mut order: Vec<usize> = (0..cells.len()).collect();
-    order.sort_by_key(|&at| (cells[at].memory.is_empty(), Reverse(needs[at])));
-    for at in order {
-        let (memory, kib) = (&cells[at].memory, cells[at].movable_kib.unwrap_or_default());
-        let suits = |node: &usize| memory.is_empty() || memory.contains_key(&machine.nodes[*node].id);
-        let fits = |node: &usize| rooms[*node].0 >= needs[at] && rooms[*node].1 >= kib;
-        let node = best((0..rooms.len()).filter(suits).filter(fits), |node| rooms[*node].0 as f64)?;
-        rooms[node] = (rooms[node].0 - needs[at], rooms[node].1 - kib);
-        shares[at].cores[node] = needs[at];
-    }
-    Some(shares)
+    let free = |node: &Node| Size {
+        cores: node.cores,
+        kib: site.numa.free_kib.get(&node.id).copied().unwrap_or_default(),
+    };
+    let wishes = Vec::from_iter(cells.iter().zip(needs).map(|(cell, &cores)| Wish {
+        guest: cell.guest,
+        size: Size { cores, kib: cell.movable_kib.unwrap_or_default() },
+        near: machine.nodes.iter().position(|node| cell.memory.contains_key(&node.id)),
+    }));
+    let share = |(at, node): (usize, usize)| {
+        let cores = (0..machine.nodes.len()).map(|it| if it == node { needs[at] } else { 0 }).collect();
+        (cells[at].memory.is_empty() || wishes[at].near == Some(node))
+            .then(|| Share { cores, ..Share::default() })
+    };
+    start::nodes(machine.nodes.iter().map(free).collect(), &wishes)?
+        .into_iter()
+        .enumerate()
+        .map(share)
+        .collect()
 }
 
 impl Nodes<'_> {
-    /// The cell's share without cores, and how strongly each node draws it. Memory that is on its way counts as there.
-    fn locate(&self, cell: &Cell) -> (Share, Vec<f64>) {
-        let nodes = || self.machine.nodes.iter();
-        let now: Vec<f64> = nodes().map(|node| presence(cell, &node.cpus)).collect();
-        let known = nodes().map(|node| cell.memory.get(&node.id).copied().unwrap_or_default());
-        let memory = if cell.memory.is_empty() { now.clone() } else { known.collect() };
-        let follows = self.site.numa.balances && cell.movable_kib.is_some() && !cell.is_young;
-        let pull = if follows && cell.is_placed { now } else { memory.clone() };
-        (Share { cores: vec![0; memory.len()], memory, unpinned: Vec::new(), follows }, pull)
-    }
-
     fn free(&self, cell: &Cell, node: usize) -> usize {
         if cell.barred.contains(&self.machine.nodes[node].id) { 0 } else { self.rooms[node].cores }
     }
@@ -217,7 +229,8 @@ impl Nodes<'_> {
         let mut cores = vec![0; parts.len()];
         for _ in 0..need {
             let open = (0..parts.len()).filter(|node| cores[*node] < self.free(cell, *node));
-            let node = best(open, |&node| parts[node] / (2 * cores[node] + 1) as f64)?;
+            let room = |node: usize| 1.0 + 1e-4 * (self.free(cell, node) - cores[node]) as f64;
+            let node = best(open, |&node| (parts[node] + 1e-6) * room(node) / (2 * cores[node] + 1) as f64)?;
             cores[node] += 1;
         }
         Some(cores)

@@ -1,11 +1,12 @@
 //! Watches the guests of a layout: whether they wait for CPUs, and whether their memory follows them.
 
-use crate::family::layout::is_placed;
+use crate::family::layout::{Pages, is_placed};
 use crate::host::{Guest, Host};
 use crate::knowledge::backoff_ms;
 use crate::locality::local_memory;
 use crate::sample::ThreadRole;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use trimtab_base::topology::CpuSet;
 use trimtab_base::units::{GuestId, MonoNs};
 
 /// A guest is set free if one of its vCPUs waits for this part of the time, since a job advances with its slowest rank.
@@ -40,8 +41,7 @@ struct Seen {
 pub(super) struct Watch {
     guests: BTreeMap<GuestId, Seen>,
     looked_at: MonoNs,
-    /// The guests whose memory the kernel has not brought to their vCPUs.
-    pub(super) stuck: BTreeSet<GuestId>,
+    pub(super) pages: BTreeMap<GuestId, Pages>,
 }
 
 impl Watch {
@@ -54,6 +54,11 @@ impl Watch {
     pub(super) fn moved(&mut self, host: &Host, id: GuestId) {
         if let Some(guest) = host.guests.get(&id) {
             self.of(guest).moved_at = host.now;
+            self.pages.entry(id).or_insert_with(|| Pages {
+                first: guest.memory.clone(),
+                first_places: guest.last_cpus.iter().map(|(n, cpu)| (*n, CpuSet::one(*cpu))).collect(),
+                are_stuck: false,
+            });
         }
     }
 
@@ -64,7 +69,7 @@ impl Watch {
     /// Looks at each pinned guest, and returns notes for the journal.
     pub(super) fn look(&mut self, host: &Host) -> Vec<(GuestId, String)> {
         self.guests.retain(|id, seen| host.guests.get(id).is_some_and(|guest| guest.pid == seen.pid));
-        self.stuck.retain(|id| self.guests.contains_key(id));
+        self.pages.retain(|id, _| self.guests.contains_key(id));
         let idle: f64 = host.busy.values().map(|busy| 1.0 - busy).sum();
         let elapsed_s = host.now.ms_since(self.looked_at).min(host.config.identify.window_ms) as f64 / 1e3;
         self.looked_at = host.now;
@@ -92,7 +97,9 @@ impl Watch {
                     "a thread of {name} waits {wait:.0} % of the time while {idle:.1} CPUs are idle, so it goes without pins until {until}"
                 )));
             }
-            if seen.is_stuck(host, guest) && self.stuck.insert(guest.id) {
+            if seen.is_stuck(host, guest)
+                && !std::mem::replace(&mut self.pages.entry(guest.id).or_default().are_stuck, true)
+            {
                 notes.push((
                     guest.id,
                     format!("the memory of {name} does not follow its vCPUs, so they follow it"),

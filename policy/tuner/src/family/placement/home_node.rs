@@ -2,7 +2,7 @@
 //! (docs/internals/algorithms/placement.md).
 
 use super::seats::{Seats, home_node};
-use super::{SPEC, affinities, role};
+use super::{SPEC, affinities, layout, role};
 use crate::decision::Step;
 use crate::family::{Plan, names, step};
 use crate::host::{Guest, Host};
@@ -20,9 +20,7 @@ pub(crate) const REMOTE_COST: f64 = 0.2;
 
 /// The plan for as many guests as one decision may change, those that gain most first.
 pub(super) fn plan(host: &Host, seats: &Seats) -> Option<Plan> {
-    // Busy threads that never wait stay where a trial has put them, so it would show nothing. Such a host is the layout's.
-    let moves = |it: &Guest| it.finding.role.does_io() || it.finding.waits_for_cpus;
-    if host.config.placement.layout && !host.present().any(moves) {
+    if layout::replaces_trials(host) {
         return None;
     }
     let mut strays: Vec<(&Guest, Vec<Step>, f64)> = Vec::new();

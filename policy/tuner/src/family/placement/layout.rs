@@ -10,7 +10,7 @@ use crate::identify::features::RoleLoad;
 use crate::knob::{Knob, KnobValue};
 use crate::layout::{self, Cell, Misfit, Site, union};
 use crate::sample::{ThreadRole, VirtualCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use trimtab_base::topology::CpuSet;
 use trimtab_base::units::GuestId;
 
@@ -25,8 +25,10 @@ const BUSY: f64 = 0.15;
 const NOISE: f64 = 0.02;
 /// With so many threads, keeping vCPUs off each other's cores is worth a layout even in a single cache.
 const MANY_THREADS: usize = 32;
-/// A guest is slower while its memory follows it. It must have worked for this long, and a millisecond for so many KiB.
-const YOUNG_MS: u64 = 20_000;
+/// A guest is slower while its memory follows it. It must have worked for this long, and a millisecond for so many KiB. One that
+/// does I/O loses less, since its pages were not near before.
+const YOUNG_MS: u64 = 180_000;
+const YOUNG_IO_MS: u64 = 20_000;
 const KIB_PER_MS: u64 = 512;
 /// A layout is computed anew once this part of a cell's load or memory has shifted.
 const SHIFT: f64 = 0.15;
@@ -44,11 +46,50 @@ pub(crate) struct Demand {
     vcpus: Vec<Vec<u32>>,
 }
 
+/// Why there is no layout.
+pub(crate) struct NoLayout {
+    pub(crate) why: String,
+    /// The reason, if it lies in the guests' sizes and the topology.
+    pub(crate) misfit: Option<Misfit>,
+}
+
+impl From<String> for NoLayout {
+    fn from(why: String) -> Self {
+        Self { why, misfit: None }
+    }
+}
+
+impl From<Misfit> for NoLayout {
+    fn from(misfit: Misfit) -> Self {
+        Self { why: misfit.to_string(), misfit: Some(misfit) }
+    }
+}
+
+/// The CPUs of each vCPU.
+type Places = BTreeMap<u32, CpuSet>;
+
+/// What is remembered of a guest's memory.
+#[derive(Default)]
+pub(crate) struct Pages {
+    /// Its parts on each node when the guest first got pins, and the CPU of each vCPU then.
+    pub(crate) first: BTreeMap<u32, f64>,
+    pub(crate) first_places: Places,
+    /// Whether the kernel has failed to bring it to the vCPUs.
+    pub(crate) are_stuck: bool,
+}
+
 /// Whether it matters on this host which cores a guest gets.
 pub(crate) fn matters(host: &Host) -> bool {
     let cpus = &host.topology.cpus;
     cpus.windows(2).any(|it| (it[0].node, it[0].llc) != (it[1].node, it[1].llc))
         || (cpus.len() >= MANY_THREADS && cpus[1..].iter().any(|it| it.core == cpus[0].core))
+}
+
+/// Whether only layouts may choose caches and nodes. Busy threads that never wait stay where a trial has put them, so that it would show
+/// neither a gain nor a harm.
+pub(super) fn replaces_trials(host: &Host) -> bool {
+    let moves = |it: &Guest| it.finding.role.does_io() || it.finding.waits_for_cpus;
+    host.config.placement.layout && matters(host) && !host.present().any(moves)
 }
 
 /// Whether Trimtab has pinned any of the guest's vCPUs.
@@ -71,12 +112,12 @@ fn busy_from(guest: &Guest) -> f64 {
 }
 
 impl Demand {
-    /// The demand, or why there can be no layout. The memory of the `stuck` guests has not followed their vCPUs.
-    pub(crate) fn of(host: &Host, stuck: &BTreeSet<GuestId>) -> Result<Self, String> {
+    /// The demand, or why there can be no layout.
+    pub(crate) fn of(host: &Host, pages: &BTreeMap<GuestId, Pages>) -> Result<Self, NoLayout> {
         let is_busy = |it: &&Guest| it.finding.role.is_active() && wanted(it) >= busy_from(it);
         let mut busy: Vec<&Guest> = host.present().filter(is_busy).collect();
         if busy.iter().map(|it| it.known_vcpus() as usize).sum::<usize>() > host.topology.cpus.len() {
-            return Err(Misfit::Full.to_string());
+            return Err(Misfit::Full.into());
         }
         let used: f64 = busy.iter().map(|it| it.finding.features.run).sum();
         let mut others = (host.busy.values().sum::<f64>() - used).min(foreign(host, &busy));
@@ -93,19 +134,20 @@ impl Demand {
         for guest in busy {
             let cells = match host.why_forbidden(guest, SPEC.name) {
                 Some(why) => Err(why),
-                None => cells(host, guest, &nodes, stuck.contains(&guest.id)).map_err(str::to_owned),
+                None => cells(host, guest, &nodes, pages.get(&guest.id).unwrap_or(&Pages::default()))
+                    .map_err(str::to_owned),
             };
             match cells {
                 Ok(cells) => demand.add(guest.id, cells),
                 Err(_) if wanted(guest) < 0.5 => others += wanted(guest),
-                Err(why) => return Err(format!("{} is busy and cannot be placed ({why})", guest.name)),
+                Err(why) => return Err(format!("{} is busy and cannot be placed ({why})", guest.name).into()),
             }
         }
         let cores = host.topology.cores_in(&demand.open) as f64;
         let closed = (host.topology.cpus.len() - demand.open.len()) as f64;
         let spare = (cores - demand.cells.iter().map(|it| it.load).sum::<f64>()).max(0.0);
         if others > spare + closed + 1.0 + NOISE * cores {
-            return Err("other processes need the cores, too".to_owned());
+            return Err("other processes need the cores, too".to_owned().into());
         }
         Ok(demand)
     }
@@ -134,14 +176,15 @@ impl Demand {
     }
 
     /// The layout, or why there is none.
-    pub(crate) fn layout(&self, host: &Host) -> Result<Layout, String> {
+    pub(crate) fn layout(&self, host: &Host) -> Result<Layout, NoLayout> {
         let moves_memory = host.config.placement.move_memory;
         let site = Site { topology: &host.topology, open: &self.open, numa: &host.numa, moves_memory };
         let pins = layout::compute(site, &self.cells).map_err(|misfit| match misfit {
             Misfit::Risky(at) => {
-                misfit.to_string().replacen("a guest", &host.guests[&self.guests[at]].name, 1)
+                let why = misfit.to_string().replacen("a guest", &host.guests[&self.guests[at]].name, 1);
+                NoLayout { why, misfit: Some(misfit) }
             }
-            _ => misfit.to_string(),
+            _ => misfit.into(),
         })?;
         let of = |(n, id): (usize, &GuestId)| {
             let own = || (0..pins.len()).filter(|at| self.cells[*at].guest == n);
@@ -176,7 +219,7 @@ fn cells(
     host: &Host,
     guest: &Guest,
     nodes: &BTreeMap<u32, CpuSet>,
-    is_stuck: bool,
+    pages: &Pages,
 ) -> Result<Vec<(Cell, Vec<u32>)>, &'static str> {
     // Its checkpoints would hold the pins, and could then not be restored on a host with fewer CPUs.
     if guest.meta.is_named_by_user {
@@ -191,8 +234,14 @@ fn cells(
     let whole = [VirtualCell { vcpus: knobs.keys().copied().collect(), node: None }];
     let is_covered = whole[0].vcpus.is_subset(&union(definition.cells.iter().map(|it| &it.vcpus)));
     let defined = if is_covered { &definition.cells[..] } else { &whole };
-    let is_fixed = is_stuck || definition.is_pinned || definition.binds_memory;
+    let is_fixed = pages.are_stuck || definition.is_pinned || definition.binds_memory;
     let (is_placed, busy_from) = (is_placed(guest), busy_from(guest));
+    let now = |(n, knob): (&u32, &Knob)| match guest.knobs.lasting(*knob).and_then(KnobValue::cpus) {
+        Some(pin) => (*n, pin.clone()),
+        None => (*n, guest.last_cpus.get(n).copied().into_iter().collect()),
+    };
+    let places = Places::from_iter(knobs.iter().map(now));
+    let young_ms = if guest.finding.role.does_io() { YOUNG_IO_MS } else { YOUNG_MS };
     let mut cells = Vec::new();
     for cell in defined {
         let vcpus: Vec<u32> = cell.vcpus.iter().filter(|n| knobs.contains_key(n)).collect();
@@ -202,25 +251,30 @@ fn cells(
         if bounds.any(|it| it != bound) || barred().any(|(_, cpus)| !cpus.and(bound).is_empty()) {
             return Err("its admin has pinned it to CPUs that it shares");
         }
-        let now = |n: &u32| match guest.knobs.lasting(knobs[n]).and_then(KnobValue::cpus) {
-            Some(pin) => pin.clone(),
-            None => guest.last_cpus.get(n).copied().into_iter().collect(),
-        };
         let own = || loads().filter(|it| number(it.role).is_some_and(|n| cell.vcpus.contains(n)));
         let part = vcpus.len() as f64 / knobs.len() as f64;
         let movable_kib = definition.memory_kib.filter(|_| !is_fixed).map(|kib| (part * kib as f64) as u64);
         let worked_ms = guest.active_since.map_or(0, |since| host.now.ms_since(since));
+        let is_sorted = defined.len() > 1 && host.numa.balances && !is_fixed;
+        let card = guest.card_node().filter(|node| defined.len() == 1 && guest.is_mostly_on(*node));
+        let memory = |whole: &BTreeMap<u32, f64>, places: &Places| match cell.node.or(card) {
+            Some(node) => [(node, 1.0)].into(),
+            None if is_sorted => cell_memory(cell, whole, places, nodes),
+            None => whole.clone(),
+        };
         let described = Cell {
             guest: 0,
-            vcpus: vcpus.iter().map(now).collect(),
             is_placed,
             threads_per_core: definition.threads_per_core.unwrap_or(1) as usize,
             busy: own().filter(|it| it.wanted() >= busy_from).count().clamp(1, vcpus.len()),
             load: own().map(RoleLoad::wanted).sum(),
             service: part * service,
-            memory: memory(guest, cell, defined.len()),
+            memory: memory(&guest.memory, &places),
+            first_memory: memory(&pages.first, &pages.first_places),
+            vcpus: vcpus.iter().map(|n| places[n].clone()).collect(),
+            card: guest.card_node(),
             movable_kib,
-            is_young: movable_kib.is_some_and(|kib| worked_ms < YOUNG_MS + kib / KIB_PER_MS),
+            is_young: movable_kib.is_some_and(|kib| worked_ms < young_ms.max(kib / KIB_PER_MS)),
             barred: barred().map(|(node, _)| *node).collect(),
         };
         cells.push((described, vcpus));
@@ -228,12 +282,21 @@ fn cells(
     if cells.is_empty() { Err(unread) } else { Ok(cells) }
 }
 
-/// Where the memory of one of a guest's so many cells is. The kernel tells an unprivileged process only that of the whole guest.
-fn memory(guest: &Guest, cell: &VirtualCell, cells: usize) -> BTreeMap<u32, f64> {
-    let card = guest.card_node().filter(|node| cells == 1 && guest.is_mostly_on(*node));
-    match cell.node.or(card) {
-        Some(node) => [(node, 1.0)].into(),
-        None if cells == 1 || guest.memory.values().any(|part| *part > 0.9) => guest.memory.clone(),
-        None => BTreeMap::new(),
-    }
+/// Where the memory of a cell is. The kernel tells an unprivileged process only that of the `whole` guest, but NUMA balancing has drawn most
+/// vCPUs to their part of it. What is on a node without any of them may be any cell's.
+fn cell_memory(
+    cell: &VirtualCell,
+    whole: &BTreeMap<u32, f64>,
+    places: &Places,
+    nodes: &BTreeMap<u32, CpuSet>,
+) -> BTreeMap<u32, f64> {
+    let weight = |(node, part): (&u32, &f64)| {
+        let cpus = nodes.get(node)?;
+        let there = Vec::from_iter(places.iter().filter(|it| !it.1.and(cpus).is_empty()));
+        let own = there.iter().filter(|it| cell.vcpus.contains(*it.0)).count() as f64;
+        (!there.is_empty()).then(|| (*node, part * (own + 0.1).powi(2)))
+    };
+    let weights = BTreeMap::from_iter(whole.iter().filter_map(weight));
+    let scale = weights.keys().map(|node| whole[node]).sum::<f64>() / weights.values().sum::<f64>().max(1e-9);
+    whole.iter().map(|(node, part)| (*node, weights.get(node).map_or(*part, |it| scale * it))).collect()
 }

@@ -149,7 +149,9 @@ impl Tried for Placement {
         if host.topology.cpus.len() > 2 && seats.open != host.cpus() {
             plans.iter_mut().for_each(|plan| spare_dedicated(host, &seats, &mut plan.steps));
         }
-        plans.extend(own_cache::plans(host, &seats));
+        if !layout::replaces_trials(host) {
+            plans.extend(own_cache::plans(host, &seats));
+        }
         plans.extend(home_node::plan(host, &seats));
         plans.extend(unpin(host));
         plans.retain(|p| !p.steps.is_empty() && p.steps.len() <= limit);

@@ -4,11 +4,11 @@ use crate::config::Config;
 use crate::error::{Context as _, Result};
 use crate::place::Capacity;
 use crate::record::Shape;
-use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 use trimtab_client::host::topology;
+use trimtab_policy::layout::start::{self, Size, Wish};
 
 /// What a host has for nodes.
 #[derive(Debug)]
@@ -99,9 +99,9 @@ impl Cores {
     pub(super) fn assign_new(&mut self, uuid: &str, shape: Shape, near: Option<u32>) -> Vec<NumaNode> {
         let is_wide = !self.nodes.iter().any(|node| node.holds(node.capacity, shape));
         let most = if is_wide { self.nodes.len() } else { 1 };
-        let counts = (1..=most).filter(|cells| shape.vcpus.is_multiple_of(*cells as u32));
-        counts
-            .map(|cells| self.assign(uuid, shape, &vec![near; cells]))
+        let near = |cells| Vec::from_iter((0..cells).map(|cell| near.filter(|_| cell == 0)));
+        start::cell_counts(shape.vcpus, 1..=most as u32)
+            .map(|cells| self.assign(uuid, shape, &near(cells)))
             .find(|it| !it.is_empty())
             .unwrap_or_default()
     }
@@ -111,22 +111,23 @@ impl Cores {
     /// remote memory does.
     pub(super) fn assign(&mut self, uuid: &str, shape: Shape, near: &[Option<u32>]) -> Vec<NumaNode> {
         self.assigned.remove(uuid);
+        let own = cell(shape, near.len());
+        let size = |vcpus: u32, memory_mib: u64| Size { cores: vcpus as usize, kib: memory_mib << 10 };
         let free = |node: &NumaNode| {
             let guests = self.assigned.values().filter(|(ids, _)| ids.contains(&node.id));
-            guests.fold(node.capacity, |free, (ids, shape)| free.minus(cell(*shape, ids.len())))
+            let free = guests.fold(node.capacity, |free, (ids, shape)| free.minus(cell(*shape, ids.len())));
+            if node.holds(free, own) { size(free.vcpus, free.memory_mib) } else { Size::default() }
         };
-        let mut chosen = Vec::new();
-        for own in near {
-            let fits =
-                |node: &&NumaNode| !chosen.contains(*node) && node.holds(free(node), cell(shape, near.len()));
-            let rank = |node: &&NumaNode| {
-                (Some(node.id) != *own, near.contains(&Some(node.id)), Reverse(free(node).vcpus))
-            };
-            match self.nodes.iter().filter(fits).min_by_key(rank) {
-                Some(node) if self.nodes.len() > 1 => chosen.push(node.clone()),
-                _ => return Vec::new(),
-            }
+        let wishes = Vec::from_iter(near.iter().map(|id| Wish {
+            guest: 0,
+            size: size(own.vcpus, own.memory_mib),
+            near: self.nodes.iter().position(|node| Some(node.id) == *id),
+        }));
+        let found = start::nodes(self.nodes.iter().map(free).collect(), &wishes).unwrap_or_default();
+        if self.nodes.len() < 2 || BTreeSet::from_iter(&found).len() < near.len() {
+            return Vec::new();
         }
+        let chosen = Vec::from_iter(found.into_iter().map(|at| self.nodes[at].clone()));
         self.assigned.insert(uuid.to_owned(), (chosen.iter().map(|node| node.id).collect(), shape));
         chosen
     }

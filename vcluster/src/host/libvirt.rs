@@ -3,7 +3,6 @@
 //! libvirt's error messages are localized, so they are never parsed.
 
 use super::hypervisor::Hypervisor;
-use super::placement;
 use crate::error::{Error, Result};
 use async_trait::async_trait;
 use std::path::Path;
@@ -163,9 +162,10 @@ impl Hypervisor for LibvirtClient {
         let Err(why) = connect.domain_restore(&file, "", THEN_PAUSED).await else { return Ok(()) };
         // The host that saved it may have had CPUs or NUMA nodes that this one lacks. libvirt-dbus passes on no error codes.
         let saved = connect.domain_save_image_get_xml_desc(&file, 0).await.unwrap_or_default();
-        let free = placement::removed(&saved).filter(|_| placement::is_foreign(&saved, Path::new("/sys")));
-        let Some(xml) = free else { return Err(describe(why)) };
-        tracing::warn!(%file, %why, "a restore has failed, and is tried without the node's CPUs and NUMA nodes");
+        let Some(xml) = super::placement::removed(&saved) else { return Err(describe(why)) };
+        // A passing error must not cost the node its place.
+        let Err(why) = connect.domain_restore(&file, "", THEN_PAUSED).await else { return Ok(()) };
+        tracing::warn!(%file, %why, "a restore has failed twice, and is tried without the node's CPUs and NUMA nodes");
         connect.domain_restore(&file, &xml, THEN_PAUSED).await.map_err(describe)
     }
 

@@ -3,8 +3,6 @@
 use super::cores::NumaNode;
 use crate::record::Shape;
 use roxmltree::Document;
-use std::path::Path;
-use trimtab_client::host::{parse, topology};
 
 fn cpu_list(hosts: &[NumaNode]) -> String {
     Vec::from_iter(hosts.iter().flat_map(|it| &it.cpus).map(u32::to_string)).join(",")
@@ -61,17 +59,6 @@ pub(super) fn memory_nodes(xml: &str) -> Vec<Option<u32>> {
     nodes
 }
 
-/// Whether the XML names a CPU or a NUMA node that the host with this sysfs lacks.
-pub(super) fn is_foreign(xml: &str, sys: &Path) -> bool {
-    let Ok(document) = Document::parse(xml) else { return false };
-    let host = topology::read(sys, None);
-    let known = [("cpuset", host.cpu_set()), ("nodeset", host.nodes.iter().map(|it| it.node).collect())];
-    known.iter().any(|(attribute, known)| {
-        let mut lists = document.descendants().filter_map(|it| it.attribute(*attribute));
-        lists.any(|list| parse::cpu_list(list.as_bytes()).is_none_or(|it| !it.is_subset(known)))
-    })
-}
-
 /// The XML without the CPUs and NUMA nodes of any host; `None` if it names none. What the node itself sees stays the same.
 pub(super) fn removed(xml: &str) -> Option<String> {
     let document = Document::parse(xml).ok()?;
@@ -114,18 +101,6 @@ mod tests {
         assert_eq!(memory_nodes(&xml), [Some(3), Some(1)]);
         assert_eq!(memory_nodes(&domain(&[2])), [Some(2)]);
         assert_eq!(memory_nodes(&domain(&[])), [None]);
-    }
-
-    #[test]
-    fn only_a_place_that_the_host_lacks_is_foreign() {
-        let sys = tempfile::tempdir().unwrap();
-        for (dir, file) in [("cpu", "online"), ("node/node0", "cpulist"), ("node/node3", "cpulist")] {
-            let dir = sys.path().join("devices/system").join(dir);
-            std::fs::create_dir_all(&dir).unwrap();
-            std::fs::write(dir.join(file), "0-9").unwrap();
-        }
-        let foreign = [&[][..], &[0], &[0, 1], &[3]].map(|ids| is_foreign(&domain(ids), sys.path()));
-        assert_eq!(foreign, [false, false, true, true]);
     }
 
     #[test]

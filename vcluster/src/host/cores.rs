@@ -4,7 +4,7 @@ use crate::config::Config;
 use crate::error::{Context as _, Result};
 use crate::place::Capacity;
 use crate::record::Shape;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use trimtab_client::host::topology;
@@ -99,9 +99,8 @@ impl Cores {
     pub(super) fn assign_new(&mut self, uuid: &str, shape: Shape, near: Option<u32>) -> Vec<NumaNode> {
         let is_wide = !self.nodes.iter().any(|node| node.holds(node.capacity, shape));
         let most = if is_wide { self.nodes.len() } else { 1 };
-        let near = |cells| Vec::from_iter((0..cells).map(|cell| near.filter(|_| cell == 0)));
         start::cell_counts(shape.vcpus, 1..=most as u32)
-            .map(|cells| self.assign(uuid, shape, &near(cells)))
+            .map(|cells| self.assign(uuid, shape, &vec![near; cells as usize]))
             .find(|it| !it.is_empty())
             .unwrap_or_default()
     }
@@ -111,20 +110,20 @@ impl Cores {
     /// remote memory does.
     pub(super) fn assign(&mut self, uuid: &str, shape: Shape, near: &[Option<u32>]) -> Vec<NumaNode> {
         self.assigned.remove(uuid);
-        let own = cell(shape, near.len());
-        let size = |vcpus: u32, memory_mib: u64| Size { cores: vcpus as usize, kib: memory_mib << 10 };
+        let own = cell(shape, near.len().max(1));
+        // Each NUMA node offers the memory of one cell, so that no two cells meet.
+        let size = |vcpus: u32| Size { cores: vcpus as usize, kib: own.memory_mib << 10 };
         let free = |node: &NumaNode| {
             let guests = self.assigned.values().filter(|(ids, _)| ids.contains(&node.id));
             let free = guests.fold(node.capacity, |free, (ids, shape)| free.minus(cell(*shape, ids.len())));
-            if node.holds(free, own) { size(free.vcpus, free.memory_mib) } else { Size::default() }
+            if node.holds(free, own) { size(free.vcpus) } else { Size::default() }
         };
         let wishes = Vec::from_iter(near.iter().map(|id| Wish {
-            guest: 0,
-            size: size(own.vcpus, own.memory_mib),
+            size: size(own.vcpus),
             near: self.nodes.iter().position(|node| Some(node.id) == *id),
         }));
         let found = start::nodes(self.nodes.iter().map(free).collect(), &wishes).unwrap_or_default();
-        if self.nodes.len() < 2 || BTreeSet::from_iter(&found).len() < near.len() {
+        if self.nodes.len() < 2 || found.is_empty() {
             return Vec::new();
         }
         let chosen = Vec::from_iter(found.into_iter().map(|at| self.nodes[at].clone()));

@@ -30,7 +30,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ),
     ("trimtab-link", &["trimtab-cluster", "trimtab-version"]),
     ("trimtab-lab", &["trimtab-tuner", "trimtab-stats", "trimtab-cli", "trimtab-version"]),
-    ("trimtab-vc", &["trimtab-client", "trimtab-cli", "trimtab-version"]),
+    ("trimtab-vc", &["trimtab-client", "trimtab-policy", "trimtab-cli", "trimtab-version"]),
     ("trimtab-bench", &["trimtab-store", "trimtab-stats", "trimtab-cli", "trimtab-version"]),
     ("trimtab-portable", &["trimtab-version"]),
     (

@@ -149,6 +149,14 @@ fn two_guests_are_not_squeezed_into_one_cache_for_the_sake_of_their_memory() {
     assert_eq!([[0, 1], [0, 0]].map(are_at_home), [true, false]);
 }
 
+#[test]
+fn a_guest_that_its_admin_keeps_from_its_memory_is_no_risk() {
+    let cpu = |cpu| Cpu { cpu, core: cpu, llc: cpu / 8, package: cpu / 8, node: cpu / 8 };
+    let topology = Topology { cpus: (0..16).map(cpu).collect(), ..Topology::default() };
+    let far = Cell { movable_kib: Some(1), is_young: true, barred: [0].into(), ..cell(0, 8, 0) };
+    assert_eq!(all(&lay_out(&topology, &[far]).unwrap()[0]).to_string(), "8-15");
+}
+
 /// `MACHINES` is a directory with the output of `lscpu --parse=CPU,CORE,NODE,CACHE` for each machine.
 #[test]
 #[ignore = "needs the topologies of real machines"]

@@ -9,7 +9,9 @@ mod watch;
 use super::Engine;
 use super::trials::{Blame, End};
 use crate::decision::{BEFORE_THAT, Decision, Effect, Step, Verdict};
-use crate::family::layout::{Demand, FAMILY, Layout, NoLayout, RECIPE, is_placed, is_vcpu, matters};
+use crate::family::layout::{
+    Demand, FAMILY, Layout, NoLayout, RECIPE, is_placed, is_vcpu, matters, replaces_trials,
+};
 use crate::family::{Plan, names};
 use crate::host::{Guest, Host};
 use crate::identify::GuestRole;
@@ -96,6 +98,7 @@ impl Engine {
         }
         self.layouts.next_look =
             host.now.after_ms(if host.config.placement.layout { LOOK_MS } else { PREVIEW_MS });
+        self.layouts.watch.forget_ended(host);
         self.plan_layout();
         self.record_evidence();
         let (now, mode) = (self.core.host.now, self.core.host.config.mode);
@@ -106,7 +109,8 @@ impl Engine {
             self.layouts.full_at = Some(now);
         }
         // Where pins are too risky, a trial of some would not show their harm either.
-        self.core.host.has_layout = fits || (is_on && matches!(misfit, Some(Misfit::Risky(_))));
+        self.core.host.has_layout =
+            fits || (replaces_trials(&self.core.host) && matches!(misfit, Some(Misfit::Risky(_))));
         self.layouts.fits_since = fits.then(|| self.layouts.fits_since.unwrap_or(now));
         if is_on && !fits {
             self.drop_stray_pins();

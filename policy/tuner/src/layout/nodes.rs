@@ -1,9 +1,8 @@
 //! Chooses the NUMA nodes of each cell.
 
 use super::machine::{Machine, Node, presence};
-use super::risk::BALANCED;
 use super::start::{self, Size, Wish};
-use super::unpinned::{self, home};
+use super::unpinned::{self, BALANCED, home};
 use super::{Cell, Site, best};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
@@ -172,7 +171,6 @@ pub(super) fn one_each(
         kib: site.numa.free_kib.get(&node.id).copied().unwrap_or_default(),
     };
     let wishes = Vec::from_iter(cells.iter().zip(needs).map(|(cell, &cores)| Wish {
-        guest: cell.guest,
         size: Size { cores, kib: cell.movable_kib.unwrap_or_default() },
         near: machine.nodes.iter().position(|node| cell.memory.contains_key(&node.id)),
     }));

@@ -5,7 +5,8 @@
 
 use super::machine::Machine;
 use super::nodes::Share;
-use super::{Cell, Counts, Site, unpinned};
+use super::unpinned::{self, BALANCED};
+use super::{Cell, Counts, Site};
 use std::collections::BTreeSet;
 use std::ops::Range;
 
@@ -19,8 +20,6 @@ const MEAN_SENSITIVITY: f64 = 0.25;
 const REMOTE: Range<f64> = 0.05..0.35;
 /// The same with its NIC or GPU on another node.
 const REMOTE_CARD: f64 = 0.2;
-/// The part of the threads and pages that the kernel's NUMA balancing brings together.
-pub(super) const BALANCED: [f64; 3] = [0.55, 0.7, 0.85];
 /// What the second thread of a core adds to the first.
 const SECOND_THREAD: f64 = 0.2;
 /// The part of the memory that counts as having followed the vCPUs. The rest stands for the time until it has.
@@ -174,9 +173,19 @@ impl<'a> Risks<'a> {
             for (cell, parts) in
                 unpinned::parts(self.machine, self.cells, memory, self.balanced(scenario)).iter().enumerate()
             {
+                let reached: f64 =
+                    memory[cell].iter().zip(parts).filter(|it| *it.1 > 0.0).map(|it| it.0).sum();
                 groups.extend(parts.iter().enumerate().map(|(place, &part)| {
                     let (cores, remote) = (self.machine.nodes[place].cores as f64, 1.0 - memory[cell][place]);
-                    Group { cell, part, node: place, place, cores, remote, sortable: remote }
+                    Group {
+                        cell,
+                        part,
+                        node: place,
+                        place,
+                        cores,
+                        remote,
+                        sortable: reached - memory[cell][place],
+                    }
                 }));
             }
             groups.sort_by_key(|it| self.cells[it.cell].guest);

@@ -14,8 +14,6 @@ pub struct Size {
 /// A cell that needs a NUMA node.
 #[derive(Clone, Copy, Debug)]
 pub struct Wish {
-    /// A number that the cells of one guest have in common.
-    pub guest: usize,
     /// What it needs.
     pub size: Size,
     /// The position of the node that has its memory or its PCI device.
@@ -27,23 +25,19 @@ pub fn cell_counts(vcpus: u32, counts: std::ops::RangeInclusive<u32>) -> impl It
     counts.filter(move |count| vcpus.is_multiple_of(*count))
 }
 
-/// The position of each cell's node; `None` if one finds no room. A cell goes `near` if it fits there, or else to the emptiest node on which
-/// its guest has no cell yet.
+/// The position of each cell's node; `None` if one finds no room. A cell goes `near` if it fits there, or else to the emptiest node.
 pub fn nodes(mut free: Vec<Size>, wishes: &[Wish]) -> Option<Vec<usize>> {
-    let (mut order, mut chosen) = (Vec::from_iter(0..wishes.len()), vec![None; wishes.len()]);
-    order.sort_by_key(|&at| (wishes[at].near.is_none(), Reverse(wishes[at].size.cores)));
+    let fits = |at: usize, free: Size| free.cores >= wishes[at].size.cores && free.kib >= wishes[at].size.kib;
+    let (mut order, mut chosen) = (Vec::from_iter(0..wishes.len()), vec![0; wishes.len()]);
+    order.sort_by_key(|&at| {
+        (wishes[at].near.is_none_or(|node| !fits(at, free[node])), Reverse(wishes[at].size.cores))
+    });
     for at in order {
-        let Wish { guest, size, near } = wishes[at];
-        let rank = |&node: &usize| {
-            let own = || wishes.iter().zip(&chosen).filter(|it| it.0.guest == guest);
-            let (has_cell, is_wanted) =
-                (own().any(|it| *it.1 == Some(node)), own().any(|it| it.0.near == Some(node)));
-            (near != Some(node), has_cell, is_wanted, Reverse(free[node].cores))
-        };
-        let fits = |node: &usize| free[*node].cores >= size.cores && free[*node].kib >= size.kib;
-        let node = (0..free.len()).filter(fits).min_by_key(rank)?;
+        let Wish { size, near } = wishes[at];
+        let open = (0..free.len()).filter(|node| fits(at, free[*node]));
+        let node = open.min_by_key(|&node| (near != Some(node), Reverse(free[node].cores)))?;
         free[node] = Size { cores: free[node].cores - size.cores, kib: free[node].kib - size.kib };
-        chosen[at] = Some(node);
+        chosen[at] = node;
     }
-    chosen.into_iter().collect()
+    Some(chosen)
 }

@@ -5,6 +5,8 @@ use super::machine::Machine;
 
 /// A node with this part of a cell's memory is its home.
 const HOME: f64 = 0.75;
+/// The part of the threads and pages that the kernel's NUMA balancing brings together.
+pub(super) const BALANCED: [f64; 3] = [0.55, 0.7, 0.85];
 
 /// The node that has most of these parts, if it is a home.
 pub(super) fn home(parts: &[f64]) -> Option<usize> {
@@ -15,8 +17,9 @@ pub(super) fn home(parts: &[f64]) -> Option<usize> {
 /// cores, and the others go to the emptiest nodes.
 pub(super) fn parts(machine: &Machine, cells: &[Cell], memory: &[Vec<f64>], balanced: f64) -> Vec<Vec<f64>> {
     let nodes = || machine.nodes.iter().enumerate();
-    let homes =
-        Vec::from_iter(cells.iter().zip(memory).map(|(cell, it)| home(it).filter(|_| cell.is_balanced())));
+    let homes = Vec::from_iter(cells.iter().zip(memory).map(|(cell, it)| {
+        home(it).filter(|n| cell.is_balanced() && !cell.barred.contains(&machine.nodes[*n].id))
+    }));
     let at_home = |node| cells.iter().zip(&homes).filter(move |it| *it.1 == Some(node)).map(|it| it.0);
     let crowding = machine.crowding(cells);
     let stays = Vec::from_iter(nodes().map(|(n, node)| {

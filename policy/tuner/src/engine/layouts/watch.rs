@@ -66,10 +66,14 @@ impl Watch {
         self.guests.entry(guest.id).or_insert_with(|| Seen { pid: guest.pid, ..Seen::default() })
     }
 
-    /// Looks at each pinned guest, and returns notes for the journal.
-    pub(super) fn look(&mut self, host: &Host) -> Vec<(GuestId, String)> {
+    /// Forgets the guests that have ended or been restarted.
+    pub(super) fn forget_ended(&mut self, host: &Host) {
         self.guests.retain(|id, seen| host.guests.get(id).is_some_and(|guest| guest.pid == seen.pid));
         self.pages.retain(|id, _| self.guests.contains_key(id));
+    }
+
+    /// Looks at each pinned guest, and returns notes for the journal.
+    pub(super) fn look(&mut self, host: &Host) -> Vec<(GuestId, String)> {
         let idle: f64 = host.busy.values().map(|busy| 1.0 - busy).sum();
         let elapsed_s = host.now.ms_since(self.looked_at).min(host.config.identify.window_ms) as f64 / 1e3;
         self.looked_at = host.now;

@@ -87,7 +87,7 @@ pub(crate) fn matters(host: &Host) -> bool {
 
 /// Whether only layouts may choose caches and nodes. Busy threads that never wait stay where a trial has put them, so that it would show
 /// neither a gain nor a harm.
-pub(super) fn replaces_trials(host: &Host) -> bool {
+pub(crate) fn replaces_trials(host: &Host) -> bool {
     let moves = |it: &Guest| it.finding.role.does_io() || it.finding.waits_for_cpus;
     host.config.placement.layout && matters(host) && !host.present().any(moves)
 }

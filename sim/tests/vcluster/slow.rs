@@ -8,6 +8,7 @@ use crate::world::World;
 use std::ops::Range;
 use std::time::Duration;
 use trimtab_vc::order::Call;
+use trimtab_vc::record::Request;
 
 /// A job with one node of 200 GB on each host takes two checkpoints, and then comes back from the loss of a node.
 async fn play(seed: u64, hosts: usize, copy_time: Duration, late_ms: Range<u64>) {
@@ -41,6 +42,30 @@ fn answers_and_disks_are_late() {
     trimtab_sim::for_seeds("any", 10, |seed| {
         for late_ms in [0..20_000, 20_000..20_001] {
             story::runtime().block_on(play(seed, 4, MINUTE, late_ms));
+        }
+    });
+}
+
+#[test]
+fn a_job_starts_makes_way_for_an_urgent_one_and_returns_while_answers_are_late() {
+    let play = async |seed, late_ms| {
+        let mut site = Site::new(seed).await;
+        site.world.lock().lateness_ms = late_ms;
+        site.start(FIRST, Request { may_park: true, ..request("a", 2, 1) }).await;
+        assert!(site.run_until(5 * MINUTE, &|site| site.runs("a")).await, "{:?}", site.ending("a"));
+        site.start(SPARE, Request { urgent: true, ..request("urgent", 2, 2) }).await;
+        assert!(
+            site.run_until(10 * MINUTE, &|site| site.runs("urgent")).await,
+            "{:?}",
+            site.ending("urgent")
+        );
+        assert!(site.is_parked("a"));
+        site.end("urgent").await;
+        assert!(site.run_until(10 * MINUTE, &|site| site.runs("a")).await, "{:?}", site.record("a"));
+    };
+    trimtab_sim::for_seeds("any", 3, |seed| {
+        for late_ms in [0..20_000, 20_000..20_001] {
+            story::runtime().block_on(play(seed, late_ms));
         }
     });
 }

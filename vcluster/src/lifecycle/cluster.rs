@@ -168,7 +168,10 @@ impl Cluster {
         let is_target =
             self.intent.moving.as_ref().is_some_and(|it| it.to == host && it.step != Step::Cancelling);
         let is_at_work = match self.record.stage {
-            Stage::Parked => self.intent.park.is_none() && !self.record.is_kept(),
+            Stage::Parked => {
+                let is_preempted = |reason: &Reason| reason.returns && self.hold.is_some();
+                self.intent.park.as_ref().is_none_or(is_preempted) && !self.record.is_kept()
+            }
             // Its nodes may still be writing a checkpoint.
             Stage::Ending => matches!(self.intent.goal, Goal::Copied(_)),
             _ => self.intent.goal != Goal::Parked,

@@ -122,6 +122,7 @@ impl Parking {
         }
         moves.refusals.clear();
         cluster.intent.lenders.clear();
+        cluster.hold.take_if(|until| *until <= now.uptime);
         // Its user may have parked it for good meanwhile.
         cluster.intent.park.take_if(|reason| reason.returns);
         cluster.intent.goal = Goal::Paused;

@@ -26,6 +26,8 @@ pub(crate) enum Remedy {
 pub(crate) struct Placing {
     /// The hosts that have refused their share in this attempt, with the reason.
     refusals: Vec<(String, String)>,
+    /// A host for each order that has got no answer.
+    silences: Vec<String>,
     tries: u32,
     has_preempted: bool,
 }
@@ -38,7 +40,14 @@ impl Placing {
 
     /// Notes that a host has refused its share.
     pub(crate) fn refused(&mut self, host: String, why: &Error) {
+        self.silences.extend(matches!(why, Error::HostLost(..)).then(|| host.clone()));
         self.refusals.push((host, why.to_string()));
+    }
+
+    /// Whether to wait for a late answer of this host. The first silent host is only passed over, since another may have room at once.
+    pub(crate) fn waits_for(&self, host: &str) -> bool {
+        (self.has_preempted || !self.silences.is_empty())
+            && self.silences.iter().filter(|it| *it == host).count() < 2
     }
 
     /// What to try, until one can be done. `is_final`: the nodes would not fit on empty hosts either.

@@ -81,6 +81,14 @@ impl Coordinator {
         answer.map_err(|why| why.unanswered_by(host))
     }
 
+    /// [`Self::ask`], but waits for a coordinator that is slow.
+    pub(super) async fn insist(&self, host: &str, order: CoordinatorOrder) -> Result<Answer> {
+        if host == self.name() {
+            return Ok(self.answer(order));
+        }
+        self.hosts.insist(host, Order::Coordinator(order)).await
+    }
+
     /// Answers any order that concerns no succession.
     pub(super) fn answer(&self, order: CoordinatorOrder) -> Answer {
         let (id, call) = match order {

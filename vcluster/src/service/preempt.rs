@@ -3,7 +3,7 @@
 use super::coordinator::Coordinator;
 use crate::error::{Error, Result};
 use crate::order::{Answer, Call, CoordinatorOrder};
-use crate::place::{self, Capacity, Parkable, Room};
+use crate::place::{self, Capacity, Parkable};
 use crate::record::{Request, Stage};
 use futures_util::future::{join_all, try_join_all};
 use std::time::Duration;
@@ -51,24 +51,32 @@ async fn choose(own: &Coordinator, request: &Request, full: &[String]) -> Vec<Pa
         room.free = Capacity { vcpus: 0, memory_mib: 0, ..room.free };
     }
     let hosts: Vec<String> = own.hosts.peers.names().into_iter().chain([own.name().to_owned()]).collect();
-    let mut all = Vec::new();
-    for answer in join_all(hosts.iter().map(|host| own.ask(host, CoordinatorOrder::ListParkable))).await {
-        if let Ok(Answer::Parkable(more)) = answer {
-            all.extend(more);
-        }
-    }
-    let choose = |rooms: &[Room]| place::preempt(rooms, request.nodes, request.shape, all.clone());
-    let chosen = choose(&rooms);
+    let answers = join_all(hosts.iter().map(|host| own.ask(host, CoordinatorOrder::ListParkable))).await;
+    let silent = Vec::from_iter(hosts.iter().zip(&answers).filter(|it| it.1.is_err()).map(|it| it.0));
+    let mut all = parkable(answers);
+    let chosen = place::preempt(&rooms, request.nodes, request.shape, all.clone());
     if !chosen.is_empty() {
         return chosen;
     }
+    // A host without room on offer is down, or takes no nodes.
+    let slow = Vec::from_iter(silent.into_iter().filter(|host| rooms.iter().any(|it| it.host == **host)));
+    all.extend(parkable(
+        join_all(slow.iter().map(|host| own.insist(host, CoordinatorOrder::ListParkable))).await,
+    ));
     // Busy nodes want more CPU than their share, so parking them frees more than that.
     own.hosts.use_allocated(&mut rooms, |host| all.iter().any(|it| it.nodes.contains_key(host))).await;
-    choose(&rooms)
+    place::preempt(&rooms, request.nodes, request.shape, all)
+}
+
+fn parkable(answers: Vec<Result<Answer>>) -> Vec<Parkable> {
+    answers
+        .into_iter()
+        .flat_map(|it| if let Ok(Answer::Parkable(listed)) = it { listed } else { Vec::new() })
+        .collect()
 }
 
 async fn is_out_of_the_way(own: &Coordinator, it: &Parkable, call: Call) -> Result<bool> {
-    match own.ask(&it.coordinator, CoordinatorOrder::Call(it.id.clone(), call)).await? {
+    match own.insist(&it.coordinator, CoordinatorOrder::Call(it.id.clone(), call)).await? {
         Answer::Ended => Ok(true),
         Answer::Record(record, _) => match record.failure {
             _ if matches!(record.stage, Stage::Parked | Stage::Gone) => Ok(true),

@@ -33,7 +33,7 @@ pub(super) async fn bring_up(own: &Coordinator, handle: &Handle) -> Result<()> {
         // Recorded first, so that teardown reaches every host that may have received an order.
         handle.change(|cluster| placing::assign(cluster, plan));
         let places = handle.read(|cluster| cluster.places().to_vec());
-        match prepare(own, handle, &places).await {
+        match own.hosts.renewing(handle, prepare(own, handle, &places, &search.placing)).await {
             Err(Error::OnHost(host, why)) => {
                 tracing::info!(cluster = search.name, host, %why, "looking for room elsewhere");
                 own.hosts.tear_down(&handle.id(), &places).await;
@@ -101,7 +101,12 @@ impl Search<'_> {
 }
 
 /// Sends `Prepare` to every host and returns the nodes' addresses. A refusal is an [`Error::OnHost`].
-async fn prepare(own: &Coordinator, handle: &Handle, places: &[Placement]) -> Result<Vec<Ipv4Addr>> {
+async fn prepare(
+    own: &Coordinator,
+    handle: &Handle,
+    places: &[Placement],
+    placing: &Placing,
+) -> Result<Vec<Ipv4Addr>> {
     let hosts: Vec<String> = places.iter().map(|place| place.host.clone()).collect();
     let mut prepares = Vec::new();
     // All sizes are checked before any host starts downloading the image.
@@ -113,7 +118,12 @@ async fn prepare(own: &Coordinator, handle: &Handle, places: &[Placement]) -> Re
         if place.host != own.name() && !order.fits() {
             return Err(Error::OrderTooLarge { host: place.host.clone(), count: place.nodes.len() });
         }
-        prepares.push(own.hosts.send(&place.host, order));
+        prepares.push(async {
+            if placing.waits_for(&place.host) {
+                return own.hosts.insist(&place.host, order).await;
+            }
+            own.hosts.send(&place.host, order).await.map_err(|why| why.unanswered_by(&place.host))
+        });
     }
     let mut addresses = Vec::new();
     for (host, answer) in hosts.iter().zip(join_all(prepares).await) {

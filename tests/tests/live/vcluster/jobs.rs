@@ -11,8 +11,8 @@ use trimtab_tests::{Nodes, Site, live, promise_eq};
 use trimtab_vc::record::Record;
 
 const SOON: Duration = Duration::from_secs(120);
-/// A job that writes a file, and another one slowly when it gets a signal.
-const JOB: &str = r#"trap 'sleep 2; echo saved > last; echo bye; exit' TERM USR1
+/// A job that writes a file, and another one slowly when it gets a signal. A bare `exit` would fail, and mpirun end the slower rank.
+const JOB: &str = r#"trap 'sleep 2; echo saved > last; echo bye; exit 0' TERM USR1
 echo begun > state; echo "running on $(hostname)"; while :; do sleep 1 & wait; done"#;
 
 /// Two hosts, and a directory of alice's that is not shared.

@@ -13,7 +13,7 @@ const CHECKS: [(&str, &str); 5] = [
     ("ping -c1 10.99.0.1 >/dev/null && echo routed", "routed"),
     ("cat /etc/resolv.conf", "nameserver 10.99.0.1"),
     ("cat /sys/devices/system/cpu/cpu0/topology/package_cpus_list", "0-1"),
-    ("mpirun grep Cpus_allowed_list /proc/self/status | cut -f2 | sort | xargs", "0 0 1 1"),
+    ("mpirun grep Cpus_allowed_list /proc/self/status | tr -cd 0-9 | fold -w1 | sort | xargs", "0 0 1 1"),
     ("mpirun ./hello >/dev/null && awk '$1 ~ /^10.88/ { print $6 }' /proc/net/arp | grep -m1 eth1", "eth1"),
 ];
 

@@ -2,7 +2,7 @@
 # shellcheck shell=dash
 # agent NODE COMMAND...: what mpirun starts its daemons with. As under srun, they get its variables, umask and limits, so that the ranks
 # on all nodes have what a job script has set.
-node=$1; shift
+trimtab_node=$1; shift
 settings() {
   # PRRTE passes its own on the command line, and removes them in the same way for srun (plm_slurm_module.c).
   # shellcheck disable=SC2046 # names have no spaces
@@ -18,7 +18,7 @@ settings() {
 }
 settings=$(settings "$*")
 unset LD_LIBRARY_PATH LD_PRELOAD
-PATH=/usr/bin:/bin exec node-ssh "$node" 'exec busybox sh -s' <<END
+PATH=/usr/bin:/bin exec node-ssh "$trimtab_node" 'exec busybox sh -s' <<END
 $settings
 exec /bin/sh -c "\$TRIMTAB_DAEMON" < /dev/null
 END

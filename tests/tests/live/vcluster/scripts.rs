@@ -68,6 +68,34 @@ fn live_a_script_gets_the_signal_before_its_time_limit() {
 }
 
 #[test]
+fn heavy_a_script_runs_as_it_would_natively_or_says_why_not() {
+    let site = live!(Site::of(2).vcd(Nodes::Guests, "boot_s = 600"));
+    let script = r#"#!/bin/bash
+        cd "${0%/*}"; cat params > result
+        node=1 here=2 STAMP=3 option=4 word=5 mpirun sh -c 'echo $node$here$STAMP$option$word' >> result
+        fallocate -l $(df -k --output=avail /dev/shm | tail -1)K /dev/shm/fill; echo lost; sleep 3; rm /dev/shm/fill
+        echo replaced > new; mv new run
+        timeout 60 sh -c 'sleep 6; echo late' >> result 2>&1 &"#;
+    let run = site.services[0].inner(&["run -n2 --mem 256M --script --name job --in case --out out --"]);
+    let line = format!(
+        r#"cd {}; exec 2>&1 < /dev/null; mkdir case; echo own > case/params; printf %s "$0" > case/run
+        echo true > bare; printf '#!/bin/sh\r\n' > dos
+        for script in ./bare ./dos case/run; do {run} $script; echo $?; done; cat out/job-1/case/*"#,
+        site.work().display()
+    );
+    let said = site.host(0).exec(&["sh", "-c", &line, script]).unwrap();
+    for part in [
+        "#!/bin/bash\n125",
+        "dos2unix\n125",
+        "some output is missing",
+        "125\nown\n12345\n12345\nlate\nreplaced",
+    ] {
+        assert!(said.contains(part), "{part}: {said}");
+    }
+    site.down().unwrap();
+}
+
+#[test]
 fn live_a_rank_is_bound_to_as_many_cpus_as_it_has_threads() {
     let site = live!(Site::of(2).vcd(Nodes::Containers, ""));
     let line = "echo $OMP_NUM_THREADS $(nproc) > /dev/stdout";

@@ -249,7 +249,7 @@ impl Job<'_> {
         let collect = async || match out {
             Some(dir) => {
                 output.progress(nodes.record, &format!("{}: fetching files", self.name()));
-                Results { nodes, dir }.fetch(client, output).await
+                Results { nodes, dir }.fetch(client, &|text| output.note(text)).await
             }
             // mpirun reports a lost node only as a vague network error. Probe the nodes to name it.
             None if done.as_ref().is_ok_and(|status| *status != 0) => {

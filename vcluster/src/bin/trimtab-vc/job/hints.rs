@@ -1,4 +1,4 @@
-//! Finds in a program's file what suggests an option that was not given.
+//! Finds in a program's file what suggests a mistake.
 
 use std::fs::File;
 use std::io::Read as _;
@@ -31,5 +31,17 @@ pub(super) fn about(program: &Path, has_separate_dirs: bool) -> Option<&'static 
         )
     } else {
         None
+    }
+}
+
+/// Why a job script would not do what it does in its user's shell. `sbatch` refuses the same.
+pub(super) fn fault_of_script(program: &Path) -> Option<&'static str> {
+    let mut bytes = Vec::new();
+    File::open(program).ok()?.take(4096).read_to_end(&mut bytes).ok()?;
+    match bytes.split(|byte| *byte == b'\n').next()? {
+        [0x7f, b'E', b'L', b'F', ..] => None,
+        [.., b'\r'] => Some("has the line breaks of Windows; convert it with dos2unix"),
+        [b'#', b'!', ..] => None,
+        _ => Some("must begin with a line that names its shell, such as #!/bin/bash"),
     }
 }

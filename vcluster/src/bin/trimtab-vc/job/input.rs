@@ -28,13 +28,15 @@ impl Input {
         self.add_as(Path::new(source.file_name().unwrap_or_default()), source, &[])
     }
 
-    /// Adds a file that is to be run.
-    pub(super) fn add_program(&mut self, source: &Path) -> Result<(), Failure> {
-        self.add(source)?;
-        if let Some(item) = source.file_name().and_then(|name| self.0.get_mut(Path::new(name))) {
-            item.mode |= 0o100;
-        }
-        Ok(())
+    /// Adds a file that is to be run, and returns its path. One that is among the inputs stays there, beside the files that it looks for.
+    pub(super) fn add_program(&mut self, source: &Path) -> Result<PathBuf, Failure> {
+        let dir = |file: &Path| std::path::absolute(file).ok()?.parent()?.canonicalize().ok();
+        let is_it = |other: &Path| other.file_name() == source.file_name() && dir(other) == dir(source);
+        let known = self.0.iter().find(|(_, item)| is_it(&item.source)).map(|(path, _)| path.clone());
+        let path = known.unwrap_or_else(|| source.file_name().unwrap_or_default().into());
+        self.add_as(&path, source, &[])?;
+        self.0.entry(path.clone()).and_modify(|item| item.mode |= 0o100);
+        Ok(path)
     }
 
     /// Adds what `source` leads to. `above` are the directories on the way to it.

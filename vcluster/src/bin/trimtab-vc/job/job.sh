@@ -4,7 +4,8 @@
 #   input                  passes standard input to the job
 #   follow [marks]         sends its output, as `STREAM CHUNK OFFSET LENGTH` and these bytes; each must be answered with a line. With `marks`,
 #                          the last answer follows LENGTH, so that the follower sees when the node has gone back to a checkpoint. Ends with
-#                          `exit STATUS FETCH`, and `late` if the time limit has ended it, or with `replaced` if another follower has come
+#                          `exit STATUS FETCH`, then `late` if the time limit has ended it and `full` if output was lost, or with `replaced`
+#                          if another follower has come
 #   follow marks sums      the same, but an answer has a second word, and each stream begins with an empty part
 #   agent COMMAND...       runs what starts a daemon of a script's mpirun, and says if that daemon is killed
 # On every node:
@@ -13,6 +14,28 @@
 #   note-inputs DIR        takes all files in DIR for inputs
 #   drop-inputs DIR        deletes those that are unchanged, unless the job still runs
 # Output waits in the files STREAM.CHUNK until it has been received. If they fill an eighth of the node's memory, the job waits.
+
+# When a node's daemon dies, mpirun of Open MPI 5.0 kills the job and exits with 0: PRRTE's errmgr_dvm.c sets no exit status. Only this
+# message of help-errmgr-base.txt tells. A script may redirect it, so there `agent` repeats it.
+TRIMTAB_LOST='PRTE has lost communication with a remote daemon'
+
+# This comes first, since the daemon inherits the script's variables, and must not get ours in their place.
+if [ "$1" = agent ]; then
+  # mpirun kills its agents when it has lost a daemon, but not their children. dbclient reports no signal, only an exit status.
+  # Without the option, prted.c forks, and its parent takes a signal for a success. The command may end with a parenthesis.
+  shift; trimtab_option=--leave-session-attached
+  for trimtab_word; do
+    shift
+    if [ "$trimtab_word" = --prtemca ] && [ "$trimtab_option" ]; then set -- "$@" "$trimtab_option"; trimtab_option=; fi
+    set -- "$@" "$trimtab_word"
+  done
+  {
+    "$@" '; exit $?'; status=$?
+    [ $status -le 128 ] || [ $status -gt 192 ] || printf '\n%s, which was killed by signal %s.\n' "$TRIMTAB_LOST" $((status - 128))
+    exit $status
+  } > "${0%/*}/err.pipe" &
+  wait $!; exit
+fi
 here=${0%/*}
 
 # Sets a soft limit of a rank. Only root can raise the hard one; like srun, others go on with as much as they may have.
@@ -35,14 +58,10 @@ if [ "$1" = rank ] || [ "$1" = script ]; then
 fi
 cd "$here" || exit
 
-# When a node's daemon dies, mpirun of Open MPI 5.0 kills the job and exits with 0: PRRTE's errmgr_dvm.c sets no exit status. Only this
-# message of help-errmgr-base.txt tells. A script may redirect it, so there `agent` repeats it.
-LOST='PRTE has lost communication with a remote daemon'
-
 spool() {
   n=0 limit=$(awk '/^MemTotal/ { print int($2 / 8) }' /proc/meminfo)
-  while dd bs=16384 count=128 >> "$1.$n" 2>/dev/null; [ -s "$1.$n" ]; do
-    [ "$1" = out ] || ! grep -q "^$LOST" "$1.$n" || ln -sf 1 lost
+  while dd bs=16384 count=128 >> "$1.$n" 2>/dev/null || ln -sf 1 full; [ -s "$1.$n" ]; do
+    [ "$1" = out ] || ! grep -q "^$TRIMTAB_LOST" "$1.$n" || ln -sf 1 lost
     n=$((n + 1)); : > "$1.$n"
     while [ "$(du -sk . | cut -f1)" -gt "$limit" ]; do sleep 1; done
   done
@@ -82,8 +101,11 @@ signal_script() {
   done 2>/dev/null
 }
 
-# The processes that keep the job's output open.
-writers() {
+# The processes in the script's session, such as `timeout` with its own process group, and those that keep the job's output open.
+leftovers() {
+  for f in pid.*; do
+    sed 's/ (.*) / /' /proc/[0-9]*/stat 2>/dev/null | awk -v script="${f#pid.}" '$5 == script && $2 != "Z" { print $1 }'
+  done
   # shellcheck disable=SC3013 # busybox has -ef
   for f in /proc/[0-9]*/fd/[12]; do if [ "$f" -ef out.pipe ] || [ "$f" -ef err.pipe ]; then f=${f#/proc/}; echo "${f%%/*}"; fi; done
 }
@@ -91,8 +113,8 @@ writers() {
 # Ends what a script has left running. Ranks keep their grace, and a `tee` gets the time to finish.
 end_leftovers() {
   while [ -d stopped ] && signal_ranks 0; do sleep 1; done
-  for _ in 1 2 3 4 5 6 7 8 9 10; do signal_ranks 0 || [ "$(writers)" ] || return 0; sleep 1; done
-  signal_ranks KILL; writers | xargs -r kill -KILL; return 1
+  for _ in 1 2 3 4 5 6 7 8 9 10; do signal_ranks 0 || [ "$(leftovers)" ] || return 0; sleep 1; done
+  signal_ranks KILL; leftovers | xargs -r kill -KILL; return 1
 }
 
 now() { read -r seconds _ < /proc/uptime; echo "${seconds%.*}"; }
@@ -102,21 +124,6 @@ inputs() { find . -type f ! -path '*[[:cntrl:]\\]*' -print0 | xargs -0r "$@"; }
 STAMP='%Z %i-%s-%Y %n'
 
 case $1 in
-  agent)
-    # mpirun kills its agents when it has lost a daemon, but not their children. dbclient reports no signal, only an exit status.
-    # Without the option, prted.c forks, and its parent takes a signal for a success. The command may end with a parenthesis.
-    shift; option=--leave-session-attached
-    for word; do
-      shift
-      if [ "$word" = --prtemca ] && [ "$option" ]; then set -- "$@" "$option"; option=; fi
-      set -- "$@" "$word"
-    done
-    {
-      "$@" '; exit $?'; status=$?
-      [ $status -le 128 ] || [ $status -gt 192 ] || printf '\n%s, which was killed by signal %s.\n' "$LOST" $((status - 128))
-      exit $status
-    } > err.pipe &
-    wait $!;;
   note-inputs)
     cd "$2" && inputs stat -c "$STAMP" > "$here/inputs" && inputs sha1sum > "$here/inputs.sha1";;
   drop-inputs)
@@ -153,6 +160,7 @@ case $1 in
     ! is_script || end_leftovers || echo 'trimtab-vc: what the script has left running was killed' >&3
     exec 3>&-
     wait; [ $status -ne 0 ] || [ ! -L lost ] || status=1
+    [ $status -ne 0 ] || [ ! -L full ] || status=125
     # The alarm of another node may ring a little earlier.
     if [ -e rang ] || { [ $status -ne 0 ] && [ -e due ] && [ $(($(cat due) - $(now))) -le 5 ]; }; then ln -s 1 late; fi
     [ ! -d stopped ] || ln -s 1 cut
@@ -171,5 +179,5 @@ case $1 in
       # Looking often would take CPU time from the job.
       elif [ $((idle += 1)) -le 20 ]; then sleep .1; else sleep 1; fi
     done
-    echo "exit $status $(cat fetch)$([ ! -L late ] || echo ' late')";;
+    echo "exit $status $(cat fetch)$([ ! -L late ] || echo ' late')$([ ! -L full ] || echo ' full')";;
 esac

@@ -12,6 +12,7 @@ use crate::data;
 use crate::output::{Failure, Output};
 use crate::ssh::Ssh;
 use futures_util::future::join_all;
+use std::cell::RefCell;
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -78,8 +79,14 @@ async fn fetch(job: Job<'_>, results: Results<'_>) {
     if let Err(why) = data::check_unchanged(&job.nodes.record.data.sets) {
         note(results, why.text());
     }
+    let last = RefCell::default();
+    let tell = |text: &str| {
+        if last.replace(text.to_owned()) != text {
+            note(results, text);
+        }
+    };
     loop {
-        let errors = results.fetch(job.client, job.output).await;
+        let errors = results.fetch(job.client, &tell).await;
         for error in &errors {
             note(results, &format!("files could not be fetched from {}", error.text));
         }

@@ -24,8 +24,6 @@ pub(super) const DIR: &str = "/tmp/job";
 const ONE_DIR: &str = "/tmp/work";
 /// image/one-dir.sh on a node.
 const ONE_DIR_SCRIPT: &str = "/usr/lib/trimtab-vc/one-dir";
-/// The file on each node that names the program if we copied it into [`DIR`].
-pub(super) const COPIED: &str = "/tmp/trimtab-program";
 /// The time between signal and end, unless `--grace` says otherwise; Slurm's KillWait.
 const GRACE_S: u64 = 30;
 
@@ -59,6 +57,9 @@ impl<'a> Launch<'a> {
             None
         } else {
             input.clone().add_program(Path::new(word))?;
+            if let Some(why) = hints::fault_of_script(Path::new(word)).filter(|_| args.script) {
+                return Err(format!("{word} {why}").into());
+            }
             Some(PathBuf::from(word))
         };
         if args.out.is_some() {
@@ -128,12 +129,11 @@ impl<'a> Launch<'a> {
         let input = |is_needed: bool| if is_needed { self.input.clone() } else { Input::default() };
         // For the first node, and for the others.
         let mut inputs = [input(shared.is_none()), input(shared.is_none() && !self.has_one_dir(shared))];
-        let (mut program, mut files) = (OsString::from(self.word), Vec::new());
+        let mut program = OsString::from(self.word);
         if let Some(local) = self.missing(nodes, shared).await? {
-            let name = local.file_name().unwrap_or_default();
-            inputs.iter_mut().try_for_each(|input| input.add_program(local))?;
-            program = Path::new(if self.has_one_dir(shared) { ONE_DIR } else { DIR }).join(name).into();
-            files.push((COPIED.to_owned(), name.as_encoded_bytes().to_vec()));
+            inputs[1].add_program(local)?;
+            let dir = if self.has_one_dir(shared) { ONE_DIR } else { DIR };
+            program = Path::new(dir).join(inputs[0].add_program(local)?).into();
         }
         inputs[0].check_size(nodes.record.shape.memory_mib, nodes.record.scratch_mib)?;
         let command = [&*program].into_iter().chain(self.args.program[1..].iter().map(OsString::as_os_str));
@@ -146,14 +146,9 @@ impl<'a> Launch<'a> {
             ("rank.sh", self.settings.for_rank(command)),
             ("ending", format!("{} {}\n", self.args.signal, self.grace_s).into_bytes()),
         ];
-        files.extend(own.map(|(name, bytes)| (format!("{}/{name}", spool::DIR), bytes)));
-        let loads = inputs.map(|input| {
-            Arc::new(Load {
-                files: files.clone(),
-                input,
-                is_fetched: self.args.out.is_some() && !self.args.input.is_empty(),
-            })
-        });
+        let files = Vec::from(own.map(|(name, bytes)| (format!("{}/{name}", spool::DIR), bytes)));
+        let loads = inputs
+            .map(|input| Arc::new(Load { files: files.clone(), input, is_fetched: self.args.out.is_some() }));
         let copies = stream::iter(&nodes.record.nodes)
             .enumerate()
             .map(|(at, node)| send(nodes, node, loads[at.min(1)].clone()));

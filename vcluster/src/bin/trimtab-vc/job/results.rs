@@ -6,11 +6,11 @@
 //!
 //! Files that do not change make the same archive each time, so a fetch resumes by having the node skip the bytes that have arrived.
 
-use super::launch::{COPIED, DIR};
+use super::launch::DIR;
 use super::nodes::{AT_ONCE, NodeError, Nodes, SSH_FAILED};
 use super::spool;
 use crate::client::Client;
-use crate::output::{Failure, Output};
+use crate::output::Failure;
 use crate::ssh::quoted;
 use futures_util::{StreamExt as _, stream};
 use std::collections::BTreeMap;
@@ -91,9 +91,9 @@ impl Results<'_> {
     }
 
     /// Fetches the files of every node that has yet to be fetched from, and returns what went wrong.
-    pub(super) async fn fetch(self, client: &Client, output: &Output) -> Vec<NodeError> {
+    pub(super) async fn fetch(self, client: &Client, tell: &dyn Fn(&str)) -> Vec<NodeError> {
         let pending = self.nodes.record.nodes.iter().filter(|node| self.is_pending_on(node));
-        let all = stream::iter(pending).map(|node| self.fetch_or_explain(client, output, node));
+        let all = stream::iter(pending).map(|node| self.fetch_or_explain(client, tell, node));
         all.buffer_unordered(AT_ONCE).filter_map(std::future::ready).collect().await
     }
 
@@ -101,27 +101,23 @@ impl Results<'_> {
     async fn fetch_or_explain(
         self,
         client: &Client,
-        output: &Output,
+        tell: &dyn Fn(&str),
         node: &NodeRecord,
     ) -> Option<NodeError> {
         // It may have been removed, and marks the node as pending.
         drop(fs::create_dir_all(self.partial(node)));
-        let (failed, partial) = (self.insist(client, output, node).await.err(), self.partial(node));
+        let (failed, partial) = (self.insist(client, tell, node).await.err(), self.partial(node));
         if failed.is_none() {
             self.tidy_up(node);
             drop(fs::remove_dir_all(&partial));
         } else if fs::read_dir(&partial).is_ok_and(|mut files| files.next().is_some()) {
-            output.note(&format!(
-                "an earlier copy of the files of {} is in {}",
-                node.name,
-                partial.display()
-            ));
+            tell(&format!("an earlier copy of the files of {} is in {}", node.name, partial.display()));
         }
         failed
     }
 
     /// Fetches from a node for as long as it may answer again. It does not while it stands still, or while a link is down.
-    async fn insist(self, client: &Client, output: &Output, node: &NodeRecord) -> Result<(), NodeError> {
+    async fn insist(self, client: &Client, tell: &dyn Fn(&str), node: &NodeRecord) -> Result<(), NodeError> {
         let mut lost = NodeError { is_lost: true, ..NodeError::new(node, "it has ended") };
         loop {
             let record = client
@@ -132,11 +128,11 @@ impl Results<'_> {
             if record.stage == Stage::Gone || record.is_kept() || record.stage == Stage::Ending && is_down {
                 return Err(lost);
             }
-            match self.fetch_from(client, output, node, record.checkpoints.restarts).await {
+            match self.fetch_from(client, tell, node, record.checkpoints.restarts).await {
                 Err(error) if error.is_lost => lost = error,
                 done => return done,
             }
-            output.note(&format!("{}; the fetch is tried again", lost.text));
+            tell(&format!("{}; the fetch is tried again", lost.text));
             tokio::time::sleep(RETRY).await;
         }
     }
@@ -144,19 +140,17 @@ impl Results<'_> {
     async fn fetch_from(
         self,
         client: &Client,
-        output: &Output,
+        tell: &dyn Fn(&str),
         node: &NodeRecord,
         restarts: u32,
     ) -> Result<(), NodeError> {
         // Only a node that answers is a reason for the cluster to stay.
-        // Leave out the program only if we copied it there: an output file may be named like a program in the image.
-        let line = format!("cd {DIR} && {{ [ ! -e {COPIED} ] || rm -f \"./$(cat {COPIED})\"; }}");
-        self.nodes.pipe(node, &line, Stdio::null(), |_| Ok(())).await?;
-        client.fetching(&self.nodes.record.name, self.transfer(output, node, restarts)).await
+        self.nodes.pipe(node, "true", Stdio::null(), |_| Ok(())).await?;
+        client.fetching(&self.nodes.record.name, self.transfer(tell, node, restarts)).await
     }
 
     /// Brings what is still missing of a node's files to the disk.
-    async fn transfer(self, output: &Output, node: &NodeRecord, restarts: u32) -> Result<(), NodeError> {
+    async fn transfer(self, tell: &dyn Fn(&str), node: &NodeRecord, restarts: u32) -> Result<(), NodeError> {
         let read = |from: io::PipeReader| io::read_to_string(from.take(2 * DIGEST_BYTES));
         let line =
             format!("({}) 2> /dev/null; cd {DIR} && {DIGEST}", spool::script(&format!("drop-inputs {DIR}")));
@@ -171,7 +165,7 @@ impl Results<'_> {
         let bookmark = blocking(move || Bookmark::open(&file, &place, &version)).await.ok();
         let offset = bookmark.as_ref().map_or(0, Bookmark::offset);
         if offset > 0 {
-            output.note(&format!("{}: the fetch resumes after {offset} bytes", node.name));
+            tell(&format!("{}: the fetch resumes after {offset} bytes", node.name));
         }
         let line = format!("cd {DIR} && {}", pack(offset, digest.trim()));
         let (notes, noted) = mpsc::sync_channel(MAX_NOTES);
@@ -179,7 +173,7 @@ impl Results<'_> {
             drop(left_out.map(|why| notes.try_send(format!("{path:?} {why}, and was not fetched"))));
         };
         let done = self.unpack(node, &line, Stdio::null(), (&dir, bookmark), report).await;
-        noted.try_iter().for_each(|note| output.note(&format!("{}: {note}", node.name)));
+        noted.try_iter().for_each(|note| tell(&format!("{}: {note}", node.name)));
         done?;
         // The other copies are about to be deleted.
         let opened = fs::File::open(&dir).map_err(failed)?;
@@ -276,7 +270,7 @@ impl<'a> Copies<'a> {
 async fn copy(results: Results<'_>, node: &NodeRecord, copied: &mut Listing) -> Result<(), Failure> {
     // A name with a line break could not be told from two; such a file is only fetched at the end.
     let list = format!(
-        "cd {DIR} && date +%s && busybox find . ! -type d ! -path '*\n*' ! -path \"./$(cat {COPIED})\" -print0 \
+        "cd {DIR} && date +%s && busybox find . ! -type d ! -path '*\n*' -print0 \
          | busybox xargs -0r busybox stat -c '%Z %i-%s-%Y %n' \
          | busybox awk 'BEGIN {{ while ((getline < \"{}/inputs\") > 0) input[$0] = 1 }} !($0 in input)' || :",
         spool::DIR

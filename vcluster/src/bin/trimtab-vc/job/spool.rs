@@ -12,6 +12,8 @@ use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, AsyncWrit
 pub(crate) const DIR: &str = "/dev/shm/trimtab-job";
 /// More than the script ever sends at once.
 const MAX_BYTES: u64 = 4 << 20;
+const OUTPUT_LOST: &str =
+    "trimtab-vc: some output is missing, because /dev/shm on the first node was full; raise --mem\n";
 
 /// The shell command that runs a part of the script.
 pub(crate) fn script(part: &str) -> String {
@@ -127,10 +129,13 @@ impl Shown {
                 ["exit", status, fetch, ref rest @ ..] => {
                     let status = status.parse().map_err(|_| bad())?;
                     self.finish(&show).await;
+                    if rest.contains(&"full") {
+                        drop(show(1, OUTPUT_LOST.into()).await);
+                    }
                     return Ok(End::Exit(Exit {
                         status,
                         has_files: fetch == "1",
-                        is_late: rest == ["late"],
+                        is_late: rest.contains(&"late"),
                     }));
                 }
                 [name @ ("out" | "err"), chunk, offset, length, ref mark @ ..] if mark.len() <= 2 => {

@@ -98,8 +98,9 @@ fn turns(progress: &Progress, sheet: &mut Sheet) -> Result<()> {
             .ok_or_else(|| ScenarioError::Failed(format!("nothing was kept\n{}", stage.site.logs())))?;
         let seconds = stage.course.now() - begun;
         progress.say(&format!("    {}", kept[0].outcome));
-        let [off, on] = stage.alternate(&kept, 4, |stage| stage.measure(BLOCK))?;
-        let [[plain_ms], [tuned_ms]] = stage.alternate(&kept, 1, |stage| Ok([stage.worst_delay_ms()?]))?;
+        let [off, on] = stage.alternate(&kept, 4, |stage| stage.measure(BLOCK))?.means();
+        let [[plain_ms], [tuned_ms]] =
+            stage.alternate(&kept, 1, |stage| Ok([stage.worst_delay_ms()?]))?.means();
         stage.burn(false)?;
         let [alone, _] = stage.measure(BLOCK)?;
         rounds.push([on[0] / off[0], on[0] / alone, on[1] / off[1], tuned_ms - plain_ms, seconds]);

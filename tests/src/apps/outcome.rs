@@ -2,15 +2,15 @@
 
 use super::pairs::Pairs;
 use crate::demo::shown::NoGain;
+use crate::scenario::paired::{self, Paired};
 use crate::scenario::progress::Progress;
 use crate::scenario::{Result, ScenarioError, report};
 use crate::trimtab::Decision;
 use serde::Serialize;
 use std::path::Path;
-use trimtab_stats::chart::{Axis, Bar, Chart, Group, Plot};
+use trimtab_stats::chart::Group;
 use trimtab_stats::page::{Block, Page};
 use trimtab_stats::sample::paired_ratio;
-use trimtab_stats::svg;
 use trimtab_stats::text::short;
 
 const TITLE: &str = "LAMMPS beside xz and Redis on two CPUs, with no guest marked";
@@ -26,13 +26,16 @@ pub(super) struct Compared {
     trimtab: f64,
     ratio: f64,
     ratio_ci95: [f64; 2],
+    #[serde(skip)]
+    figures: Paired<1>,
 }
 
 impl Compared {
     pub(super) fn of(pairs: &Pairs, guest: usize) -> Option<Self> {
         let (member, ratio) = (pairs.members[guest], pairs.figure(guest)?);
-        let untouched = pairs.phases.iter().map(|[untouched, _]| Some((untouched[guest].figure?, 1.0)));
-        let untouched = paired_ratio(&untouched.collect::<Option<Vec<_>>>()?)?;
+        let figures = pairs.phases.iter().map(|[off, on]| Some([[off[guest].figure?], [on[guest].figure?]]));
+        let figures = Paired(figures.collect::<Option<_>>()?);
+        let untouched = paired_ratio(&Vec::from_iter(figures.0.iter().map(|[[off], _]| (*off, 1.0))))?;
         Some(Self {
             name: member.name,
             unit: member.app.unit(),
@@ -42,6 +45,7 @@ impl Compared {
             trimtab: untouched.value * ratio.value,
             ratio: ratio.value,
             ratio_ci95: ratio.ci95?,
+            figures,
         })
     }
 
@@ -53,12 +57,8 @@ impl Compared {
         )
     }
 
-    fn bars(&self) -> Group {
-        let untouched = Bar { value: 1.0, ci95: Some(self.untouched_ci95.map(|end| end / self.untouched)) };
-        Group {
-            name: format!("{}, {} ({} is better)", self.name, self.unit, self.better),
-            bars: vec![Some(untouched), Some(Bar { value: self.ratio, ci95: Some(self.ratio_ci95) })],
-        }
+    fn bars(&self) -> Vec<Group> {
+        self.figures.bars([&format!("{}, {} ({} is better)", self.name, self.unit, self.better)])
     }
 }
 
@@ -80,8 +80,8 @@ impl Outcome {
                 serde_json::to_string_pretty(self).map_err(|e| ScenarioError::Failed(e.to_string()))?;
             report::write(file, &(text + "\n"))?;
         }
-        let (chart, table, picture) = (self.chart(), self.table(), page.with_file_name("apps.svg"));
-        report::write(&picture, &svg::file(&chart))?;
+        let chart = paired::chart("apps", TITLE, self.guests.iter().flat_map(Compared::bars).collect());
+        let (table, picture) = (self.table(), paired::write_picture(&chart, page)?);
         let line = |d: &Decision| format!("#{} {} {}: {}\n   {}", d.id, d.verdict, d.knob, d.why, d.outcome);
         let decisions: Vec<String> = self.decisions.iter().map(line).collect();
         let files = format!("Picture: {}\nReport: {}", picture.display(), page.display());
@@ -102,14 +102,5 @@ impl Outcome {
         let head = (!self.guests.is_empty()).then_some(head);
         let why = self.no_gain.iter().map(|why| format!("\n{why}\n"));
         head.into_iter().chain(self.guests.iter().map(Compared::line)).chain(why).collect()
-    }
-
-    fn chart(&self) -> Chart {
-        let plot = Plot::Bars {
-            value: Axis::linear("relative to untouched, with 95 % intervals"),
-            series: vec!["untouched".to_owned(), "Trimtab's setting".to_owned()],
-            groups: self.guests.iter().map(Compared::bars).collect(),
-        };
-        Chart { name: "apps".to_owned(), title: TITLE.to_owned(), plot }
     }
 }

@@ -75,6 +75,7 @@ pub fn run(json: Option<&Path>, report_file: &Path) -> Result<bool> {
     let story = Story {
         title: "Three writers on a disk that is too slow for all",
         text,
+        picture: None,
         chart: "What each writes, and each decision from its trial to its verdict",
         panels: vec![Panel { y: Axis::linear("MB/s"), lines: (0..3).map(line).collect() }],
         course: &writers.course,

@@ -4,12 +4,13 @@ use super::shown::{Compared, NoGain, Shown, Story};
 use crate::scenario::others::Others;
 use crate::scenario::pair::{NAMES, Pair};
 use crate::scenario::progress::Progress;
-use crate::scenario::{Result, rig};
+use crate::scenario::{Result, paired, rig};
 use crate::trimtab::HeldBack;
 use std::path::Path;
 use std::time::Duration;
 use trimtab_stats::chart::{Axis, Line, Panel};
 
+const TITLE: &str = "An MPI guest beside a busy neighbour on two cores";
 /// How long the guests are shown untouched, under Trimtab, and the MPI guest alone.
 const WINDOW: Duration = Duration::from_secs(5);
 /// The gain is measured in this many pairs of blocks: a shared machine's speed changes twofold within seconds.
@@ -37,7 +38,8 @@ pub fn run(json: Option<&Path>, report_file: &Path) -> Result<bool> {
     let mut tuned = pair.under_trimtab("trimtab-gang", PATIENCE, WINDOW)?;
     parts.push((pair.course.now(), "its setting, off and on"));
     progress.step("what Trimtab has kept is switched off and on");
-    let [untouched, kept] = pair.alternate(&tuned.setting, PAIRS)?;
+    let pairs = pair.alternate(&tuned.setting, PAIRS)?;
+    let [untouched, kept] = pairs.means();
     parts.push((pair.course.now(), "alone"));
     progress.step("the MPI guest alone");
     let alone = pair.alone(WINDOW)?;
@@ -62,8 +64,13 @@ pub fn run(json: Option<&Path>, report_file: &Path) -> Result<bool> {
         lines: vec![Line { name: NAMES[i].to_owned(), points: pair.course.line(i) }],
     };
     let story = Story {
-        title: "An MPI guest beside a busy neighbour on two cores",
+        title: TITLE,
         text,
+        picture: Some(paired::chart(
+            "gang",
+            TITLE,
+            pairs.bars(["speed of the job", "CPU time of the neighbour"]),
+        )),
         chart: "Speed of both guests, and each decision from its trial to its verdict",
         panels: vec![panel(0), panel(1)],
         course: &pair.course,
@@ -113,6 +120,7 @@ mod tests {
             let story = Story {
                 title: "",
                 text: String::new(),
+                picture: None,
                 chart: "",
                 panels: Vec::new(),
                 course: &course,

@@ -3,22 +3,25 @@
 use crate::demo::shown::{Compared, NoGain, Shown, Story};
 use crate::scenario::Result;
 use crate::scenario::job::Stage;
+use crate::scenario::paired::{self, Paired};
 use crate::scenario::progress::Progress;
 use std::path::Path;
 use std::time::Duration;
 use trimtab_stats::chart::{Axis, Line, Panel};
 
+const TITLE: &str = "An MPI job on two hosts beside busy neighbours";
+const BARS: [&str; 2] = ["speed of the job", "CPU time of the neighbours"];
 /// How long the job is shown alone, untouched and under Trimtab.
 const WINDOW: Duration = Duration::from_secs(8);
 /// The gain is measured in this many pairs of blocks of this length.
-const PAIRS: (u32, Duration) = (4, Duration::from_secs(4));
+const PAIRS: (u32, Duration) = (8, Duration::from_secs(4));
 /// To count as a gain, the job must speed up by `FASTER`, and the burners must keep `KEEPS` of their CPU time.
 const FASTER: f64 = 1.2;
 const KEEPS: f64 = 0.9;
 
 /// Runs the demo, prints its table, and writes the report and optionally JSON. Returns whether there was a gain.
 pub fn run(json: Option<&Path>, report_file: &Path) -> Result<bool> {
-    let progress = Progress::new(Duration::from_secs(240));
+    let progress = Progress::new(Duration::from_secs(280));
     progress.step("starting two private libvirt hosts of one CPU, and an MPI job with a node on each");
     let mut stage = Stage::start(false)?;
     let mut parts = vec![(stage.course.now(), "alone")];
@@ -43,10 +46,11 @@ pub fn run(json: Option<&Path>, report_file: &Path) -> Result<bool> {
     decisions.reverse();
     parts.push((stage.course.now(), "its setting, off and on"));
     progress.step("what Trimtab has kept is switched off and on");
-    let [untouched, tuned] = match &kept {
+    let pairs = match &kept {
         Some(kept) => stage.alternate(kept, PAIRS.0, |stage| stage.measure(PAIRS.1))?,
-        None => [before; 2],
+        None => Paired(vec![[before; 2]]),
     };
+    let [untouched, tuned] = pairs.means();
     let guests = vec![
         Compared {
             name: "job",
@@ -70,8 +74,9 @@ pub fn run(json: Option<&Path>, report_file: &Path) -> Result<bool> {
         Panel { y: Axis::linear("neighbours, CPUs"), lines: vec![line(1, "burner-a"), line(2, "burner-b")] },
     ];
     let story = Story {
-        title: "An MPI job on two hosts beside busy neighbours",
+        title: TITLE,
         text,
+        picture: Some(paired::chart("job", TITLE, pairs.bars(BARS))),
         chart: "Speed of the job and its neighbours, and each decision from its trial to its verdict",
         panels,
         course: &stage.course,

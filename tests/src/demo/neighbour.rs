@@ -7,6 +7,7 @@ use super::shown::NoGain;
 use super::timeline::{Recorder, Timeline};
 use crate::scenario::arms::{Pass, Patience, Search, Solo, Tried, Tuned, refine, screen, under_trimtab};
 use crate::scenario::others::Others;
+use crate::scenario::paired::{self, Paired};
 use crate::scenario::progress::Progress;
 use crate::scenario::report;
 use crate::scenario::rig::{NAMES, Rig, VCPUS, WEIGHTED, Window};
@@ -16,6 +17,7 @@ use crate::trimtab::Decision;
 use serde::Serialize;
 use std::path::Path;
 use std::time::{Duration, Instant};
+use trimtab_stats::chart::Chart;
 use trimtab_stats::sample::median;
 
 /// Number of rounds, each measuring untouched and under Trimtab.
@@ -172,6 +174,17 @@ impl Measured {
         Ok(())
     }
 
+    fn picture(&self) -> Chart {
+        let pairs =
+            self.untouched.iter().zip(&self.tuned).map(|(it, tuned)| [it.rates(), tuned.window.rates()]);
+        let bars = Paired(pairs.collect()).bars([
+            "throughput of the writer",
+            "CPU time of burner1",
+            "CPU time of burner2",
+        ]);
+        paired::chart("demo", "A writer with twice the weight beside two busy guests on two cores", bars)
+    }
+
     fn result(&self, solo: &Solo) -> Result<Demo> {
         let nothing = || ScenarioError::Failed("nothing was measured".to_owned());
         let untouched = Window::mean(&self.untouched).ok_or_else(nothing)?;
@@ -274,11 +287,12 @@ pub fn run(json: Option<&Path>, report_file: &Path) -> Result<bool> {
     }
     report::write(report_file, &render::html(&demo, &measured.tried, &solo))?;
     progress.say(&format!(
-        "\nAfter {}, {} of {ROUNDS} rounds:\n{}\n{}\nReport: {}",
+        "\nAfter {}, {} of {ROUNDS} rounds:\n{}\n{}\nPicture: {}\nReport: {}",
         of(progress.elapsed(), LIMIT),
         measured.untouched.len(),
         render::table(&demo.arms),
         render::story(&demo),
+        paired::write_picture(&measured.picture(), report_file)?.display(),
         report_file.display()
     ));
     Ok(demo.no_gain.is_none())

@@ -3,7 +3,7 @@
 use crate::scenario::course::{Course, marks};
 use crate::scenario::others::BUSY_CPUS;
 use crate::scenario::progress::Progress;
-use crate::scenario::{Result, ScenarioError, report};
+use crate::scenario::{Result, ScenarioError, paired, report};
 use crate::trimtab::{Decision, HeldBack};
 use serde::Serialize;
 use std::fmt::{self, Write};
@@ -84,7 +84,9 @@ pub struct Story<'a, const N: usize> {
     pub title: &'a str,
     /// Opening paragraph.
     pub text: String,
-    /// Chart title.
+    /// Untouched against tuned, if that was measured in pairs. It is also written beside the page.
+    pub picture: Option<Chart>,
+    /// The title of the timeline.
     pub chart: &'a str,
     /// The chart's panels.
     pub panels: Vec<Panel>,
@@ -108,8 +110,10 @@ impl Shown {
                 serde_json::to_string_pretty(self).map_err(|e| ScenarioError::Failed(e.to_string()))?;
             report::write(file, &(text + "\n"))?;
         }
+        let picture = story.picture.as_ref().map(|it| paired::write_picture(it, page)).transpose()?;
+        let picture = picture.map(|file| format!("Picture: {}\n", file.display())).unwrap_or_default();
         report::write(page, &self.page(story).html())?;
-        progress.say(&format!("\n{}\n\nReport: {}", self.text(), page.display()));
+        progress.say(&format!("\n{}\n\n{picture}Report: {}", self.text(), page.display()));
         Ok(self.no_gain.is_none())
     }
 
@@ -135,8 +139,9 @@ impl Shown {
                 marks: marks(story.course.begun, story.parts, self.decisions.iter()),
             },
         };
-        let mut blocks =
-            vec![Block::Text(story.text), Block::Chart(chart), Block::Heading("Decisions".to_owned())];
+        let mut blocks = vec![Block::Text(story.text)];
+        blocks.extend(story.picture.into_iter().chain([chart]).map(Block::Chart));
+        blocks.push(Block::Heading("Decisions".to_owned()));
         let line = |d: &Decision| Block::Text(format!("#{} {}: {} {}", d.id, d.verdict, d.why, d.outcome));
         blocks.extend(self.decisions.iter().map(line));
         Page { title: story.title.to_owned(), blocks }

@@ -18,6 +18,7 @@ pub mod nbd;
 pub mod objective;
 pub mod others;
 pub mod pair;
+pub mod paired;
 pub mod progress;
 pub mod report;
 pub mod rig;

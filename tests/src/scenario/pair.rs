@@ -1,6 +1,7 @@
 //! Runs a spinning MPI guest and one neighbour on two CPUs, and records their work every second.
 
 use super::course::Course;
+use super::paired::Paired;
 use super::{Result, ScenarioError, rig};
 use crate::trimtab::{Decision, HeldBack, Start, Trimtab};
 use crate::{Error, Guest, GuestSpec, GuestStats, Host};
@@ -120,18 +121,13 @@ impl<'a> Pair<'a> {
 
     /// Switches the MPI guest between its present setting and `other` in short blocks, which cancels a machine's changing speed. Returns
     /// each guest's work per second with the one and with the other.
-    pub fn alternate(&mut self, other: &Setting, pairs: u32) -> Result<[[f64; 2]; 2]> {
+    pub fn alternate(&mut self, other: &Setting, pairs: u32) -> Result<Paired<2>> {
         let present = self.setting()?;
-        let mut means = [[0.0; 2]; 2];
-        for pair in 0..pairs {
-            for side in if pair % 2 == 0 { [0, 1] } else { [1, 0] } {
-                self.set([&present, other][side])?;
-                for (mean, speed) in means[side].iter_mut().zip(self.measure(BLOCK)?) {
-                    *mean += speed / f64::from(pairs);
-                }
-            }
-        }
-        self.set(&present).map(|()| means)
+        let paired = Paired::measure(pairs, |is_other| {
+            self.set(if is_other { other } else { &present })?;
+            self.measure(BLOCK)
+        })?;
+        self.set(&present).map(|()| paired)
     }
 
     fn setting(&self) -> Result<Setting> {

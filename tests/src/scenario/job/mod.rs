@@ -3,6 +3,7 @@
 pub mod link;
 
 use super::course::Course;
+use super::paired::Paired;
 use super::{Result, ScenarioError, rig};
 use crate::testbed::{proc, run, wait_for};
 use crate::trimtab::Decision;
@@ -116,29 +117,23 @@ impl Stage {
         kept(&self.site)
     }
 
-    /// Ends the daemons' tuning, and switches what they had `kept` off and on. Returns the means of `measure`, without and with it.
+    /// Ends the daemons' tuning, and switches what they had `kept` off and on. Returns the results of `measure`, without and with it.
     /// A shared machine's speed changes too much within a minute for anything else. The periods stay aligned meanwhile.
     pub fn alternate<const N: usize>(
         &mut self,
         kept: &[Decision],
         pairs: u32,
         measure: impl Fn(&mut Self) -> Result<[f64; N]>,
-    ) -> Result<[[f64; N]; 2]> {
+    ) -> Result<Paired<N>> {
         self.mode("observe")?;
         self.site.daemons.iter().try_for_each(crate::trimtab::Trimtab::given_back)?;
-        let mut sums = [[0.0; N]; 2];
-        for block in 0..2 * pairs {
-            let is_on = matches!(block % 4, 1 | 2);
+        let paired = Paired::measure(pairs, |is_on| {
             self.set(kept, is_on)?;
             // The job's counter lags.
             self.measure(Duration::from_millis(600))?;
-            let values = measure(self)?;
-            sums[usize::from(is_on)]
-                .iter_mut()
-                .zip(values)
-                .for_each(|(sum, it)| *sum += it / f64::from(pairs));
-        }
-        self.set(kept, false).map(|()| sums)
+            measure(self)
+        })?;
+        self.set(kept, false).map(|()| paired)
     }
 
     fn set(&self, kept: &[Decision], is_on: bool) -> Result<()> {

@@ -73,7 +73,7 @@ fn heavy_a_script_runs_as_it_would_natively_or_says_why_not() {
     let script = r#"#!/bin/bash
         cd "${0%/*}"; cat params > result
         node=1 here=2 STAMP=3 option=4 word=5 mpirun sh -c 'echo $node$here$STAMP$option$word' >> result
-        fallocate -l $(df -k --output=avail /dev/shm | tail -1)K /dev/shm/fill; echo lost; sleep 3; rm /dev/shm/fill
+        fallocate -l $(df -Pk /dev/shm | awk 'END { print $4 }')K /dev/shm/fill; echo lost; sleep 3; rm /dev/shm/fill
         echo replaced > new; mv new run
         timeout 60 sh -c 'sleep 6; echo late' >> result 2>&1 &"#;
     let run = site.services[0].inner(&["run -n2 --mem 256M --script --name job --in case --out out --"]);

@@ -10,13 +10,23 @@ use trimtab_base::topology::CpuSet;
 ///
 /// With vCPUs on several nodes this is an upper bound, since nobody sees which of them uses which page.
 pub fn local_memory(host: &Host, guest: &Guest) -> Option<f64> {
+    sum_on_nodes(host, guest, f64::min)
+}
+
+/// The part of the guest's memory that is on nodes with any of its vCPUs. Only the rest is sure to be moved by NUMA balancing.
+pub(crate) fn reached_memory(host: &Host, guest: &Guest) -> Option<f64> {
+    sum_on_nodes(host, guest, |memory, _| memory)
+}
+
+/// Adds up a function of the parts of the guest's memory and of its vCPUs, on the nodes that have both.
+fn sum_on_nodes(host: &Host, guest: &Guest, of: fn(f64, f64) -> f64) -> Option<f64> {
     let cpus = &host.topology.cpus;
     let node = |cpu: u32| Some(cpus[cpus.binary_search_by_key(&cpu, |it| it.cpu).ok()?].node);
     let mut vcpus: BTreeMap<u32, f64> = BTreeMap::new();
     vcpu_cpus(guest).filter_map(node).for_each(|node| *vcpus.entry(node).or_default() += 1.0);
     let all: f64 = vcpus.values().sum();
-    let local = guest.memory.iter().filter_map(|(node, part)| Some(part.min(vcpus.get(node)? / all)));
-    (all > 0.0 && !guest.memory.is_empty()).then(|| local.fold(0.0, |sum, part| sum + part))
+    let parts = guest.memory.iter().filter_map(|(node, part)| Some(of(*part, vcpus.get(node)? / all)));
+    (all > 0.0 && !guest.memory.is_empty()).then(|| parts.fold(0.0, |sum, part| sum + part))
 }
 
 /// The CPU of each vCPU: where it was last seen, unless a pin has moved it since.

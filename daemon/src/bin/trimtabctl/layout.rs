@@ -52,7 +52,7 @@ fn render(layout: &LayoutRecord, output: &Output) -> String {
         (Some(why), _) => format!("No layout is planned: {why}."),
         (None, Some(id)) => format!("The layout is in force (trimtabctl explain {id})."),
         (None, None) => {
-            "The layout is not in force. It needs the mode enforce and policy.placement.layout, and is lifted while guests wait (trimtabctl notes).".to_owned()
+            "The layout is not in force. It needs the mode enforce and policy.placement.layout, waits five minutes on a host that may get full, and is lifted while guests wait (trimtabctl notes).".to_owned()
         }
     };
     let legend: Vec<String> = letters.iter().map(|(name, letter)| format!("{letter}  {name}\n")).collect();

@@ -225,6 +225,27 @@ fn spread_memory_is_gathered_only_if_it_can_follow() {
 }
 
 #[test]
+fn memory_is_not_gathered_soon_after_a_newcomer() {
+    let mut w = host(0.7);
+    let id = start(&mut w, 8, [4, 4]);
+    w.seconds(150);
+    start(&mut w, 8, [4, 4]);
+    for (seconds, expected) in [(150, 2), (60, 1)] {
+        w.seconds(seconds);
+        assert_eq!(nodes(&w, id).len(), expected, "{}", w.story());
+    }
+}
+
+#[test]
+fn memory_that_has_vcpus_on_its_node_is_not_called_stuck() {
+    let mut w = host(0.7);
+    let id = start(&mut w, 16, [16, 0]);
+    w.seconds(400);
+    assert_eq!(w.host.guests[&id].knobs[&vcpu(0)].cpus().unwrap().len(), 2);
+    assert!(!w.story().contains("does not follow"), "{}", w.story());
+}
+
+#[test]
 fn a_guest_alone_keeps_the_bandwidth_of_all_its_nodes_and_caches() {
     let mut w = host(0.7);
     let id = start(&mut w, 4, [4, 4]);

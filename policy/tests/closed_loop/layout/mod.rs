@@ -103,6 +103,18 @@ fn a_few_hpc_hosts() {
 }
 
 #[test]
+fn nobody_is_harmed_on_hosts_that_are_hard_to_lay_out() {
+    for (seed, what) in [
+        (201, "a layout ends on a crowded host"),
+        (315, "memory is slow to follow while guests come and go"),
+        (582, "a small job has memory on the node of a large one"),
+        (3_002_168, "a layout ends because a newcomer would lose by any pins"),
+    ] {
+        assert!(!changing(seed, 20).iter().any(is_harmed), "{what}");
+    }
+}
+
+#[test]
 #[ignore = "only a part of cargo xtask bench hosts"]
 fn many_steady_hpc_hosts() {
     print(&steady_figures(seeds(5)));

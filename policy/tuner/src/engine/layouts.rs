@@ -12,7 +12,7 @@ use crate::decision::{BEFORE_THAT, Decision, Effect, Step, Verdict};
 use crate::family::layout::{
     Demand, FAMILY, Layout, NoLayout, RECIPE, is_placed, is_vcpu, matters, replaces_trials,
 };
-use crate::family::{Plan, names};
+use crate::family::{Plan, names, service_cores};
 use crate::host::{Guest, Host};
 use crate::identify::GuestRole;
 use crate::knob::{Knob, KnobValue};
@@ -52,6 +52,8 @@ pub(super) struct Layouts {
     /// Since when there has been one without a break.
     fits_since: Option<MonoNs>,
     has_ended: bool,
+    /// Whether its threads have been moved for its end.
+    has_parted: bool,
     /// When the busy guests last wanted more cores than there are.
     full_at: Option<MonoNs>,
     changed: VecDeque<MonoNs>,
@@ -83,8 +85,17 @@ impl Engine {
         self.trials.kept.values().find(|it| it.recipe == RECIPE)
     }
 
-    /// Sets, changes or ends the layout.
+    /// Brings the guests' pins in line with the layout, or with the lack of one.
     pub(super) fn lay_out(&mut self) {
+        let has_looked = self.update_layout();
+        let (host, fits) = (&self.core.host, self.layouts.fits_since.is_some());
+        if has_looked && !fits && !self.core.paused && host.config.placement.layout && matters(host) {
+            self.drop_stray_pins();
+        }
+    }
+
+    /// Sets, changes or ends the layout. Returns false if no look is due.
+    pub(super) fn update_layout(&mut self) -> bool {
         let host = &self.core.host;
         let is_unknown = |it: &Guest| !it.knobs.is_known() || it.finding.role == GuestRole::Unknown;
         let is_starting = self.core.started_at.is_some_and(|at| host.now.ms_since(at) < STARTING_MS);
@@ -92,9 +103,12 @@ impl Engine {
             (!it.knobs.is_known() || it.definition.is_none())
                 && it.active_since.is_some_and(|since| host.now.ms_since(since) < READING_MS)
         };
-        let must_wait = |it: &Guest| is_being_read(it) || (is_starting && is_unknown(it));
+        // One newcomer after another must not keep the others from being watched.
+        let is_overdue =
+            self.layouts.planned.is_some() && host.now.ms_since(self.layouts.next_look) > 2 * READING_MS;
+        let must_wait = |it: &Guest| (is_being_read(it) && !is_overdue) || (is_starting && is_unknown(it));
         if host.now < self.layouts.next_look || host.present().any(must_wait) {
-            return;
+            return false;
         }
         self.layouts.next_look =
             host.now.after_ms(if host.config.placement.layout { LOOK_MS } else { PREVIEW_MS });
@@ -108,20 +122,29 @@ impl Engine {
         if misfit == Some(Misfit::Full) {
             self.layouts.full_at = Some(now);
         }
-        // Where pins are too risky, a trial of some would not show their harm either.
-        self.core.host.has_layout =
-            fits || (replaces_trials(&self.core.host) && matches!(misfit, Some(Misfit::Risky(_))));
         self.layouts.fits_since = fits.then(|| self.layouts.fits_since.unwrap_or(now));
-        if is_on && !fits {
-            self.drop_stray_pins();
-        }
+        self.layouts.has_parted &= !fits;
+        // Where pins are too risky, a trial of some would not show their harm either.
+        self.core.host.has_layout = (fits && (self.layout_in_force().is_some() || !self.may_get_full()))
+            || (replaces_trials(&self.core.host) && (fits || matches!(misfit, Some(Misfit::Risky(_)))));
         match self.layout().map_err(str::to_owned) {
-            Err(why) => self.end_layout(&why, Blame::Nothing),
+            Err(why) => self.leave_layout(&why, is_on && mode == Mode::Enforce),
             Ok(_) if !is_on => self.end_layout("policy.placement.layout is off", Blame::Nothing),
             Ok(_) if self.layout_in_force().is_none() => self.begin_layout(),
             Ok(_) if mode != Mode::Enforce => self.end_layout("the mode is not enforce", Blame::Nothing),
             Ok(_) => self.refit_layout(),
         }
+        true
+    }
+
+    /// Whether a new layout has to wait, because the guests have competed for cores, or would once the idle ones work.
+    fn may_get_full(&self) -> bool {
+        let host = &self.core.host;
+        let is_recent = |at: Option<MonoNs>| at.is_some_and(|at| host.now.ms_since(at) < AFTER_FULL_MS);
+        let vcpus: u32 = host.present().map(Guest::known_vcpus).sum();
+        let could_fill = self.layout().is_ok_and(|it| host.present().count() > it.len())
+            && vcpus as usize > host.topology.cores_in(&host.cpus());
+        is_recent(self.layouts.full_at) || (could_fill && is_recent(self.layouts.fits_since))
     }
 
     fn record_evidence(&mut self) {
@@ -157,6 +180,8 @@ impl Engine {
             Err("all cores share one cache and one NUMA node".to_owned().into())
         } else if !host.service_cpus.is_empty() {
             Err("service cores are in force".to_owned().into())
+        } else if service_cores::is_on(host) && host.present().any(|it| it.finding.role.does_io()) {
+            Err("a guest does I/O, and policy.placement.service_cores is on".to_owned().into())
         } else if let Some(until) = rests {
             Err(format!("the last one was taken back, and the next waits until {}", host.time_of(until))
                 .into())
@@ -183,19 +208,12 @@ impl Engine {
     fn begin_layout(&mut self) {
         let (host, config) = (&self.core.host, &self.core.host.config);
         let Ok(layout) = self.layout() else { return };
-        let vcpus: u32 = host.present().map(Guest::known_vcpus).sum();
-        let could_fill =
-            host.present().count() > layout.len() && vcpus as usize > host.topology.cores_in(&host.cpus());
-        let hold_ms = config.arbiter.hold_ms.max(match (could_fill, self.layouts.has_ended) {
-            (true, _) => AFTER_FULL_MS,
-            (false, true) => AGAIN_MS,
-            (false, false) => 0,
-        });
+        let hold_ms = config.arbiter.hold_ms.max(if self.layouts.has_ended { AGAIN_MS } else { 0 });
         let guests = || layout.keys().filter_map(|id| host.guests.get(id));
         let must_wait = config.mode == Mode::Observe
             || self.core.paused
             || self.layouts.fits_since.is_none_or(|since| host.now.ms_since(since) < hold_ms)
-            || self.layouts.full_at.is_some_and(|at| host.now.ms_since(at) < AFTER_FULL_MS)
+            || self.may_get_full()
             || self.is_trying()
             || self.core.chooser.why_rate_limited(host.now, &config.arbiter).is_some()
             || guests().any(|guest| !host.may_tune(guest, FAMILY.name));
@@ -241,6 +259,21 @@ impl Engine {
         self.write_layout(&steps);
     }
 
+    /// Ends the layout, unless its threads should first move to where they do least harm. It then ends at the next look.
+    fn leave_layout(&mut self, why: &str, may_move: bool) {
+        let parting = self.layouts.planned.as_mut().and_then(|(it, _)| it.as_mut().err()?.parting.take());
+        let is_first = !std::mem::replace(&mut self.layouts.has_parted, true);
+        match parting
+            .filter(|_| may_move && is_first && self.layout_in_force().is_some())
+            .map(|it| self.layout_steps(&it))
+        {
+            Some(steps) if (1..=self.core.host.max_changes()).contains(&steps.len()) => {
+                self.change_layout(&steps, []);
+            }
+            _ => self.end_layout(why, Blame::Nothing),
+        }
+    }
+
     fn refit_layout(&mut self) {
         // Halfway through a change, vCPUs meet on a core and wait.
         for step in self.trials.kept.values().filter(|it| it.recipe == RECIPE).flat_map(|it| &it.changes) {
@@ -251,17 +284,22 @@ impl Engine {
         for (guest, text) in self.layouts.watch.look(&self.core.host) {
             self.core.log.note(Some(guest), text);
         }
-        let host = &self.core.host;
-        let (Ok(layout), Some(decision)) = (self.layout(), self.layout_in_force()) else { return };
-        let steps = self.layout_steps(layout);
-        if steps.is_empty() {
-            return;
+        let Ok(layout) = self.layout() else { return };
+        let (steps, guests) = (self.layout_steps(layout), Vec::from_iter(layout.keys().copied()));
+        if !steps.is_empty() {
+            self.change_layout(&steps, guests);
         }
+    }
+
+    /// Takes the steps, and adds them to the decision. That also takes over any pins that these `guests` have already.
+    fn change_layout(&mut self, steps: &[Step], guests: impl IntoIterator<Item = GuestId>) {
+        let host = &self.core.host;
+        let Some(decision) = self.layout_in_force() else { return };
         if self.core.paused && steps.iter().any(|it| !is_back(host, it)) {
             return self.end_layout("it is outdated, and Trimtab is paused", Blame::Nothing);
         }
-        let guests = layout.keys().copied().chain(decision.changes.iter().map(|it| it.guest));
-        let decision = Decision { changes: changes(host, guests, &steps), ..decision.clone() };
+        let guests = guests.into_iter().chain(decision.changes.iter().chain(steps).map(|it| it.guest));
+        let decision = Decision { changes: changes(host, guests, steps), ..decision.clone() };
         let moved: BTreeSet<GuestId> = steps.iter().map(|it| it.guest).collect();
         let text = format!(
             "layout: {} pins of {} change, to suit the guests that are busy now",
@@ -281,7 +319,7 @@ impl Engine {
         self.core.log.note(None, text);
         self.core.log.effects.push(Effect::Record(decision.clone()));
         self.trials.kept.insert(decision.id, decision);
-        self.write_layout(&steps);
+        self.write_layout(steps);
     }
 
     /// The steps that lead to the layout. An idle guest keeps its pins until another needs one of its cores.

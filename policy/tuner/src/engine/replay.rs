@@ -87,7 +87,7 @@ impl Replay {
         // No queued write is ever made, so none may hold a trial back.
         engine.core.ledger = Ledger::default();
         if !is_trying {
-            engine.lay_out();
+            engine.update_layout();
             engine.start_loan();
             engine.decide();
         }

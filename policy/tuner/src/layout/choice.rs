@@ -7,8 +7,8 @@ use super::unpinned::home;
 use super::{Cell, Counts, Misfit, Site, best, caches};
 use std::collections::BTreeSet;
 
-/// The gain of the whole host that is given up to spare one guest: a chance of 1 in 10 that it gets slower takes a gain of 7 %.
-const PRICE: f64 = 0.7;
+/// The gain of the whole host that is given up to spare one guest: a chance of 1 in 10 that it gets slower takes a gain of 5 %.
+const PRICE: f64 = 0.5;
 /// How much a harm counts that would come only once the layout has ended. It ends sooner where vCPUs share cores.
 const AFTERMATH: f64 = 0.03;
 const AFTERMATH_CROWDED: f64 = 0.2;
@@ -52,13 +52,13 @@ struct Chooser<'a> {
     seen: BTreeSet<Vec<Vec<usize>>>,
 }
 
-/// The best way that is found.
+/// The best way that is found, and the guest that is most at risk if even that is worse than no layout.
 pub(super) fn choose(
     site: Site<'_>,
     machine: &Machine,
     cells: &[Cell],
     needs: &[usize],
-) -> Result<Choice, Misfit> {
+) -> Result<(Choice, Option<usize>), Misfit> {
     let located = nodes::locate(site, machine, cells);
     let memory = Vec::from_iter(located.iter().map(|it| it.memory.clone()));
     let first = Vec::from_iter(located.iter().map(|it| it.first_memory.clone()));
@@ -68,7 +68,7 @@ pub(super) fn choose(
     let mut choice = chooser.weigh(vec![Care::Usual; cells.len()]).ok_or(Misfit::Full)?;
     let mut order = Vec::from_iter(0..cells.len());
     order.sort_by(|a, b| choice.odds.harm[cells[*b].guest].total_cmp(&choice.odds.harm[cells[*a].guest]));
-    let for_all = [Care::Stays, Care::Unpinned].map(|care| (0..cells.len(), care));
+    let for_all = [Care::Apart, Care::Stays, Care::Unpinned].map(|care| (0..cells.len(), care));
     let for_one = order.iter().chain(&order).flat_map(|&at| Care::ALL.map(|care| (at..at + 1, care)));
     for (who, way) in for_all.into_iter().chain(for_one).take(EFFORT / cells.len().max(1)) {
         if choice.odds.price() < BETTER
@@ -83,10 +83,9 @@ pub(super) fn choose(
             chooser.weigh(care).filter(|it| it.odds.worth() > choice.odds.worth() + BETTER).unwrap_or(choice);
     }
     let ease = if cells.iter().any(|it| it.is_placed) { EASE_IN_FORCE } else { EASE };
-    match best(choice.odds.harm.iter().enumerate(), |it| *it.1) {
-        Some((guest, _)) if choice.odds.worth() + ease < without => Err(Misfit::Risky(guest)),
-        _ => Ok(choice),
-    }
+    let at_risk = best(choice.odds.harm.iter().enumerate(), |it| *it.1).map(|it| it.0);
+    let is_too_risky = choice.odds.worth() + ease < without;
+    Ok((choice, at_risk.filter(|_| is_too_risky)))
 }
 
 impl Chooser<'_> {

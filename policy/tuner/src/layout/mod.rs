@@ -57,7 +57,7 @@ pub struct Cell {
     pub card: Option<u32>,
     /// The size of its memory, if the kernel can move that.
     pub movable_kib: Option<u64>,
-    /// Whether it has not yet worked for long enough to repay such a move.
+    /// Whether its place is too new for such a move to be likely to pay.
     pub is_young: bool,
     /// The nodes on which its admin does not let it run.
     pub barred: BTreeSet<u32>,
@@ -115,12 +115,18 @@ type Counts = Vec<Vec<usize>>;
 /// # Errors
 /// The kernel should place these guests.
 pub fn compute(site: Site<'_>, cells: &[Cell]) -> Result<Vec<Pins>, Misfit> {
-    let (machine, needs) = measure(site, cells)?;
-    let choice = choice::choose(site, &machine, cells, &needs)?;
-    Ok(pins::of(&machine, cells, &choice.counts, &choice.pooled))
+    let (pins, at_risk) = best_pins(site, cells)?;
+    at_risk.map_or(Ok(pins), |guest| Err(Misfit::Risky(guest)))
 }
 
-/// The same for guests that are yet to start, and whose memory will be put where their cores are. Each cell gets a single node.
+/// The same, but pins that are too risky are returned too, with the guest that is most at risk.
+pub(crate) fn best_pins(site: Site<'_>, cells: &[Cell]) -> Result<(Vec<Pins>, Option<usize>), Misfit> {
+    let (machine, needs) = measure(site, cells)?;
+    let (choice, at_risk) = choice::choose(site, &machine, cells, &needs)?;
+    Ok((pins::of(&machine, cells, &choice.counts, &choice.pooled), at_risk))
+}
+
+/// The pins for guests that are yet to start, and whose memory will be put where their cores are. Each cell gets a single node.
 ///
 /// # Errors
 /// The cells do not fit like that.

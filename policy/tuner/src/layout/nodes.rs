@@ -80,10 +80,13 @@ pub(super) enum Care {
     /// It is spread as its memory is.
     Stays,
     Usual,
+    /// It is gathered where the others have left most room.
+    Apart,
 }
 
 impl Care {
-    pub(super) const ALL: [Self; 5] = [Self::Usual, Self::First, Self::Gathered, Self::Stays, Self::Unpinned];
+    pub(super) const ALL: [Self; 6] =
+        [Self::Usual, Self::Apart, Self::First, Self::Gathered, Self::Stays, Self::Unpinned];
 }
 
 /// What is left of a node.
@@ -91,6 +94,8 @@ struct Room {
     cores: usize,
     /// The cores in caches that nobody has yet.
     unshared: usize,
+    /// The cores that are needed by the cells that are at home here, and have yet to choose.
+    claimed: usize,
     kib: f64,
 }
 
@@ -110,9 +115,11 @@ pub(super) fn share_out(
     mut shares: Vec<Share>,
 ) -> Option<Vec<Share>> {
     let free = |node: &Node| ROOM * site.numa.free_kib.get(&node.id).map_or(0.0, |kib| *kib as f64);
-    let room = |node: &Node| Room { cores: node.cores, unshared: node.cores, kib: free(node) };
+    let room = |node: &Node| Room { cores: node.cores, unshared: node.cores, claimed: 0, kib: free(node) };
     let mut nodes = Nodes { site, machine, rooms: machine.nodes.iter().map(room).collect() };
     let pulls = Vec::from_iter(shares.iter().map(|it| it.pull.clone()));
+    let claim = |at: usize| home(&pulls[at]).map(|node| (node, needs[at]));
+    (0..cells.len()).filter_map(claim).for_each(|(node, cores)| nodes.rooms[node].claimed += cores);
     let fits_at_home = |nodes: &Nodes, at: usize, follows: bool| {
         let must_share = |node: usize| nodes.rooms[node].unshared < needs[at] && site.moves_memory && follows;
         home(&pulls[at]).filter(|node| nodes.free(&cells[at], *node) >= needs[at] && !must_share(*node))
@@ -133,14 +140,19 @@ pub(super) fn share_out(
     });
     // Those that fit at home choose before the others.
     let mut queue: VecDeque<(usize, bool)> =
-        order.into_iter().map(|at| (at, care[at] == Care::Usual && cells[at].barred.is_empty())).collect();
+        order.into_iter().map(|at| (at, care[at] >= Care::Usual && cells[at].barred.is_empty())).collect();
     while let Some((at, may_wait)) = queue.pop_front() {
         let (cell, share, need, pull) = (&cells[at], &mut shares[at], needs[at], &pulls[at]);
-        match fits_at_home(&nodes, at, share.follows) {
+        let home = fits_at_home(&nodes, at, share.follows);
+        if home.is_none() && may_wait {
+            queue.push_back((at, false));
+            continue;
+        }
+        claim(at).into_iter().for_each(|(node, cores)| nodes.rooms[node].claimed -= cores);
+        match home {
             _ if care[at] == Care::Unpinned => share.cores = nodes.spread(cell, &share.unpinned, need)?,
             _ if care[at] == Care::Stays => share.cores = nodes.spread(cell, &share.memory, need)?,
             Some(node) => share.cores[node] = need,
-            None if may_wait => queue.push_back((at, false)),
             None => {
                 // Each node brings its memory's bandwidth, which a guest without cells gives up only to its neighbours.
                 let is_whole = cells.iter().filter(|it| it.guest == cell.guest).count() == 1;
@@ -149,7 +161,7 @@ pub(super) fn share_out(
                 share.cores = nodes.gather(cell, share.follows, pull, need, width)?;
                 share.follows &= nodes.has_memory(cell, share);
                 // Threads that do I/O change places all the time, so none of them has its pages near anyway.
-                if !share.follows && !cell.does_io() && care[at] != Care::Gathered {
+                if !share.follows && !cell.does_io() && !matches!(care[at], Care::Gathered | Care::Apart) {
                     share.cores = nodes.spread(cell, &share.memory, need)?;
                 }
             }
@@ -208,11 +220,13 @@ impl Nodes<'_> {
             let free = |node: usize| self.free(cell, node) - cores[node];
             let score = |&node: &usize| {
                 let may_go = follows && self.site.moves_memory;
-                let has_caches = self.rooms[node].unshared >= wanted && (may_go || pull[node] >= TRACE);
+                let Room { unshared, claimed, .. } = self.rooms[node];
+                let spare = free(node).saturating_sub(claimed);
+                let has_caches = unshared >= claimed + wanted && (may_go || pull[node] >= TRACE);
                 let near = if may_go { EMPTY * pull[node] } else { pull[node] };
                 let new = if cores[node] == 0 { near + OWN_CACHES * f64::from(has_caches) } else { 0.0 };
-                new + ALL_CORES * free(node).min(wanted) as f64 / wanted as f64
-                    + EMPTY * free(node) as f64 / largest as f64
+                new + ALL_CORES * spare.min(wanted) as f64 / wanted as f64
+                    + EMPTY * spare as f64 / largest as f64
             };
             let node = best((0..pull.len()).filter(|node| free(*node) > 0), score)?;
             let taken = wanted.min(free(node));

@@ -26,6 +26,9 @@ const SECOND_THREAD: f64 = 0.2;
 const ARRIVED: f64 = 0.8;
 /// A guest counts as slowed if it loses more than this part of its speed.
 const TOLERATED: f64 = 0.03;
+/// The loss of this part counts so many times more.
+const SEVERE: f64 = 0.07;
+const SEVERE_WEIGHT: f64 = 3.0;
 
 /// Some vCPUs of a cell that fare alike.
 struct Group {
@@ -68,7 +71,7 @@ type Drags = Vec<Vec<[Drag; 2]>>;
 pub(super) struct Odds {
     /// The expected gain of all vCPUs.
     pub(super) gain: f64,
-    /// For each guest, the chance that it gets slower.
+    /// For each guest, the chance that it gets slower, weighted by how much.
     pub(super) harm: Vec<f64>,
 }
 
@@ -242,8 +245,9 @@ impl<'a> Risks<'a> {
                 for ((now, untouched), speed) in now.iter().zip(untouched).zip([cores_speed[guest], 1.0]) {
                     let gain = speed * untouched.time(MEAN_SENSITIVITY) / now.time(MEAN_SENSITIVITY) - 1.0;
                     odds.gain += weight * gain * self.busy[guest] / all;
-                    odds.harm[guest] +=
-                        weight * chance(|it| (1.0 - TOLERATED) * now.time(it) - speed * untouched.time(it));
+                    let loses =
+                        |part: f64| chance(|it| (1.0 - part) * now.time(it) - speed * untouched.time(it));
+                    odds.harm[guest] += weight * (loses(TOLERATED) + SEVERE_WEIGHT * loses(SEVERE));
                 }
             }
         }

@@ -3,7 +3,7 @@
 use crate::family::layout::{Pages, is_placed};
 use crate::host::{Guest, Host};
 use crate::knowledge::backoff_ms;
-use crate::locality::local_memory;
+use crate::locality::reached_memory;
 use crate::sample::ThreadRole;
 use std::collections::BTreeMap;
 use trimtab_base::topology::CpuSet;
@@ -19,7 +19,7 @@ const EXCESS_S: f64 = 0.25;
 const SLEEPING_EXCESS_S: f64 = 2.0;
 /// Freedom helps only if this many CPUs are idle.
 const IDLE_CPUS: f64 = 0.5;
-/// Less local memory than this has to grow by `PROGRESS` in each `PATIENCE_MS`.
+/// If less of a guest's memory than this is on the nodes of its vCPUs, that part has to grow by `PROGRESS` in each `PATIENCE_MS`.
 const LOCAL: f64 = 0.75;
 const PROGRESS: f64 = 0.02;
 const PATIENCE_MS: u64 = 180_000;
@@ -116,7 +116,8 @@ impl Watch {
 
 impl Seen {
     fn is_stuck(&mut self, host: &Host, guest: &Guest) -> bool {
-        let local = host.numa.balances.then(|| local_memory(host, guest)).flatten().filter(|it| *it < LOCAL);
+        let local =
+            host.numa.balances.then(|| reached_memory(host, guest)).flatten().filter(|it| *it < LOCAL);
         self.local = local.map(|now| {
             self.local.filter(|(then, _)| (now - then).abs() < PROGRESS).unwrap_or((now, host.now))
         });

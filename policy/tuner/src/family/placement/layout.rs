@@ -25,8 +25,8 @@ const BUSY: f64 = 0.15;
 const NOISE: f64 = 0.02;
 /// With so many threads, keeping vCPUs off each other's cores is worth a layout even in a single cache.
 const MANY_THREADS: usize = 32;
-/// A guest is slower while its memory follows it. It must have worked for this long, and a millisecond for so many KiB. One that
-/// does I/O loses less, since its pages were not near before.
+/// A guest is slower while its memory follows it. It must have worked for this long, and a millisecond for so many KiB. Without
+/// `move_memory` so must all others, since each newcomer may need another move. One that does I/O loses less: its pages were not near before.
 const YOUNG_MS: u64 = 180_000;
 const YOUNG_IO_MS: u64 = 20_000;
 const KIB_PER_MS: u64 = 512;
@@ -51,17 +51,19 @@ pub(crate) struct NoLayout {
     pub(crate) why: String,
     /// The reason, if it lies in the guests' sizes and the topology.
     pub(crate) misfit: Option<Misfit>,
+    /// Where the threads of a layout that ends should be left. They stay there, so the places that suited other guests would do harm.
+    pub(crate) parting: Option<Layout>,
 }
 
 impl From<String> for NoLayout {
     fn from(why: String) -> Self {
-        Self { why, misfit: None }
+        Self { why, misfit: None, parting: None }
     }
 }
 
 impl From<Misfit> for NoLayout {
     fn from(misfit: Misfit) -> Self {
-        Self { why: misfit.to_string(), misfit: Some(misfit) }
+        Self { why: misfit.to_string(), misfit: Some(misfit), parting: None }
     }
 }
 
@@ -131,11 +133,17 @@ impl Demand {
             nodes.entry(cpu.node).or_default().extend([cpu.cpu]);
         }
         let mut demand = Self { open, ..Self::default() };
+        let worked_ms = |guest: &Guest| guest.active_since.map_or(0, |since| host.now.ms_since(since));
+        let is_rival = |it: &&&Guest| wanted(it) >= 1.0 && !host.config.placement.move_memory;
+        let newest_ms = busy.iter().filter(is_rival).map(|it| worked_ms(it)).min().unwrap_or(u64::MAX);
         for guest in busy {
+            let steady_ms = worked_ms(guest).min(newest_ms);
             let cells = match host.why_forbidden(guest, SPEC.name) {
                 Some(why) => Err(why),
-                None => cells(host, guest, &nodes, pages.get(&guest.id).unwrap_or(&Pages::default()))
-                    .map_err(str::to_owned),
+                None => {
+                    cells(host, guest, &nodes, pages.get(&guest.id).unwrap_or(&Pages::default()), steady_ms)
+                        .map_err(str::to_owned)
+                }
             };
             match cells {
                 Ok(cells) => demand.add(guest.id, cells),
@@ -179,13 +187,7 @@ impl Demand {
     pub(crate) fn layout(&self, host: &Host) -> Result<Layout, NoLayout> {
         let moves_memory = host.config.placement.move_memory;
         let site = Site { topology: &host.topology, open: &self.open, numa: &host.numa, moves_memory };
-        let pins = layout::compute(site, &self.cells).map_err(|misfit| match misfit {
-            Misfit::Risky(at) => {
-                let why = misfit.to_string().replacen("a guest", &host.guests[&self.guests[at]].name, 1);
-                NoLayout { why, misfit: Some(misfit) }
-            }
-            _ => misfit.into(),
-        })?;
+        let (pins, at_risk) = layout::best_pins(site, &self.cells)?;
         let of = |(n, id): (usize, &GuestId)| {
             let own = || (0..pins.len()).filter(|at| self.cells[*at].guest == n);
             let vcpus = own().flat_map(|at| self.vcpus[at].iter().zip(&pins[at].vcpus));
@@ -195,7 +197,11 @@ impl Demand {
             }
             (*id, knobs)
         };
-        Ok(self.guests.iter().enumerate().map(of).collect())
+        let mut layout: Layout = self.guests.iter().enumerate().map(of).collect();
+        let Some(at) = at_risk else { return Ok(layout) };
+        let why = Misfit::Risky(at).to_string().replacen("a guest", &host.guests[&self.guests[at]].name, 1);
+        layout.retain(|id, _| is_placed(&host.guests[id]));
+        Err(NoLayout { why, misfit: Some(Misfit::Risky(at)), parting: Some(layout) })
     }
 }
 
@@ -220,6 +226,7 @@ fn cells(
     guest: &Guest,
     nodes: &BTreeMap<u32, CpuSet>,
     pages: &Pages,
+    steady_ms: u64,
 ) -> Result<Vec<(Cell, Vec<u32>)>, &'static str> {
     // Its checkpoints would hold the pins, and could then not be restored on a host with fewer CPUs.
     if guest.meta.is_named_by_user {
@@ -254,7 +261,6 @@ fn cells(
         let own = || loads().filter(|it| number(it.role).is_some_and(|n| cell.vcpus.contains(n)));
         let part = vcpus.len() as f64 / knobs.len() as f64;
         let movable_kib = definition.memory_kib.filter(|_| !is_fixed).map(|kib| (part * kib as f64) as u64);
-        let worked_ms = guest.active_since.map_or(0, |since| host.now.ms_since(since));
         let is_sorted = defined.len() > 1 && host.numa.balances && !is_fixed;
         let card = guest.card_node().filter(|node| defined.len() == 1 && guest.is_mostly_on(*node));
         let memory = |whole: &BTreeMap<u32, f64>, places: &Places| match cell.node.or(card) {
@@ -274,7 +280,7 @@ fn cells(
             vcpus: vcpus.iter().map(|n| places[n].clone()).collect(),
             card: guest.card_node(),
             movable_kib,
-            is_young: movable_kib.is_some_and(|kib| worked_ms < young_ms.max(kib / KIB_PER_MS)),
+            is_young: movable_kib.is_some_and(|kib| steady_ms < young_ms.max(kib / KIB_PER_MS)),
             barred: barred().map(|(node, _)| *node).collect(),
         };
         cells.push((described, vcpus));

@@ -5,6 +5,7 @@ use super::world::World;
 use super::world::host::{Constants, Draw, Load, Traits};
 use trimtab_policy::decision::Mode;
 use trimtab_policy::engine::Command;
+use trimtab_policy::family::disk;
 use trimtab_policy::identify::Bottleneck;
 use trimtab_policy::sample::GuestMeta;
 use trimtab_policy::units::GuestId;
@@ -143,13 +144,13 @@ fn a_trial_of_disk_limits_ends_when_a_limited_guests_load_grows() {
     allow(&mut w, slow, 90e6);
     allow(&mut w, fast, 140e6);
     for _ in 0..60 {
-        if w.decisions().next().is_none() {
+        if w.decisions().all(|it| it.knob != disk::SPEC.name) {
             w.tick();
         }
     }
     w.seconds(4);
     allow(&mut w, fast, 1500e6);
     w.seconds(10);
-    let first = w.decisions().next().unwrap();
+    let first = w.decisions().find(|it| it.knob == disk::SPEC.name).unwrap();
     assert!(first.outcome.starts_with("reverted: the limits hold the guests far below"), "{}", w.story());
 }

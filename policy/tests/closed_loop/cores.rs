@@ -22,6 +22,7 @@ fn shaped(place: impl Fn(u32) -> (u32, u32, u32)) -> Topology {
 fn tuned(topology: Topology, vcpus: u32) -> Vec<Vec<CpuSet>> {
     let mut w = World::new(8, Priorities::CgroupV1, Mode::Enforce, 1);
     w.host.topology = Arc::new(topology);
+    w.without_layouts();
     let guests = ["a", "b"].map(|name| w.guest(name, Load::Burner, vcpus, 1024));
     w.host.crowd(0);
     w.seconds(40);

@@ -221,6 +221,7 @@ fn a_dedicated_core_stays_its_guests_awake_or_asleep() {
 fn two_nodes(nodes: &[u32], has_pmu: bool) -> (World, Vec<GuestId>) {
     let mut w = host(16, 1, 2, Large::new(0.1, has_pmu), 1);
     configure(&mut w, false, 160);
+    w.without_layouts();
     let guests = nodes.iter().map(|node| start(&mut w, Load::Burner, 4, Some(*node))).collect();
     // Threads that never sleep would stay on their node in the blocks without pins.
     w.host.guests.values_mut().for_each(|guest| guest.program.pauses = 0.02);

@@ -14,6 +14,8 @@ const UNDONE_S: u32 = 15 * 60;
 pub(crate) fn two_nodes(seed: u64, effect: f64) -> World {
     let constants = Constants { has_pmu: true, remote_memory: 0.0, ..Constants::drawn(&mut Draw(seed)) };
     let mut w = Shape { nodes: 2, ..Shape::flat(16) }.host(constants, seed);
+    // A layout has neither a trial nor a probation.
+    w.without_layouts();
     for node in [0, 1, 0, 1] {
         let id = hosts::start(&mut w, Load::Burner, 2);
         hosts::guest(&mut w, id).memory = [(node, 1 << 30)].into();

@@ -13,9 +13,11 @@ pub fn local_memory(host: &Host, guest: &Guest) -> Option<f64> {
     sum_on_nodes(host, guest, f64::min)
 }
 
-/// The part of the guest's memory that is on nodes with any of its vCPUs. Only the rest is sure to be moved by NUMA balancing.
+/// The part of the guest's memory that is on nodes with any of its vCPUs, or without CPUs. Only the rest is sure to be moved by NUMA balancing.
 pub(crate) fn reached_memory(host: &Host, guest: &Guest) -> Option<f64> {
-    sum_on_nodes(host, guest, |memory, _| memory)
+    let without_cpus =
+        guest.memory.iter().filter(|(node, _)| host.topology.cpus.iter().all(|it| it.node != **node));
+    Some(sum_on_nodes(host, guest, |memory, _| memory)? + without_cpus.map(|it| it.1).sum::<f64>())
 }
 
 /// Adds up a function of the parts of the guest's memory and of its vCPUs, on the nodes that have both.

@@ -1,6 +1,5 @@
 //! A layout on a host with two NUMA nodes, checked against /proc.
 
-use super::families::configure;
 use super::guest::{BURNER, Guest, JOB};
 use super::host::Host;
 use anyhow::{Context, Result, ensure};
@@ -68,7 +67,6 @@ pub(super) fn layout(host: &Host) -> Result<()> {
     let before = all()?;
     let load = format!("dd if=/dev/zero of=/dev/null bs={USED_MIB}M");
     guests.iter().try_for_each(|guest| guest.work(&host.machine, &[&load]))?;
-    configure(host, "[policy.placement]\nlayout = true", "trimtabctl reload")?;
     host.run("trimtabctl mode enforce")?;
     for guest in guests {
         let [local, all] =

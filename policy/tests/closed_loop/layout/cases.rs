@@ -4,7 +4,6 @@ use crate::hosts::{self, Shape, during, guest};
 use crate::world::host::{Constants, Load};
 use crate::world::{EMULATOR, World, vcpu};
 use std::collections::BTreeSet;
-use trimtab_policy::config::PlacementConfig;
 use trimtab_policy::decision::{Mode, Verdict};
 use trimtab_policy::engine::Command;
 use trimtab_policy::knob::KnobValue;
@@ -14,7 +13,7 @@ use trimtab_policy::units::GuestId;
 
 fn host(numa_balancing: f64) -> World {
     let shape = Shape { cpus: 32, threads_per_core: 2, cores_per_cache: 4, nodes: 2 };
-    let mut w = super::host(shape, Constants { numa_balancing, ..Constants::default() }, 1);
+    let mut w = shape.host(Constants { numa_balancing, ..Constants::default() }, 1);
     hosts::deny_perf(&mut w);
     w
 }
@@ -246,6 +245,18 @@ fn memory_that_has_vcpus_on_its_node_is_not_called_stuck() {
 }
 
 #[test]
+fn cells_whose_memory_is_only_guessed_wait_for_their_nodes() {
+    let mut w = host(0.7);
+    let id = hosts::start(&mut w, Load::Ranks, 16);
+    guest(&mut w, id).program.cells = vec![[(0, 8 << 30)].into(), [(1, 8 << 30)].into()];
+    w.seconds(170);
+    assert_eq!(w.writes, 0, "{}", w.story());
+    w.seconds(30);
+    let node = |n| w.host.guests[&id].knobs[&vcpu(n)].cpus().unwrap().iter().last().unwrap() % 16 / 8;
+    assert!((0..16).all(|n| node(n) == n / 8), "{}", w.story());
+}
+
+#[test]
 fn a_guest_alone_keeps_the_bandwidth_of_all_its_nodes_and_caches() {
     let mut w = host(0.7);
     let id = start(&mut w, 4, [4, 4]);
@@ -282,9 +293,9 @@ fn threads_stay_where_they_are_when_their_pins_go() {
 }
 
 #[test]
-fn without_the_key_it_is_only_planned() {
+fn switched_off_it_is_only_planned() {
     let mut w = host(0.7);
-    configure(&mut w, |w| w.config.placement = PlacementConfig::default());
+    configure(&mut w, |w| w.config.placement.layout = false);
     let id = start(&mut w, 4, [8, 0]);
     w.seconds(60);
     assert!(w.writes == 0 && w.engine.layout().is_ok_and(|it| it.contains_key(&id)), "{}", w.story());
@@ -313,6 +324,38 @@ fn pins_without_a_decision_go_when_the_guests_do_not_fit() {
     start(&mut w, 24, [4, 4]);
     w.seconds(6);
     assert!(w.at_originals(), "{}", w.differences());
+}
+
+#[test]
+fn pins_without_a_decision_go_while_a_layout_has_to_wait() {
+    let (mut w, _) = laid_out();
+    hosts::start(&mut w, Load::Idle, 16);
+    w.lint.decisions.clear();
+    w.crash();
+    w.seconds(10);
+    assert!(w.at_originals(), "{}", w.differences());
+}
+
+#[test]
+fn guests_that_start_one_after_the_other_do_not_end_it() {
+    let mut w = Shape { cores_per_cache: 2, ..Shape::flat(64) }.host(Constants::default(), 1);
+    for _ in 0..25 {
+        hosts::start(&mut w, Load::Burner, 1);
+        w.seconds(4);
+    }
+    assert_eq!((w.count(Verdict::Accepted), w.count(Verdict::Reverted)), (1, 0), "{}", w.story());
+}
+
+#[test]
+fn a_newcomer_does_not_turn_back_memory_that_is_on_its_way() {
+    let mut w = host(0.7);
+    w.large.as_mut().unwrap().constants.pages_bytes_per_s = 20 << 20;
+    let [id, _] = [8, 4].map(|vcpus| start(&mut w, vcpus, [4, 4]));
+    w.seconds(200);
+    let elsewhere = if nodes(&w, id) == [0] { [0, 2] } else { [2, 0] };
+    start(&mut w, 4, elsewhere);
+    w.seconds(20);
+    assert_eq!(nodes(&w, id).len(), 1, "{}", w.story());
 }
 
 #[test]

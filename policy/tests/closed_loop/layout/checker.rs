@@ -31,7 +31,9 @@ fn cell(guest: usize, vcpus: usize, node: u32) -> Cell {
 
 fn lay_out(topology: &Topology, cells: &[Cell]) -> Result<Vec<Pins>, Misfit> {
     let numa = Numa { balances: true, free_kib: topology.cpus.iter().map(|it| (it.node, 1 << 30)).collect() };
-    compute(Site { topology, open: &topology.cpu_set(), numa: &numa, moves_memory: false }, cells)
+    let (pins, at_risk) =
+        compute(Site { topology, open: &topology.cpu_set(), numa: &numa, moves_memory: false }, cells)?;
+    at_risk.map_or(Ok(pins), |guest| Err(Misfit::Risky(guest)))
 }
 
 /// What holds for every layout: each vCPU can have a CPU to itself, and a core if there are enough. Service threads keep off those.
@@ -157,6 +159,25 @@ fn a_guest_that_its_admin_keeps_from_its_memory_is_no_risk() {
     assert_eq!(all(&lay_out(&topology, &[far]).unwrap()[0]).to_string(), "8-15");
 }
 
+#[test]
+fn idle_vcpus_of_guests_that_are_bound_to_a_node_do_not_fill_it() {
+    let cpu = |cpu| Cpu { cpu, core: cpu / 2, llc: cpu / 8, package: 0, node: cpu / 32 };
+    let topology = Topology { cpus: (0..64).map(cpu).collect(), ..Topology::default() };
+    let cells = [0, 1].map(|n| Cell { busy: 4, load: 4.0, barred: [1].into(), ..cell(n, 12, 0) });
+    let pins = lay_out(&topology, &cells).unwrap();
+    assert_eq!((all(&pins[0]).len(), all(&pins[0]).or(&all(&pins[1]))), (16, CpuSet::first(32)));
+}
+
+/// Guests of 3, 5, 7 and more vCPUs that fill the cores. They have to share caches, which takes a search.
+fn awkward_guests(topology: &Topology) -> Vec<Cell> {
+    let nodes = domains(topology, &topology.cpu_set(), |it| it.node);
+    let guests = (0..).take_while(|n| (n + 1) * (n + 3) <= topology.cores_in(&topology.cpu_set()));
+    guests
+        .zip(nodes.iter().cycle())
+        .map(|(n, node)| Cell { movable_kib: Some(1), ..cell(n, 2 * n + 3, *node) })
+        .collect()
+}
+
 /// `MACHINES` is a directory with the output of `lscpu --parse=CPU,CORE,NODE,CACHE` for each machine.
 #[test]
 #[ignore = "needs the topologies of real machines"]
@@ -174,10 +195,12 @@ fn real_machines() {
             .map(cpu)
             .collect();
         let topology = Topology { cpus, ..Topology::default() };
-        let times = check_machine(&topology).map(|cells| {
+        let [a, b, c] = check_machine(&topology);
+        let times = [a, b, c, awkward_guests(&topology)].map(|cells| {
             let start = std::time::Instant::now();
-            lay_out(&topology, &cells).unwrap();
-            start.elapsed()
+            let (pins, time) = (lay_out(&topology, &cells), start.elapsed());
+            pins.iter().for_each(|pins| check_room(&topology, &cells, pins));
+            time
         });
         println!("{}: {} CPUs, {times:.1?}", file.display(), topology.cpus.len());
         assert!(times.iter().all(|it| it.as_millis() < 50));

@@ -29,7 +29,7 @@ impl Site {
         let nodes = draw.of(&counts);
         let shape = Shape { cpus, threads_per_core, nodes, cores_per_cache: draw.of(&[4, 8, 8, 128, 128]) };
         let constants = Constants { has_pmu: Draw(!seed).chance(0.3), ..Constants::drawn(&mut draw) };
-        let mut w = super::host(shape, constants.clone(), seed);
+        let mut w = shape.host(constants.clone(), seed);
         if !constants.has_pmu {
             hosts::deny_perf(&mut w);
         }

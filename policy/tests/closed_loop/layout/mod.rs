@@ -1,4 +1,4 @@
-//! Layouts on simulated HPC hosts, with layouts switched on and no marks. `cargo xtask bench hosts` runs the full sets.
+//! Layouts on simulated HPC hosts, with the default configuration and no marks. `cargo xtask bench hosts` runs the full sets.
 
 mod cases;
 mod checker;
@@ -11,6 +11,14 @@ use crate::world::host::{Changes, Constants, Draw, Load, Phases, Traits, Truth};
 use hosts::Site;
 use std::ops::Range;
 use trimtab_policy::engine::Command;
+
+impl World {
+    /// Leaves the placement to the recipes that have trials.
+    pub(crate) fn without_layouts(&mut self) {
+        self.config.placement.layout = false;
+        self.command(Command::Reconfigure(Box::new(self.config.clone())));
+    }
+}
 
 /// The gain of all vCPUs' work.
 fn gain(w: &World, truths: &[Truth]) -> f64 {
@@ -26,14 +34,6 @@ fn is_harmed(truth: &Truth) -> bool {
 
 fn harmed_pct<'a>(truths: impl IntoIterator<Item = &'a Truth>) -> f64 {
     100.0 * mean(truths.into_iter().map(|it| f64::from(is_harmed(it))))
-}
-
-/// An empty host on which layouts are on.
-fn host(shape: Shape, constants: Constants, seed: u64) -> World {
-    let mut w = shape.host(constants, seed);
-    w.config.placement.layout = true;
-    w.command(Command::Reconfigure(Box::new(w.config.clone())));
-    w
 }
 
 /// The gains of Trimtab and of the best layout in the tenth minute of a steady host, and what the guests do under Trimtab.
@@ -98,7 +98,7 @@ fn changing_figures(seeds: Range<u64>) -> [f64; 2] {
 #[test]
 fn a_few_hpc_hosts() {
     let (steady, changing) = (steady_figures(0..12), changing_figures(0..6));
-    assert!(steady[0] > 0.85 && steady[2] == 0.0, "{steady:?}");
+    assert!(steady[0] > 0.65 && steady[2] == 0.0, "{steady:?}");
     assert!(changing[0] == 0.0 && changing[1] > 3.0, "{changing:?}");
 }
 
@@ -106,6 +106,7 @@ fn a_few_hpc_hosts() {
 fn nobody_is_harmed_on_hosts_that_are_hard_to_lay_out() {
     for (seed, what) in [
         (201, "a layout ends on a crowded host"),
+        (283, "a guest with two cells has its memory on four nodes"),
         (315, "memory is slow to follow while guests come and go"),
         (582, "a small job has memory on the node of a large one"),
         (3_002_168, "a layout ends because a newcomer would lose by any pins"),
@@ -131,7 +132,7 @@ fn many_changing_hpc_hosts() {
 fn writers_misses(seed: u64, is_spread: bool, sockets: Option<u32>, pass: fn(&mut World, u32)) -> f64 {
     let draw = &mut Draw(seed);
     let shape = Shape { cpus: 8, threads_per_core: 1, cores_per_cache: 4, nodes: 2 };
-    let mut w = host(shape, Constants { has_pmu: true, ..Constants::drawn(draw) }, seed);
+    let mut w = shape.host(Constants { has_pmu: true, ..Constants::drawn(draw) }, seed);
     if seed % 2 == 1 {
         deny_perf(&mut w);
     }

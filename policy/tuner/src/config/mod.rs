@@ -145,8 +145,8 @@ config_section! {
     /// Where the guests' threads run.
     PlacementConfig at "policy.placement" {
         /// On a host with several last-level caches or NUMA nodes, give the busy guests cores, caches and nodes of their own for as
-        /// long as they all fit (algorithms/layout.md). Off, because a few simulated guests in a thousand get slower.
-        layout: bool = false;
+        /// long as they all fit (algorithms/layout.md).
+        layout: bool = true;
         /// Let a layout send a guest away from its memory, to a node where it gets caches of its own. The kernel then moves the
         /// memory, so this needs `kernel.numa_balancing` and room on that node. Off, because the guest is slower meanwhile.
         move_memory: bool = false;

@@ -40,7 +40,7 @@ const AGAIN_MS: u64 = 20_000;
 /// The same after they have competed for cores, or if they would once the idle ones work. Threads and pages stay where a layout has put them,
 /// which costs whoever fills the host next.
 const AFTER_FULL_MS: u64 = 300_000;
-/// A layout that has to change this often within a minute is given up.
+/// A layout that has to move pinned vCPUs this often within a minute is given up.
 const RESTLESS: usize = 12;
 
 /// What the engine remembers of layouts.
@@ -53,7 +53,7 @@ pub(super) struct Layouts {
     fits_since: Option<MonoNs>,
     has_ended: bool,
     /// Whether its threads have been moved for its end.
-    has_parted: bool,
+    has_last_pins: bool,
     /// When the busy guests last wanted more cores than there are.
     full_at: Option<MonoNs>,
     changed: VecDeque<MonoNs>,
@@ -87,9 +87,9 @@ impl Engine {
 
     /// Brings the guests' pins in line with the layout, or with the lack of one.
     pub(super) fn lay_out(&mut self) {
-        let has_looked = self.update_layout();
-        let (host, fits) = (&self.core.host, self.layouts.fits_since.is_some());
-        if has_looked && !fits && !self.core.paused && host.config.placement.layout && matters(host) {
+        let (has_looked, host) = (self.update_layout(), &self.core.host);
+        let may_drop = has_looked && !self.core.paused && host.config.placement.layout && matters(host);
+        if may_drop && !self.has_or_gets_layout() {
             self.drop_stray_pins();
         }
     }
@@ -107,12 +107,14 @@ impl Engine {
         let is_overdue =
             self.layouts.planned.is_some() && host.now.ms_since(self.layouts.next_look) > 2 * READING_MS;
         let must_wait = |it: &Guest| (is_being_read(it) && !is_overdue) || (is_starting && is_unknown(it));
-        if host.now < self.layouts.next_look || host.present().any(must_wait) {
+        let is_off = !host.config.placement.layout || host.config.mode == Mode::Observe;
+        let is_only_shown = is_off && self.layouts.planned.is_some() && self.layout_in_force().is_none();
+        let due = self.layouts.next_look.after_ms(if is_only_shown { PREVIEW_MS - LOOK_MS } else { 0 });
+        if host.now < due || host.present().any(must_wait) {
             return false;
         }
-        self.layouts.next_look =
-            host.now.after_ms(if host.config.placement.layout { LOOK_MS } else { PREVIEW_MS });
-        self.layouts.watch.forget_ended(host);
+        self.layouts.next_look = host.now.after_ms(LOOK_MS);
+        self.layouts.watch.follow(host);
         self.plan_layout();
         self.record_evidence();
         let (now, mode) = (self.core.host.now, self.core.host.config.mode);
@@ -123,9 +125,9 @@ impl Engine {
             self.layouts.full_at = Some(now);
         }
         self.layouts.fits_since = fits.then(|| self.layouts.fits_since.unwrap_or(now));
-        self.layouts.has_parted &= !fits;
+        self.layouts.has_last_pins &= !fits;
         // Where pins are too risky, a trial of some would not show their harm either.
-        self.core.host.has_layout = (fits && (self.layout_in_force().is_some() || !self.may_get_full()))
+        self.core.host.has_layout = self.has_or_gets_layout()
             || (replaces_trials(&self.core.host) && (fits || matches!(misfit, Some(Misfit::Risky(_)))));
         match self.layout().map_err(str::to_owned) {
             Err(why) => self.leave_layout(&why, is_on && mode == Mode::Enforce),
@@ -135,6 +137,11 @@ impl Engine {
             Ok(_) => self.refit_layout(),
         }
         true
+    }
+
+    /// Whether a layout is in force, or will be within seconds.
+    fn has_or_gets_layout(&self) -> bool {
+        self.layouts.fits_since.is_some() && (self.layout_in_force().is_some() || !self.may_get_full())
     }
 
     /// Whether a new layout has to wait, because the guests have competed for cores, or would once the idle ones work.
@@ -261,9 +268,9 @@ impl Engine {
 
     /// Ends the layout, unless its threads should first move to where they do least harm. It then ends at the next look.
     fn leave_layout(&mut self, why: &str, may_move: bool) {
-        let parting = self.layouts.planned.as_mut().and_then(|(it, _)| it.as_mut().err()?.parting.take());
-        let is_first = !std::mem::replace(&mut self.layouts.has_parted, true);
-        match parting
+        let last_pins = self.layouts.planned.as_mut().and_then(|(it, _)| it.as_mut().err()?.last_pins.take());
+        let is_first = !std::mem::replace(&mut self.layouts.has_last_pins, true);
+        match last_pins
             .filter(|_| may_move && is_first && self.layout_in_force().is_some())
             .map(|it| self.layout_steps(&it))
         {
@@ -307,7 +314,8 @@ impl Engine {
             names(moved.iter().filter_map(|id| host.guests.get(id)))
         );
         self.layouts.changed.retain(|at| host.now.ms_since(*at) < 60_000);
-        self.layouts.changed.push_back(host.now);
+        let is_pinned = |step: &Step| is_vcpu(&step.knob) && host.held(step).is_some();
+        self.layouts.changed.extend(steps.iter().any(is_pinned).then_some(host.now));
         if self.layouts.changed.len() >= RESTLESS {
             return self.end_layout("the guests' loads change too often", Blame::Recipe);
         }

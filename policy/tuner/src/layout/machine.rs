@@ -64,6 +64,11 @@ impl Machine {
         (cells.iter().map(|it| it.busy).sum::<usize>() as f64 / self.cores().max(1) as f64).max(1.0)
     }
 
+    /// Adds up the numbers for the caches of each node.
+    pub(super) fn by_node(&self, by_cache: &[usize]) -> Vec<usize> {
+        self.nodes.iter().map(|node| by_cache[node.caches.clone()].iter().sum()).collect()
+    }
+
     pub(super) fn cores(&self) -> usize {
         self.nodes.iter().map(|node| node.cores).sum()
     }

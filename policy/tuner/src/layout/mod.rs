@@ -4,6 +4,7 @@
 
 mod caches;
 mod choice;
+mod division;
 mod machine;
 mod nodes;
 mod pins;
@@ -12,10 +13,13 @@ pub mod start;
 mod unpinned;
 
 use crate::sample::Numa;
+use division::Division;
 use machine::Machine;
 use std::collections::{BTreeMap, BTreeSet};
 use trimtab_base::topology::{CpuSet, Topology};
 
+/// A node with this part of a cell's memory is its home.
+pub(crate) const HOME: f64 = 0.75;
 /// Where cores are shared, rounding leaves each cell at least this part of its even share of them.
 const ROUNDED: f64 = 0.97;
 
@@ -110,20 +114,14 @@ pub enum Misfit {
 /// The cores that each cell has in each cache, as `[cell][cache]`.
 type Counts = Vec<Vec<usize>>;
 
-/// The pins of each cell, in the order of `cells`.
+/// The best pins of each cell, in the order of `cells`. If none are worth their risk, it gives the safest with the guest that is most at risk.
 ///
 /// # Errors
 /// The kernel should place these guests.
-pub fn compute(site: Site<'_>, cells: &[Cell]) -> Result<Vec<Pins>, Misfit> {
-    let (pins, at_risk) = best_pins(site, cells)?;
-    at_risk.map_or(Ok(pins), |guest| Err(Misfit::Risky(guest)))
-}
-
-/// The same, but pins that are too risky are returned too, with the guest that is most at risk.
-pub(crate) fn best_pins(site: Site<'_>, cells: &[Cell]) -> Result<(Vec<Pins>, Option<usize>), Misfit> {
+pub fn compute(site: Site<'_>, cells: &[Cell]) -> Result<(Vec<Pins>, Option<usize>), Misfit> {
     let (machine, needs) = measure(site, cells)?;
-    let (choice, at_risk) = choice::choose(site, &machine, cells, &needs)?;
-    Ok((pins::of(&machine, cells, &choice.counts, &choice.pooled), at_risk))
+    let (division, at_risk) = choice::choose(site, &machine, cells, &needs)?;
+    Ok((pins::of(&machine, cells, &division), at_risk))
 }
 
 /// The pins for guests that are yet to start, and whose memory will be put where their cores are. Each cell gets a single node.
@@ -134,7 +132,7 @@ pub fn compute_for_start(site: Site<'_>, cells: &[Cell]) -> Result<Vec<Pins>, Mi
     let (machine, needs) = measure(site, cells)?;
     let shares = nodes::one_each(site, &machine, cells, &needs).ok_or(Misfit::Full)?;
     let counts = caches::share_out(&machine, cells, &shares, &caches::presences(&machine, cells));
-    Ok(pins::of(&machine, cells, &counts, &BTreeSet::new()))
+    Ok(pins::of(&machine, cells, &Division::of(counts)))
 }
 
 /// The cores that there are, and how many of them each cell gets.
@@ -161,7 +159,13 @@ fn needs(machine: &Machine, cells: &[Cell]) -> Option<Vec<usize>> {
     let mut needs: Vec<usize> = cells.iter().map(least).collect();
     for _ in 0..cores.checked_sub(needs.iter().sum())? {
         let crowding = |at: &usize| cells[*at].busy as f64 / needs[*at] as f64;
-        let short = (0..cells.len()).filter(|at| needs[*at] < cells[*at].vcpus.len());
+        let has_room = |barred: &BTreeSet<u32>| {
+            let within = cells.iter().zip(&needs).filter(|it| it.0.barred.is_superset(barred)).map(|it| it.1);
+            let open = machine.nodes.iter().filter(|it| !barred.contains(&it.id)).map(|it| it.cores);
+            barred.is_empty() || within.sum::<usize>() < open.sum()
+        };
+        let short =
+            (0..cells.len()).filter(|at| needs[*at] < cells[*at].vcpus.len() && has_room(&cells[*at].barred));
         let Some(at) = best(short, crowding) else { break };
         needs[at] += 1;
     }
@@ -171,6 +175,11 @@ fn needs(machine: &Machine, cells: &[Cell]) -> Option<Vec<usize>> {
 /// The first item with the highest score.
 fn best<T>(items: impl Iterator<Item = T>, score: impl Fn(&T) -> f64) -> Option<T> {
     items.map(|item| (score(&item), item)).min_by(|a, b| b.0.total_cmp(&a.0)).map(|(_, item)| item)
+}
+
+/// A number that looks unrelated to those for any other `n`.
+fn mix(n: usize) -> usize {
+    ((0..3).fold(n as u64 + 1, |it, _| (it ^ it >> 31).wrapping_mul(0x9e37_79b9_7f4a_7c15)) >> 32) as usize
 }
 
 /// The CPUs that are in any of these sets.

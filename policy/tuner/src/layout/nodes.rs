@@ -3,7 +3,7 @@
 use super::machine::{Machine, Node, presence};
 use super::start::{self, Size, Wish};
 use super::unpinned::{self, BALANCED, home};
-use super::{Cell, Site, best};
+use super::{Cell, Counts, Site, best};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -27,17 +27,22 @@ pub(super) struct Share {
     /// How strongly each node draws it. Memory that is on its way counts as there.
     pull: Vec<f64>,
     /// The parts of its vCPUs that the kernel would run there without pins.
-    unpinned: Vec<f64>,
-    /// Whether the kernel will bring the memory to the cores.
+    pub(super) unpinned: Vec<f64>,
+    /// Whether the kernel may be left to bring the memory to the cores, and whether their nodes also have room for it.
+    may_follow: bool,
     pub(super) follows: bool,
 }
 
 impl Share {
+    /// The part of its memory that is on nodes where it has no cores.
+    pub(super) fn away(&self) -> f64 {
+        self.memory.iter().zip(&self.cores).filter(|it| *it.1 == 0).map(|it| it.0).sum()
+    }
+
     /// The parts of its memory once this part has `arrived` from the nodes on which it has no cores.
     pub(super) fn memory_after(&self, arrived: f64) -> Vec<f64> {
         let each = || self.memory.iter().zip(&self.cores);
-        let away: f64 = each().filter(|it| *it.1 == 0).map(|it| it.0).sum();
-        let per_core = arrived * away / self.cores.iter().sum::<usize>().max(1) as f64;
+        let per_core = arrived * self.away() / self.cores.iter().sum::<usize>().max(1) as f64;
         each()
             .map(
                 |(part, &cores)| {
@@ -48,45 +53,73 @@ impl Share {
     }
 }
 
+/// The number of nodes that a cell may keep. Each brings its memory's bandwidth, which a guest without cells gives up only to its neighbours.
+pub(super) fn due(machine: &Machine, cells: &[Cell], needs: &[usize], at: usize) -> usize {
+    let is_whole = cells.iter().filter(|it| it.guest == cells[at].guest).count() == 1;
+    if is_whole { machine.nodes.len() * needs[at] / needs.iter().sum::<usize>() } else { 1 }
+}
+
+/// Gives the shares the cores of these `counts`, and finds whose memory has room to follow.
+pub(super) fn take_counts(
+    site: Site<'_>,
+    machine: &Machine,
+    cells: &[Cell],
+    counts: &Counts,
+    shares: &mut [Share],
+) {
+    let mut nodes = Nodes::new(site, machine);
+    for ((cell, counts), share) in cells.iter().zip(counts).zip(shares) {
+        (share.cores, share.follows) = (machine.by_node(counts), share.may_follow);
+        nodes.take(cell, share);
+    }
+}
+
 /// The share of each cell, still without cores.
 pub(super) fn locate(site: Site<'_>, machine: &Machine, cells: &[Cell]) -> Vec<Share> {
     let nodes = || machine.nodes.iter();
     let known = |parts: &BTreeMap<u32, f64>, otherwise: &[f64]| match parts.is_empty() {
         true => otherwise.to_vec(),
-        false => nodes().map(|node| parts.get(&node.id).copied().unwrap_or_default()).collect(),
+        false => {
+            // No pin changes the distance to a node without CPUs.
+            let has_cpus = |node: &u32| site.topology.cpus.iter().any(|it| it.node == *node);
+            let all = parts.iter().filter(|it| has_cpus(it.0)).map(|it| it.1).sum::<f64>().max(1e-9);
+            nodes().map(|node| parts.get(&node.id).map_or(0.0, |part| part / all)).collect()
+        }
     };
     let shares = Vec::from_iter(cells.iter().map(|cell| {
         let now: Vec<f64> = nodes().map(|node| presence(cell, &node.cpus)).collect();
         let memory = known(&cell.memory, &now);
         let first_memory = known(&cell.first_memory, &memory);
-        let follows = site.numa.balances && cell.movable_kib.is_some() && !cell.is_young;
+        let away: f64 = memory.iter().zip(&now).filter(|it| *it.1 == 0.0).map(|it| it.0).sum();
+        let is_under_way = cell.is_placed && away >= TRACE;
+        let follows = site.numa.balances && cell.movable_kib.is_some() && (!cell.is_young || is_under_way);
         let pull = if follows && cell.is_placed { now } else { memory.clone() };
-        Share { cores: vec![0; memory.len()], memory, first_memory, pull, unpinned: Vec::new(), follows }
+        Share {
+            cores: vec![0; memory.len()],
+            memory,
+            first_memory,
+            pull,
+            unpinned: Vec::new(),
+            may_follow: follows,
+            follows,
+        }
     }));
     let first = Vec::from_iter(shares.iter().map(|it| it.first_memory.clone()));
     let parts = unpinned::parts(machine, cells, &first, f64::from(site.numa.balances) * BALANCED[1]);
     shares.into_iter().zip(parts).map(|(share, unpinned)| Share { unpinned, ..share }).collect()
 }
 
-/// How a cell gets its nodes. Cells choose in this order.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Care {
-    /// It is spread over the nodes as the kernel would spread it.
-    Unpinned,
-    /// It chooses before the others.
-    First,
-    /// It gets as few nodes as possible, even if its memory stays behind. A job then meets the worst neighbour of fewer nodes.
-    Gathered,
-    /// It is spread as its memory is.
-    Stays,
+/// How the cells get their nodes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Rule {
+    /// Each goes to its memory if it fits there. Otherwise it is gathered if its memory can follow, and spread if not.
     Usual,
-    /// It is gathered where the others have left most room.
-    Apart,
-}
-
-impl Care {
-    pub(super) const ALL: [Self; 6] =
-        [Self::Usual, Self::Apart, Self::First, Self::Gathered, Self::Stays, Self::Unpinned];
+    /// The same, but it is gathered even if its memory stays behind. A job then meets the worst neighbour of fewer nodes.
+    Gathered,
+    /// Each is spread as its memory is.
+    Spread,
+    /// Each is spread as the kernel would spread it.
+    Unpinned,
 }
 
 /// What is left of a node.
@@ -111,12 +144,11 @@ pub(super) fn share_out(
     machine: &Machine,
     cells: &[Cell],
     needs: &[usize],
-    care: &[Care],
+    rule: Rule,
     mut shares: Vec<Share>,
 ) -> Option<Vec<Share>> {
-    let free = |node: &Node| ROOM * site.numa.free_kib.get(&node.id).map_or(0.0, |kib| *kib as f64);
-    let room = |node: &Node| Room { cores: node.cores, unshared: node.cores, claimed: 0, kib: free(node) };
-    let mut nodes = Nodes { site, machine, rooms: machine.nodes.iter().map(room).collect() };
+    let mut nodes = Nodes::new(site, machine);
+    let spreads = matches!(rule, Rule::Spread | Rule::Unpinned);
     let pulls = Vec::from_iter(shares.iter().map(|it| it.pull.clone()));
     let claim = |at: usize| home(&pulls[at]).map(|node| (node, needs[at]));
     (0..cells.len()).filter_map(claim).for_each(|(node, cores)| nodes.rooms[node].claimed += cores);
@@ -128,19 +160,12 @@ pub(super) fn share_out(
     order.sort_by_key(|&at| {
         let cell = &cells[at];
         // Those that are spread choose from the smallest on, since a few cores more or less change little for a large one.
-        let size = if matches!(care[at], Care::Unpinned | Care::Stays) { needs[at] } else { 0 };
-        (
-            cell.barred.is_empty(),
-            care[at],
-            size,
-            !cell.is_placed,
-            cell.movable_kib.is_some(),
-            Reverse(needs[at]),
-        )
+        let size = if spreads { needs[at] } else { 0 };
+        (cell.barred.is_empty(), size, !cell.is_placed, cell.movable_kib.is_some(), Reverse(needs[at]))
     });
     // Those that fit at home choose before the others.
     let mut queue: VecDeque<(usize, bool)> =
-        order.into_iter().map(|at| (at, care[at] >= Care::Usual && cells[at].barred.is_empty())).collect();
+        order.into_iter().map(|at| (at, !spreads && cells[at].barred.is_empty())).collect();
     while let Some((at, may_wait)) = queue.pop_front() {
         let (cell, share, need, pull) = (&cells[at], &mut shares[at], needs[at], &pulls[at]);
         let home = fits_at_home(&nodes, at, share.follows);
@@ -150,18 +175,16 @@ pub(super) fn share_out(
         }
         claim(at).into_iter().for_each(|(node, cores)| nodes.rooms[node].claimed -= cores);
         match home {
-            _ if care[at] == Care::Unpinned => share.cores = nodes.spread(cell, &share.unpinned, need)?,
-            _ if care[at] == Care::Stays => share.cores = nodes.spread(cell, &share.memory, need)?,
+            _ if rule == Rule::Unpinned => share.cores = nodes.spread(cell, &share.unpinned, need)?,
+            _ if rule == Rule::Spread => share.cores = nodes.spread(cell, &share.memory, need)?,
             Some(node) => share.cores[node] = need,
             None => {
-                // Each node brings its memory's bandwidth, which a guest without cells gives up only to its neighbours.
-                let is_whole = cells.iter().filter(|it| it.guest == cell.guest).count() == 1;
-                let due = if is_whole { machine.nodes.len() * need / needs.iter().sum::<usize>() } else { 1 };
-                let width = due.min(pull.iter().filter(|part| **part >= TRACE).count());
+                let width =
+                    due(machine, cells, needs, at).min(pull.iter().filter(|part| **part >= TRACE).count());
                 share.cores = nodes.gather(cell, share.follows, pull, need, width)?;
                 share.follows &= nodes.has_memory(cell, share);
                 // Threads that do I/O change places all the time, so none of them has its pages near anyway.
-                if !share.follows && !cell.does_io() && !matches!(care[at], Care::Gathered | Care::Apart) {
+                if !share.follows && !cell.does_io() && rule == Rule::Usual {
                     share.cores = nodes.spread(cell, &share.memory, need)?;
                 }
             }
@@ -198,7 +221,14 @@ pub(super) fn one_each(
         .collect()
 }
 
-impl Nodes<'_> {
+impl<'a> Nodes<'a> {
+    fn new(site: Site<'a>, machine: &'a Machine) -> Self {
+        let free = |node: &Node| ROOM * site.numa.free_kib.get(&node.id).map_or(0.0, |kib| *kib as f64);
+        let room =
+            |node: &Node| Room { cores: node.cores, unshared: node.cores, claimed: 0, kib: free(node) };
+        Self { site, machine, rooms: machine.nodes.iter().map(room).collect() }
+    }
+
     fn free(&self, cell: &Cell, node: usize) -> usize {
         if cell.barred.contains(&self.machine.nodes[node].id) { 0 } else { self.rooms[node].cores }
     }

@@ -1,5 +1,6 @@
 //! Chooses the cores within each cache, and puts the threads on them. A vCPU stays where it is if it can.
 
+use super::division::Division;
 use super::machine::Machine;
 use super::{Cell, Counts, Pins, union};
 use std::collections::BTreeSet;
@@ -11,17 +12,20 @@ const SERVICE_LOAD: f64 = 0.5;
 /// A core, and the position of its cache.
 type Core<'a> = (&'a CpuSet, usize);
 
-/// The pins of each cell. On the `pooled` nodes a vCPU may use every core.
-pub(super) fn of(machine: &Machine, cells: &[Cell], counts: &Counts, pooled: &BTreeSet<usize>) -> Vec<Pins> {
+/// The pins of each cell. A vCPU in a pooled cache may use all such caches of its node.
+pub(super) fn of(machine: &Machine, cells: &[Cell], Division { counts, pooled }: &Division) -> Vec<Pins> {
     let cores = cores(machine, cells, counts);
     let taken = union(cores.iter().flatten().map(|(core, _)| *core));
     let computing = cells.iter().zip(&cores).filter(|(cell, _)| !cell.does_io()).flat_map(|(_, cores)| cores);
     let computing = union(computing.map(|(core, _)| *core));
+    let pools = Vec::from_iter(
+        machine
+            .nodes
+            .iter()
+            .map(|node| union(pooled.range(node.caches.clone()).map(|it| &machine.caches[*it].cpus))),
+    );
     let pins = |(at, cell): (usize, &Cell)| {
-        let widened = |cpus: CpuSet| {
-            let pools = pooled.iter().map(|node| &machine.nodes[*node].cpus);
-            union(pools.filter(|pool| !pool.and(&cpus).is_empty())).or(&cpus)
-        };
+        let widened = |cpus: CpuSet| union(pools.iter().filter(|pool| !pool.and(&cpus).is_empty())).or(&cpus);
         if cell.does_io() {
             let pool =
                 widened(union(cores[at].iter().map(|it| &machine.caches[it.1].cpus)).minus(&computing));
@@ -29,7 +33,7 @@ pub(super) fn of(machine: &Machine, cells: &[Cell], counts: &Counts, pooled: &BT
             return Pins { vcpus: vec![pool.clone(); cell.vcpus.len()], service: is_wide.then_some(pool) };
         }
         Pins {
-            vcpus: vcpus(machine, cell, &cores[at]).into_iter().map(widened).collect(),
+            vcpus: vcpus(machine, cell, &cores[at], pooled).into_iter().map(widened).collect(),
             service: service(machine, cells, &cores, at, &taken).map(widened),
         }
     };
@@ -62,7 +66,7 @@ fn cores<'m>(machine: &'m Machine, cells: &[Cell], counts: &Counts) -> Vec<Vec<C
 
 /// A core for each vCPU, or a thread for each where virtual cores match real ones. Otherwise the guest does not know which vCPUs
 /// share a core, and the kernel has to keep the busy ones apart.
-fn vcpus(machine: &Machine, cell: &Cell, cores: &[Core]) -> Vec<CpuSet> {
+fn vcpus(machine: &Machine, cell: &Cell, cores: &[Core], pooled: &BTreeSet<usize>) -> Vec<CpuSet> {
     let (vcpus, threads) = (cell.vcpus.len(), cell.threads_per_core);
     if cores.len() == vcpus {
         return matched(machine, &cell.vcpus, cores).cloned().collect();
@@ -72,6 +76,14 @@ fn vcpus(machine: &Machine, cell: &Cell, cores: &[Core]) -> Vec<CpuSet> {
         return matched(machine, &now, cores)
             .flat_map(|core| core.iter().take(threads))
             .map(CpuSet::one)
+            .collect();
+    }
+    if cell.busy == vcpus && cores.iter().any(|it| pooled.contains(&it.1)) {
+        // Each pool gets its part of the vCPUs, or else the kernel would choose how many meet the neighbours there.
+        let own = union(cores.iter().filter(|it| !pooled.contains(&it.1)).map(|it| it.0));
+        let places = (0..vcpus).map(|n| cores[n * cores.len() / vcpus]);
+        return places
+            .map(|(core, cache)| if pooled.contains(&cache) { core } else { &own }.clone())
             .collect();
     }
     vec![union(cores.iter().map(|(core, _)| *core)); vcpus]

@@ -3,32 +3,35 @@
 //! Nobody knows which guest floods a cache, which one minds that, or what remote memory costs. So a layout is compared with the kernel's
 //! own placement in a fixed set of scenarios that cover the plausible values.
 
+use super::division::Division;
 use super::machine::Machine;
 use super::nodes::Share;
 use super::unpinned::{self, BALANCED};
-use super::{Cell, Counts, Site};
-use std::collections::BTreeSet;
+use super::{Cell, Site, mix};
+use std::array::from_fn;
 use std::ops::Range;
 
-const SCENARIOS: usize = 48;
+const SCENARIOS: usize = 256;
 /// How many cores' part of a cache a running thread fills. Each order of magnitude is equally likely.
-const PRESSURE: Range<f64> = 0.1..8.0;
-/// How much longer a guest's work takes once all its data has been displaced, distributed likewise, and the mean of that.
-const SENSITIVITY: Range<f64> = 0.02..1.0;
-const MEAN_SENSITIVITY: f64 = 0.25;
+const PRESSURE: Range<f32> = 0.1..8.0;
+/// How much longer a guest's work takes once all its data has been displaced, distributed likewise.
+const SENSITIVITY: Range<f32> = 0.02..1.0;
 /// How much longer work takes with all its memory on another node.
-const REMOTE: Range<f64> = 0.05..0.35;
+const REMOTE: Range<f32> = 0.05..0.35;
 /// The same with its NIC or GPU on another node.
-const REMOTE_CARD: f64 = 0.2;
+const REMOTE_CARD: f32 = 0.2;
 /// What the second thread of a core adds to the first.
 const SECOND_THREAD: f64 = 0.2;
 /// The part of the memory that counts as having followed the vCPUs. The rest stands for the time until it has.
-const ARRIVED: f64 = 0.8;
-/// A guest counts as slowed if it loses more than this part of its speed.
-const TOLERATED: f64 = 0.03;
-/// The loss of this part counts so many times more.
-const SEVERE: f64 = 0.07;
-const SEVERE_WEIGHT: f64 = 3.0;
+const ARRIVED: f64 = 0.95;
+/// A guest counts as slowed if it loses about 3 % of its speed. A gradual limit shows the search the way.
+const SLOWED: Range<f32> = 0.02..0.04;
+
+/// A value for each scenario.
+type Row = [f32; SCENARIOS];
+
+/// A guest's speed as the mean over its vCPUs, and as that of its slowest vCPU, with which a job advances.
+type Speeds = [Row; 2];
 
 /// Some vCPUs of a cell that fare alike.
 struct Group {
@@ -37,41 +40,19 @@ struct Group {
     part: f64,
     /// The position of their node.
     node: usize,
-    /// A number for their cache, or for all caches of a node, and its cores.
-    place: usize,
-    cores: f64,
-    /// The part of the cell's memory on other nodes, and how much of that NUMA balancing can sort to the vCPUs there.
-    remote: f64,
-    sortable: f64,
+    /// A number for the caches that they share with other guests, and the cores of those.
+    shared: Option<(usize, usize)>,
+    /// The part of the cell's memory on their node, and on all nodes where the cell runs. NUMA balancing sorts the pages among those.
+    local: f64,
+    reached: f64,
 }
-
-/// What slows vCPUs in one scenario.
-#[derive(Clone, Copy, Default)]
-struct Drag {
-    /// The part of their data that others displace from the cache.
-    displaced: f64,
-    /// How much longer their work takes because of remote memory and devices.
-    remote: f64,
-}
-
-impl Drag {
-    fn time(self, sensitivity: f64) -> f64 {
-        1.0 + sensitivity * self.displaced + self.remote
-    }
-
-    fn plus(self, other: Self, part: f64) -> Self {
-        Self { displaced: self.displaced + part * other.displaced, remote: self.remote + part * other.remote }
-    }
-}
-
-/// For each scenario and guest: the mean over its vCPUs, and its slowest vCPU, with which a job advances.
-type Drags = Vec<Vec<[Drag; 2]>>;
 
 /// A placement compared with the kernel's.
+#[derive(Clone)]
 pub(super) struct Odds {
     /// The expected gain of all vCPUs.
     pub(super) gain: f64,
-    /// For each guest, the chance that it gets slower, weighted by how much.
+    /// For each guest, the chance that it gets slower.
     pub(super) harm: Vec<f64>,
 }
 
@@ -80,29 +61,27 @@ pub(super) struct Risks<'a> {
     site: Site<'a>,
     machine: &'a Machine,
     cells: &'a [Cell],
-    /// The busy vCPUs of each guest, and its pressure in each scenario.
+    /// The busy vCPUs and the pressure of each guest.
     busy: Vec<f64>,
-    pressures: Vec<[f64; SCENARIOS]>,
-    untouched: Drags,
+    pressures: Vec<Row>,
+    /// A guest's sensitivity concerns no other, so all can have the same.
+    sensitivity: Row,
+    remote: Row,
+    balanced: Row,
+    untouched: Vec<Speeds>,
 }
 
 /// Numbers that cover 0..1 evenly, in an order that is unrelated to that of any other `series` (a Latin hypercube).
-fn strata(series: usize) -> [f64; SCENARIOS] {
-    let mut order: [usize; SCENARIOS] = std::array::from_fn(|at| at);
-    let mix = |it: u64| (it ^ it >> 31).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    order.sort_by_key(|at| mix(mix((series * SCENARIOS + at + 1) as u64)));
-    order.map(|at| (at as f64 + 0.5) / SCENARIOS as f64)
+fn strata(series: usize) -> Row {
+    let mut order: [usize; SCENARIOS] = from_fn(|at| at);
+    order.sort_by_cached_key(|at| mix(series * SCENARIOS + at));
+    order.map(|at| (at as f32 + 0.5) / SCENARIOS as f32)
 }
 
-/// The part of the sensitivities for which `excess`, a linear function of them, is positive.
-fn chance(excess: impl Fn(f64) -> f64) -> f64 {
-    let Range { start, end } = SENSITIVITY;
-    let (low, high) = (excess(start), excess(end));
-    if (low > 0.0) == (high > 0.0) {
-        return f64::from(low > 0.0);
-    }
-    let below = (1.0 + (end / start - 1.0) * low / (low - high)).log(end / start);
-    if low > 0.0 { below } else { 1.0 - below }
+/// It adds in eight lanes, which the compiler turns into vector instructions.
+fn mean(row: &Row) -> f64 {
+    let sums = row.as_chunks::<8>().0.iter().fold([0.0; 8], |sums, it| from_fn(|at| sums[at] + it[at]));
+    f64::from(sums.iter().sum::<f32>()) / SCENARIOS as f64
 }
 
 impl<'a> Risks<'a> {
@@ -110,17 +89,27 @@ impl<'a> Risks<'a> {
     pub(super) fn new(site: Site<'a>, machine: &'a Machine, cells: &'a [Cell], memory: &[Vec<f64>]) -> Self {
         let mut busy = vec![0.0; cells.iter().map(|it| it.guest + 1).max().unwrap_or(0)];
         cells.iter().for_each(|cell| busy[cell.guest] += cell.busy as f64);
-        let pressure = |at: f64| PRESSURE.start * (PRESSURE.end / PRESSURE.start).powf(at);
-        let pressures = (0..busy.len()).map(|guest| strata(guest).map(pressure)).collect();
-        let risks = Self { site, machine, cells, busy, pressures, untouched: Vec::new() };
+        let by_magnitude =
+            |series, it: Range<f32>| strata(series).map(|at| it.start * (it.end / it.start).powf(at));
+        let risks = Self {
+            site,
+            machine,
+            cells,
+            pressures: (0..busy.len()).map(|guest| by_magnitude(guest + 2, PRESSURE)).collect(),
+            busy,
+            sensitivity: by_magnitude(0, SENSITIVITY),
+            remote: strata(1).map(|at| REMOTE.start + (REMOTE.end - REMOTE.start) * at),
+            balanced: from_fn(|at| f32::from(site.numa.balances) * BALANCED[at % BALANCED.len()] as f32),
+            untouched: Vec::new(),
+        };
         Self { untouched: risks.unpinned(memory), ..risks }
     }
 
-    /// The odds of a layout. On the `pooled` nodes, all cells share all caches alike.
-    pub(super) fn of_layout(&self, shares: &[Share], counts: &Counts, pooled: &BTreeSet<usize>) -> Odds {
-        let (mut groups, mut cores_speed) = (Vec::new(), vec![0.0; self.busy.len()]);
+    /// The odds of a layout.
+    pub(super) fn of_layout(&self, shares: &[Share], division: &Division) -> Odds {
+        let (mut groups, mut cores_speed) = (Vec::<Group>::new(), vec![0.0; self.busy.len()]);
         let speed = |crowding: f64| SECOND_THREAD + (1.0 - SECOND_THREAD) / crowding.max(1.0);
-        let usual = speed(self.machine.crowding(self.cells));
+        let (usual, shared) = (speed(self.machine.crowding(self.cells)), self.shared(division));
         for (cell, (it, share)) in self.cells.iter().zip(shares).enumerate() {
             let (all, busy) = (share.cores.iter().sum::<usize>() as f64, it.busy as f64);
             cores_speed[it.guest] += speed(busy / all) / usual * busy / self.busy[it.guest];
@@ -129,126 +118,127 @@ impl<'a> Risks<'a> {
                 true => ARRIVED,
                 false => 0.0,
             });
-            let reached: f64 = memory.iter().zip(&share.cores).filter(|it| *it.1 > 0).map(|it| it.0).sum();
-            for (n, node) in self.machine.nodes.iter().enumerate().filter(|(n, _)| share.cores[*n] > 0) {
-                let (remote, sortable) = (1.0 - memory[n], reached - memory[n]);
-                let mut add = |place, own: usize, cores: usize| {
-                    groups.push(Group {
-                        cell,
-                        part: own as f64 / all,
-                        node: n,
-                        place,
-                        cores: cores as f64,
-                        remote,
-                        sortable,
-                    });
-                };
-                if pooled.contains(&n) {
-                    add(node.caches.start, share.cores[n], node.cores);
-                    continue;
-                }
-                let is_shared =
-                    |at: &usize| counts.iter().map(|it| it[*at]).sum::<usize>() > counts[cell][*at];
-                let (shared, own): (Vec<_>, Vec<_>) =
-                    node.caches.clone().filter(|at| counts[cell][*at] > 0).partition(is_shared);
-                shared.iter().for_each(|&at| add(at, counts[cell][at], self.machine.caches[at].cores.len()));
-                if let Some(&first) = own.first() {
-                    add(first, own.iter().map(|at| counts[cell][*at]).sum(), node.cores);
+            let reached = memory.iter().zip(&share.cores).filter(|it| *it.1 > 0).map(|it| it.0).sum();
+            let first = groups.len();
+            for (cache, cores) in division.counts[cell].iter().enumerate().filter(|it| *it.1 > 0) {
+                let (node, shared, part) =
+                    (self.machine.caches[cache].node, shared[cache], *cores as f64 / all);
+                match groups[first..].iter_mut().find(|it| (it.node, it.shared) == (node, shared)) {
+                    Some(group) => group.part += part,
+                    None => groups.push(Group { cell, part, node, shared, local: memory[node], reached }),
                 }
             }
         }
-        groups.sort_by_key(|it| self.cells[it.cell].guest);
-        self.compare(&(0..SCENARIOS).map(|it| self.drags(&groups, it, true)).collect(), &cores_speed)
+        let mut speeds = vec![[[0.0; SCENARIOS], [1.0; SCENARIOS]]; self.busy.len()];
+        self.rate(&mut groups, |guest, part, speed| {
+            // Wherever cores are shared, the slowest rank of a job shares one.
+            let ([mean, slowest], part) = (&mut speeds[guest], part * cores_speed[guest] as f32);
+            for at in 0..SCENARIOS {
+                mean[at] += part * speed[at];
+                slowest[at] = speed[at].min(slowest[at]);
+            }
+        });
+        self.compare(&speeds)
+    }
+
+    /// [`Group::shared`] for each cache.
+    fn shared(&self, Division { counts, pooled }: &Division) -> Vec<Option<(usize, usize)>> {
+        let (mut all, mut numbers) = (Vec::new(), 0..);
+        let cores = |cache: &usize| self.machine.caches[*cache].cores.len();
+        for node in &self.machine.nodes {
+            let size = pooled.range(node.caches.clone()).map(cores).reduce(|a, b| a + b);
+            let pool = size.and_then(|size| Some((numbers.next()?, size)));
+            all.extend(node.caches.clone().map(
+                |cache| match counts.iter().filter(|it| it[cache] > 0).count() {
+                    _ if pooled.contains(&cache) => pool,
+                    0 | 1 => None,
+                    _ => Some((numbers.next()?, cores(&cache))),
+                },
+            ));
+        }
+        all
     }
 
     /// The odds without pins, if the cells' `memory` is where a layout has drawn it.
     pub(super) fn without_pins(&self, memory: &[Vec<f64>]) -> Odds {
-        self.compare(&self.unpinned(memory), &vec![1.0; self.busy.len()])
+        self.compare(&self.unpinned(memory))
     }
 
-    fn balanced(&self, scenario: usize) -> f64 {
-        f64::from(self.site.numa.balances) * BALANCED[scenario % BALANCED.len()]
-    }
-
-    fn unpinned(&self, memory: &[Vec<f64>]) -> Drags {
-        let groups = Vec::from_iter((0..BALANCED.len()).map(|scenario| {
-            let mut groups = Vec::new();
-            for (cell, parts) in
-                unpinned::parts(self.machine, self.cells, memory, self.balanced(scenario)).iter().enumerate()
-            {
-                let reached: f64 =
-                    memory[cell].iter().zip(parts).filter(|it| *it.1 > 0.0).map(|it| it.0).sum();
-                groups.extend(parts.iter().enumerate().map(|(place, &part)| {
-                    let (cores, remote) = (self.machine.nodes[place].cores as f64, 1.0 - memory[cell][place]);
-                    Group {
-                        cell,
-                        part,
-                        node: place,
-                        place,
-                        cores,
-                        remote,
-                        sortable: reached - memory[cell][place],
-                    }
+    /// Without pins, a group's part is only the chance that a vCPU is there.
+    fn unpinned(&self, memory: &[Vec<f64>]) -> Vec<Speeds> {
+        let mut speeds = vec![[[0.0; SCENARIOS]; 2]; self.busy.len()];
+        for first in 0..BALANCED.len() {
+            let parts = unpinned::parts(self.machine, self.cells, memory, self.balanced[first].into());
+            let (mut groups, mut lots) = (Vec::new(), vec![Vec::new(); self.busy.len()]);
+            for (cell, (parts, memory)) in parts.iter().zip(memory).enumerate() {
+                let reached = memory.iter().zip(parts).filter(|it| *it.1 > 0.0).map(|it| it.0).sum();
+                groups.extend(parts.iter().enumerate().filter(|it| *it.1 > 1e-4).map(|(node, &part)| {
+                    let shared = Some((node, self.machine.nodes[node].cores));
+                    Group { cell, part, node, shared, local: memory[node], reached }
                 }));
             }
-            groups.sort_by_key(|it| self.cells[it.cell].guest);
-            groups
-        }));
-        (0..SCENARIOS).map(|it| self.drags(&groups[it % groups.len()], it, false)).collect()
-    }
-
-    /// What slows each guest in one scenario. Without pins, a group's part is only the chance that a vCPU is there.
-    fn drags(&self, groups: &[Group], scenario: usize, is_pinned: bool) -> Vec<[Drag; 2]> {
-        let guest = |it: &Group| self.cells[it.cell].guest;
-        let fills =
-            |it: &Group| self.cells[it.cell].load * it.part / it.cores * self.pressures[guest(it)][scenario];
-        let remote = REMOTE.start + (REMOTE.end - REMOTE.start) * (scenario as f64 + 0.5) / SCENARIOS as f64;
-        let mut filled = vec![0.0; self.machine.caches.len()];
-        groups.iter().for_each(|it| filled[it.place] += fills(it));
-        let (mut drags, mut lots) = (vec![[Drag::default(); 2]; self.busy.len()], Vec::new());
-        for own in groups.chunk_by(|a, b| guest(a) == guest(b)) {
-            let ([mean, slowest], busy) = (&mut drags[guest(&own[0])], self.busy[guest(&own[0])]);
-            own.iter().for_each(|it| filled[it.place] -= fills(it));
-            lots.extend(own.iter().map(|it| {
-                let (cell, others) = (&self.cells[it.cell], filled[it.place]);
-                let sorted = f64::from(cell.is_balanced()) * self.balanced(scenario) * it.sortable;
-                let card =
-                    REMOTE_CARD * f64::from(cell.card.is_some_and(|id| id != self.machine.nodes[it.node].id));
-                let drag =
-                    Drag { displaced: others / (1.0 + others), remote: remote * (it.remote - sorted) + card };
-                (drag, it.part * cell.busy as f64 / busy)
-            }));
-            own.iter().for_each(|it| filled[it.place] += fills(it));
-            // It is the sensitive guests that are at risk.
-            lots.sort_by(|a, b| {
-                b.0.time(2.0 * MEAN_SENSITIVITY).total_cmp(&a.0.time(2.0 * MEAN_SENSITIVITY))
-            });
-            // The part of the vCPUs in better places, and the chance that all are there.
-            let (mut better, mut all_better) = (1.0_f64, 1.0);
-            for (drag, part) in lots.drain(..) {
-                better -= part;
-                let rest = if is_pinned { 0.0 } else { better.max(0.0).powi(busy as i32) };
-                (*mean, *slowest, all_better) =
-                    (mean.plus(drag, part), slowest.plus(drag, all_better - rest), rest);
+            self.rate(&mut groups, |guest, part, speed| lots[guest].push((part, *speed)));
+            for (([mean, slowest], lots), busy) in speeds.iter_mut().zip(&lots).zip(&self.busy) {
+                let mut lots = Vec::from_iter(lots);
+                for at in (first..SCENARIOS).step_by(BALANCED.len()) {
+                    lots.sort_by(|a, b| a.1[at].total_cmp(&b.1[at]));
+                    // The part of the vCPUs in better places, and the chance that all are there.
+                    let (mut better, mut all_better) = (1.0_f32, 1.0);
+                    for (part, speed) in &lots {
+                        better -= part;
+                        let rest = if all_better < 1e-3 { 0.0 } else { better.max(0.0).powi(*busy as i32) };
+                        mean[at] += part * speed[at];
+                        slowest[at] += (all_better - rest) * speed[at];
+                        all_better = rest;
+                    }
+                }
             }
         }
-        drags
+        speeds
     }
 
-    /// `cores_speed` is each guest's mean speed by its share of the cores, over that without pins.
-    fn compare(&self, drags: &Drags, cores_speed: &[f64]) -> Odds {
+    /// Calls `found` for each group, with its guest, its part of that guest's vCPUs, and its speed.
+    fn rate(&self, groups: &mut [Group], mut found: impl FnMut(usize, f32, &Row)) {
+        let guest = |it: &Group| self.cells[it.cell].guest;
+        let fill = |filled: &mut [Row], groups: &[Group], sign: f64| {
+            for (it, (place, cores)) in groups.iter().filter_map(|it| Some((it, it.shared?))) {
+                let load = (sign * self.cells[it.cell].load * it.part / cores as f64) as f32;
+                filled[place]
+                    .iter_mut()
+                    .zip(&self.pressures[guest(it)])
+                    .for_each(|(sum, it)| *sum += load * it);
+            }
+        };
+        groups.sort_by_key(guest);
+        let places = groups.iter().filter_map(|it| it.shared).max().map_or(0, |it| it.0 + 1);
+        let mut filled = vec![[0.0; SCENARIOS]; places];
+        fill(&mut filled, groups, 1.0);
+        for own in groups.chunk_by(|a, b| guest(a) == guest(b)) {
+            fill(&mut filled, own, -1.0);
+            for it in own {
+                let (cell, node) = (&self.cells[it.cell], self.machine.nodes[it.node].id);
+                let others = it.shared.map_or(&[0.0; SCENARIOS], |it| &filled[it.0]);
+                let sortable = f32::from(cell.is_balanced()) * (it.reached - it.local) as f32;
+                let card = REMOTE_CARD * f32::from(cell.card.is_some_and(|it| it != node));
+                let speed = from_fn(|at| {
+                    let remote = self.remote[at] * (1.0 - it.local as f32 - self.balanced[at] * sortable);
+                    1.0 / (1.0 + card + remote + self.sensitivity[at] * others[at] / (1.0 + others[at]))
+                });
+                found(cell.guest, (it.part * cell.busy as f64 / self.busy[cell.guest]) as f32, &speed);
+            }
+            fill(&mut filled, own, 1.0);
+        }
+    }
+
+    fn compare(&self, speeds: &[Speeds]) -> Odds {
         let mut odds = Odds { gain: 0.0, harm: vec![0.0; self.busy.len()] };
-        let (all, weight) = (self.busy.iter().sum::<f64>().max(1.0), 0.5 / SCENARIOS as f64);
-        for (now, untouched) in drags.iter().zip(&self.untouched) {
-            for (guest, (now, untouched)) in now.iter().zip(untouched).enumerate() {
-                // Wherever cores are shared, the slowest rank of a job shares one.
-                for ((now, untouched), speed) in now.iter().zip(untouched).zip([cores_speed[guest], 1.0]) {
-                    let gain = speed * untouched.time(MEAN_SENSITIVITY) / now.time(MEAN_SENSITIVITY) - 1.0;
-                    odds.gain += weight * gain * self.busy[guest] / all;
-                    let loses =
-                        |part: f64| chance(|it| (1.0 - part) * now.time(it) - speed * untouched.time(it));
-                    odds.harm[guest] += weight * (loses(TOLERATED) + SEVERE_WEIGHT * loses(SEVERE));
-                }
+        let all: f64 = self.busy.iter().sum();
+        let slowed = |gain: f32| ((-gain - SLOWED.start) / (SLOWED.end - SLOWED.start)).clamp(0.0, 1.0);
+        for (guest, busy) in self.busy.iter().enumerate().filter(|it| *it.1 > 0.0) {
+            for (now, untouched) in speeds[guest].iter().zip(&self.untouched[guest]) {
+                let gains: Row = from_fn(|at| now[at] / untouched[at] - 1.0);
+                odds.gain += mean(&gains) / 2.0 * busy / all;
+                odds.harm[guest] += mean(&gains.map(slowed)) / 2.0;
             }
         }
         odds

@@ -1,10 +1,8 @@
 //! Estimates on which NUMA nodes the kernel runs vCPUs that have no pins.
 
-use super::Cell;
 use super::machine::Machine;
+use super::{Cell, HOME};
 
-/// A node with this part of a cell's memory is its home.
-const HOME: f64 = 0.75;
 /// The part of the threads and pages that the kernel's NUMA balancing brings together.
 pub(super) const BALANCED: [f64; 3] = [0.55, 0.7, 0.85];
 

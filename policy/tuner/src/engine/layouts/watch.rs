@@ -1,12 +1,12 @@
 //! Watches the guests of a layout: whether they wait for CPUs, and whether their memory follows them.
 
-use crate::family::layout::{Pages, is_placed};
+use crate::family::layout::is_placed;
+use crate::family::placement::pages::Pages;
 use crate::host::{Guest, Host};
 use crate::knowledge::backoff_ms;
 use crate::locality::reached_memory;
 use crate::sample::ThreadRole;
 use std::collections::BTreeMap;
-use trimtab_base::topology::CpuSet;
 use trimtab_base::units::{GuestId, MonoNs};
 
 /// A guest is set free if one of its vCPUs waits for this part of the time, since a job advances with its slowest rank.
@@ -41,6 +41,7 @@ struct Seen {
 pub(super) struct Watch {
     guests: BTreeMap<GuestId, Seen>,
     looked_at: MonoNs,
+    followed_at: MonoNs,
     pub(super) pages: BTreeMap<GuestId, Pages>,
 }
 
@@ -54,11 +55,7 @@ impl Watch {
     pub(super) fn moved(&mut self, host: &Host, id: GuestId) {
         if let Some(guest) = host.guests.get(&id) {
             self.of(guest).moved_at = host.now;
-            self.pages.entry(id).or_insert_with(|| Pages {
-                first: guest.memory.clone(),
-                first_places: guest.last_cpus.iter().map(|(n, cpu)| (*n, CpuSet::one(*cpu))).collect(),
-                are_stuck: false,
-            });
+            self.pages.entry(id).or_insert_with(|| Pages::of(host, guest));
         }
     }
 
@@ -66,10 +63,12 @@ impl Watch {
         self.guests.entry(guest.id).or_insert_with(|| Seen { pid: guest.pid, ..Seen::default() })
     }
 
-    /// Forgets the guests that have ended or been restarted.
-    pub(super) fn forget_ended(&mut self, host: &Host) {
+    /// Forgets the guests that have ended or been restarted, and follows the others' pages.
+    pub(super) fn follow(&mut self, host: &Host) {
         self.guests.retain(|id, seen| host.guests.get(id).is_some_and(|guest| guest.pid == seen.pid));
         self.pages.retain(|id, _| self.guests.contains_key(id));
+        let elapsed_ms = host.now.ms_since(std::mem::replace(&mut self.followed_at, host.now));
+        self.pages.iter_mut().for_each(|(id, pages)| pages.follow(host, &host.guests[id], elapsed_ms));
     }
 
     /// Looks at each pinned guest, and returns notes for the journal.
@@ -102,7 +101,10 @@ impl Watch {
                 )));
             }
             if seen.is_stuck(host, guest)
-                && !std::mem::replace(&mut self.pages.entry(guest.id).or_default().are_stuck, true)
+                && !std::mem::replace(
+                    &mut self.pages.entry(guest.id).or_insert_with(|| Pages::of(host, guest)).are_stuck,
+                    true,
+                )
             {
                 notes.push((
                     guest.id,

@@ -2,6 +2,7 @@
 //!
 //! `engine/layouts.rs` decides when that is done.
 
+use super::pages::{KIB_PER_MS, Memory, Pages};
 use super::seats::{Seats, vcpu_bounds};
 use super::{SPEC, affinities, vcpu};
 use crate::family::Spec;
@@ -25,11 +26,10 @@ const BUSY: f64 = 0.15;
 const NOISE: f64 = 0.02;
 /// With so many threads, keeping vCPUs off each other's cores is worth a layout even in a single cache.
 const MANY_THREADS: usize = 32;
-/// A guest is slower while its memory follows it. It must have worked for this long, and a millisecond for so many KiB. Without
+/// A guest is slower while its memory follows it. It must have worked for this long, and for as long as that takes. Without
 /// `move_memory` so must all others, since each newcomer may need another move. One that does I/O loses less: its pages were not near before.
 const YOUNG_MS: u64 = 180_000;
 const YOUNG_IO_MS: u64 = 20_000;
-const KIB_PER_MS: u64 = 512;
 /// A layout is computed anew once this part of a cell's load or memory has shifted.
 const SHIFT: f64 = 0.15;
 
@@ -52,32 +52,19 @@ pub(crate) struct NoLayout {
     /// The reason, if it lies in the guests' sizes and the topology.
     pub(crate) misfit: Option<Misfit>,
     /// Where the threads of a layout that ends should be left. They stay there, so the places that suited other guests would do harm.
-    pub(crate) parting: Option<Layout>,
+    pub(crate) last_pins: Option<Layout>,
 }
 
 impl From<String> for NoLayout {
     fn from(why: String) -> Self {
-        Self { why, misfit: None, parting: None }
+        Self { why, misfit: None, last_pins: None }
     }
 }
 
 impl From<Misfit> for NoLayout {
     fn from(misfit: Misfit) -> Self {
-        Self { why: misfit.to_string(), misfit: Some(misfit), parting: None }
+        Self { why: misfit.to_string(), misfit: Some(misfit), last_pins: None }
     }
-}
-
-/// The CPUs of each vCPU.
-type Places = BTreeMap<u32, CpuSet>;
-
-/// What is remembered of a guest's memory.
-#[derive(Default)]
-pub(crate) struct Pages {
-    /// Its parts on each node when the guest first got pins, and the CPU of each vCPU then.
-    pub(crate) first: BTreeMap<u32, f64>,
-    pub(crate) first_places: Places,
-    /// Whether the kernel has failed to bring it to the vCPUs.
-    pub(crate) are_stuck: bool,
 }
 
 /// Whether it matters on this host which cores a guest gets.
@@ -141,8 +128,8 @@ impl Demand {
             let cells = match host.why_forbidden(guest, SPEC.name) {
                 Some(why) => Err(why),
                 None => {
-                    cells(host, guest, &nodes, pages.get(&guest.id).unwrap_or(&Pages::default()), steady_ms)
-                        .map_err(str::to_owned)
+                    let pages = pages.get(&guest.id).cloned().unwrap_or_else(|| Pages::of(host, guest));
+                    cells(host, guest, &nodes, &pages, steady_ms).map_err(str::to_owned)
                 }
             };
             match cells {
@@ -156,6 +143,15 @@ impl Demand {
         let spare = (cores - demand.cells.iter().map(|it| it.load).sum::<f64>()).max(0.0);
         if others > spare + closed + 1.0 + NOISE * cores {
             return Err("other processes need the cores, too".to_owned().into());
+        }
+        // Alone, a guest gains no caches that would make up for a wrong guess about the memory of its cells.
+        let is_early = |it: &Cell| it.is_young && !it.is_placed && host.numa.balances && nodes.len() > 1;
+        if demand.guests.len() == 1 && demand.cells.len() > 1 && demand.cells.iter().any(is_early) {
+            return Err(
+                "the only busy guest has not worked long enough for the memory of its cells to be moved"
+                    .to_owned()
+                    .into(),
+            );
         }
         Ok(demand)
     }
@@ -187,7 +183,7 @@ impl Demand {
     pub(crate) fn layout(&self, host: &Host) -> Result<Layout, NoLayout> {
         let moves_memory = host.config.placement.move_memory;
         let site = Site { topology: &host.topology, open: &self.open, numa: &host.numa, moves_memory };
-        let (pins, at_risk) = layout::best_pins(site, &self.cells)?;
+        let (pins, at_risk) = layout::compute(site, &self.cells)?;
         let of = |(n, id): (usize, &GuestId)| {
             let own = || (0..pins.len()).filter(|at| self.cells[*at].guest == n);
             let vcpus = own().flat_map(|at| self.vcpus[at].iter().zip(&pins[at].vcpus));
@@ -201,7 +197,7 @@ impl Demand {
         let Some(at) = at_risk else { return Ok(layout) };
         let why = Misfit::Risky(at).to_string().replacen("a guest", &host.guests[&self.guests[at]].name, 1);
         layout.retain(|id, _| is_placed(&host.guests[id]));
-        Err(NoLayout { why, misfit: Some(Misfit::Risky(at)), parting: Some(layout) })
+        Err(NoLayout { why, misfit: Some(Misfit::Risky(at)), last_pins: Some(layout) })
     }
 }
 
@@ -243,14 +239,13 @@ fn cells(
     let defined = if is_covered { &definition.cells[..] } else { &whole };
     let is_fixed = pages.are_stuck || definition.is_pinned || definition.binds_memory;
     let (is_placed, busy_from) = (is_placed(guest), busy_from(guest));
-    let now = |(n, knob): (&u32, &Knob)| match guest.knobs.lasting(*knob).and_then(KnobValue::cpus) {
-        Some(pin) => (*n, pin.clone()),
-        None => (*n, guest.last_cpus.get(n).copied().into_iter().collect()),
+    let now = |n: &u32| match guest.knobs.lasting(knobs[n]).and_then(KnobValue::cpus) {
+        Some(pin) => pin.clone(),
+        None => guest.last_cpus.get(n).copied().into_iter().collect(),
     };
-    let places = Places::from_iter(knobs.iter().map(now));
     let young_ms = if guest.finding.role.does_io() { YOUNG_IO_MS } else { YOUNG_MS };
     let mut cells = Vec::new();
-    for cell in defined {
+    for (at, cell) in defined.iter().enumerate() {
         let vcpus: Vec<u32> = cell.vcpus.iter().filter(|n| knobs.contains_key(n)).collect();
         let mut bounds = vcpus.iter().filter_map(|n| guest.knobs.original(knobs[n])?.cpus());
         let Some(bound) = bounds.next() else { continue };
@@ -263,10 +258,9 @@ fn cells(
         let movable_kib = definition.memory_kib.filter(|_| !is_fixed).map(|kib| (part * kib as f64) as u64);
         let is_sorted = defined.len() > 1 && host.numa.balances && !is_fixed;
         let card = guest.card_node().filter(|node| defined.len() == 1 && guest.is_mostly_on(*node));
-        let memory = |whole: &BTreeMap<u32, f64>, places: &Places| match cell.node.or(card) {
+        let memory = |of: &Memory| match cell.node.or(card) {
             Some(node) => [(node, 1.0)].into(),
-            None if is_sorted => cell_memory(cell, whole, places, nodes),
-            None => whole.clone(),
+            None => of.cells.get(at).filter(|_| is_sorted).unwrap_or(&of.whole).clone(),
         };
         let described = Cell {
             guest: 0,
@@ -275,9 +269,9 @@ fn cells(
             busy: own().filter(|it| it.wanted() >= busy_from).count().clamp(1, vcpus.len()),
             load: own().map(RoleLoad::wanted).sum(),
             service: part * service,
-            memory: memory(&guest.memory, &places),
-            first_memory: memory(&pages.first, &pages.first_places),
-            vcpus: vcpus.iter().map(|n| places[n].clone()).collect(),
+            memory: memory(&pages.now),
+            first_memory: memory(&pages.first),
+            vcpus: vcpus.iter().map(now).collect(),
             card: guest.card_node(),
             movable_kib,
             is_young: movable_kib.is_some_and(|kib| steady_ms < young_ms.max(kib / KIB_PER_MS)),
@@ -286,23 +280,4 @@ fn cells(
         cells.push((described, vcpus));
     }
     if cells.is_empty() { Err(unread) } else { Ok(cells) }
-}
-
-/// Where the memory of a cell is. The kernel tells an unprivileged process only that of the `whole` guest, but NUMA balancing has drawn most
-/// vCPUs to their part of it. What is on a node without any of them may be any cell's.
-fn cell_memory(
-    cell: &VirtualCell,
-    whole: &BTreeMap<u32, f64>,
-    places: &Places,
-    nodes: &BTreeMap<u32, CpuSet>,
-) -> BTreeMap<u32, f64> {
-    let weight = |(node, part): (&u32, &f64)| {
-        let cpus = nodes.get(node)?;
-        let there = Vec::from_iter(places.iter().filter(|it| !it.1.and(cpus).is_empty()));
-        let own = there.iter().filter(|it| cell.vcpus.contains(*it.0)).count() as f64;
-        (!there.is_empty()).then(|| (*node, part * (own + 0.1).powi(2)))
-    };
-    let weights = BTreeMap::from_iter(whole.iter().filter_map(weight));
-    let scale = weights.keys().map(|node| whole[node]).sum::<f64>() / weights.values().sum::<f64>().max(1e-9);
-    whole.iter().map(|(node, part)| (*node, weights.get(node).map_or(*part, |it| scale * it))).collect()
 }

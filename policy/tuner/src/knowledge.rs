@@ -101,6 +101,15 @@ impl Knowledge {
         self.get(profile, recipe).map(|m| m.backoff_until).filter(|&until| until > now)
     }
 
+    /// How often in a row the recipe has failed, under all the profiles with which it was tried within this time.
+    pub(crate) fn recent_failures(&self, recipe: &str, now: MonoNs, within_ms: u64) -> u32 {
+        let recent = self
+            .entries
+            .values()
+            .filter(|it| it.lesson.recipe == recipe && now.ms_since(it.since) < within_ms);
+        recent.fold(0, |sum, it| sum.saturating_add(it.lesson.failures))
+    }
+
     /// Records a trial's result and returns the lesson to store. `gain` is the measured gain and its standard error.
     pub fn learn(
         &mut self,

@@ -12,7 +12,7 @@ use crate::host::{Guest, Host};
 use crate::knob::Name;
 use crate::knowledge::Knowledge;
 use crate::objective::{Score, Term};
-use crate::propose::{CROWD, Proposal, Proposals};
+use crate::propose::{CROWD, MIN_SPEEDUP, Proposal, Proposals};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use trimtab_base::mode::Mode;
@@ -38,6 +38,8 @@ const BELOW_FLOOR_MS: u64 = 15_000;
 const CLEARLY_BELOW: f64 = 0.05;
 /// The pause between two looks for guests that run far from their memory, which take milliseconds on a large host.
 const STRAYS_MS: u64 = 10_000;
+/// A guest that is owed pays for no further trial of a recipe that has failed so often.
+const OWED_FAILURES: u32 = 3;
 
 /// The rate limits and the history on which choices depend.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -255,10 +257,31 @@ impl Chooser {
         host.config.arbiter.min_gain_pct / 100.0 * (1.0 + writes / WRITES_PER_PRICE)
     }
 
+    /// An owed guest that would pay for yet another trial. Each new mix of loads has a back-off of its own, and the model does not know
+    /// what a limit on a disk costs.
+    fn pays_in_vain<'h>(&self, p: &Proposal, host: &'h Host) -> Option<&'h Guest> {
+        let gains = |id| {
+            let speeds = host.score.term(id).zip(p.prediction.score.term(id));
+            id == p.plan.beneficiary
+                || speeds.is_some_and(|(now, then)| then.speed >= now.speed + MIN_SPEEDUP)
+        };
+        let mut changed = p.plan.steps.iter().filter_map(|step| host.guests.get(&step.guest));
+        let guest =
+            changed.find(|it| it.is_owed && it.finding.role.does_io() && !gains(it.id) && !p.plan.undoes)?;
+        let failures =
+            self.knowledge.recent_failures(&p.plan.recipe, host.now, host.config.arbiter.backoff_max_ms);
+        (failures >= OWED_FAILURES).then_some(guest)
+    }
+
     /// Why the proposal is not worth trying now, if it is not.
     fn why_rejected(&self, p: &Proposal, host: &Host) -> Option<String> {
         if let Some(until) = self.knowledge.backoff_until(&p.profile, &p.plan.recipe, host.now) {
             return Some(format!("was tried and taken back, and rests until {}", host.time_of(until)));
+        }
+        if let Some(Guest { name, .. }) = self.pays_in_vain(p, host) {
+            return Some(format!(
+                "has failed several times, and may cost {name}, which has paid enough for others"
+            ));
         }
         let least = self.price(p, host);
         let worth = self.worth(p, host);

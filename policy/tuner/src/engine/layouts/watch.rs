@@ -1,7 +1,6 @@
 //! Watches the guests of a layout: whether they wait for CPUs, and whether their memory follows them.
 
-use crate::family::layout::is_placed;
-use crate::family::placement::pages::Pages;
+use crate::family::layout::{Pages, is_placed};
 use crate::host::{Guest, Host};
 use crate::knowledge::backoff_ms;
 use crate::locality::reached_memory;

@@ -2,7 +2,8 @@
 //!
 //! `engine/layouts.rs` decides when that is done.
 
-use super::pages::{KIB_PER_MS, Memory, Pages};
+pub(crate) use super::pages::Pages;
+use super::pages::{KIB_PER_MS, Memory};
 use super::seats::{Seats, vcpu_bounds};
 use super::{SPEC, affinities, vcpu};
 use crate::family::Spec;

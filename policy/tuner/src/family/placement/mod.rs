@@ -24,7 +24,7 @@ pub mod home_node;
 pub mod layout;
 mod own_cache;
 mod packing;
-pub(crate) mod pages;
+mod pages;
 pub(crate) mod seats;
 pub mod service_cores;
 pub mod soft_scaling;

@@ -125,7 +125,7 @@ pub(super) fn choose(
 }
 
 impl Chooser<'_> {
-    /// Improves each of these, and then goes on with the most promising. Half of its risk may yet go.
+    /// Improves each of these, and then goes on with the most promising. Risks count half in that choice, since more changes may remove them.
     fn search(&mut self, starts: Vec<Choice>) -> Option<Vec<Choice>> {
         let (cells, caches, mut found) = (self.cells.len(), self.machine.caches.len(), Vec::new());
         let changes = (CHANGES * cells * caches).min(EFFORT / cells / (caches + 32));

@@ -23,7 +23,9 @@ const TIMED_OUT: i32 = 124;
 /// The first of the three CPUs stays idle. Whenever any CPU restores its FPU, qemu rewrites that one's `hflags2` without a lock
 /// (`cpu_clear_ignne`, qemu 10.0 and 11.1). The state of AMD-V is in the same word, so a guest there crashes the host within minutes.
 const IDLE_FIRST_CPU: &str = "isolcpus=0 irqaffinity=1-2";
-const KERNEL_OPTIONS: &str = "root=/dev/vda rw console=ttyS0 mitigations=off";
+/// Linux distrusts the TSC of several emulated AMD CPUs (`unsynchronized_tsc`), although qemu derives it from one clock. It would use the
+/// HPET instead, whose every reading takes qemu's global lock while the other CPUs spin in `read_hpet`.
+const KERNEL_OPTIONS: &str = "root=/dev/vda rw console=ttyS0 mitigations=off tsc=reliable";
 /// An IOMMU and a network card with SR-IOV, and what the kernel needs for them.
 const CARD: &str = "-device intel-iommu,intremap=on -device pcie-root-port,id=root1,chassis=1 \
     -netdev hubport,id=wire,hubid=0 -device igb,bus=root1,netdev=wire,romfile=";

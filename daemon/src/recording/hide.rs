@@ -43,7 +43,7 @@ impl Names {
                 return text.to_owned();
             }
             // Trimtab's own words.
-            (_, "recipe" | "profile") | ("Knowledge", "entries") => return text.to_owned(),
+            (_, "recipe" | "profile") | ("Knowledge", "entries" | "streaks") => return text.to_owned(),
             ("Tuner", tuner) => return like_tuner(tuner, text).to_owned(),
             ("NetSample", "name") | (_, "tap" | "taps" | "cards" | "link" | "links") => "net",
             (_, "processes") => "process",

@@ -148,7 +148,9 @@ fn a_light_writer_does_not_pay_for_the_weights_of_others() {
 /// Limits on the disk fail under one mix of loads after the other, and each trial halves what a light writer gets.
 #[test]
 fn a_writer_does_not_pay_for_the_same_trial_again_and_again() {
-    assert!(!tuned(3_003_180, true, 7200).1.iter().any(|it| it.is_harmed()));
+    for (seed, has_perf) in [(3_003_180, true), (3_004_162, false)] {
+        assert!(!tuned(seed, has_perf, 7200).1.iter().any(|it| it.is_harmed()), "host {seed}");
+    }
 }
 
 /// On these hosts the best static settings gain 0.05, 0.40 and 0.07, and single steps less than half of that.

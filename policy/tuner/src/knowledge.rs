@@ -69,6 +69,13 @@ fn aged_variance(error: f64, age_ms: f64) -> f64 {
     error * error + MODEL_ERROR * MODEL_ERROR * age_ms / FADES_MS
 }
 
+/// A recipe's failures in a row, under whatever profiles.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+struct Streak {
+    failures: u32,
+    backoff_until: MonoNs,
+}
+
 /// All lessons.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -76,6 +83,8 @@ pub struct Knowledge {
     entries: BTreeMap<Key, Entry>,
     /// The last sequence number assigned.
     sequence: u64,
+    /// By recipe, since the daemon's start.
+    streaks: BTreeMap<String, Streak>,
 }
 
 impl Knowledge {
@@ -93,12 +102,22 @@ impl Knowledge {
             let key = (lesson.profile.clone(), lesson.recipe.clone());
             (key, Entry { lesson, since: now.0, backoff_until: now.0.after_ms(left_ms), sequence })
         };
-        Self { entries: lessons.into_iter().zip(1..).map(entry).collect(), sequence }
+        Self {
+            entries: lessons.into_iter().zip(1..).map(entry).collect(),
+            sequence,
+            streaks: BTreeMap::new(),
+        }
     }
 
     /// The end of the recipe's back-off, if it is backing off.
     pub fn backoff_until(&self, profile: &str, recipe: &str, now: MonoNs) -> Option<MonoNs> {
         self.get(profile, recipe).map(|m| m.backoff_until).filter(|&until| until > now)
+    }
+
+    /// The same for the back-off that all profiles share, except those under which the recipe is proven.
+    pub(crate) fn shared_backoff_until(&self, profile: &str, recipe: &str, now: MonoNs) -> Option<MonoNs> {
+        let until = self.streaks.get(recipe)?.backoff_until;
+        (until > now && !self.is_proven(profile, recipe)).then_some(until)
     }
 
     /// How often in a row the recipe has failed, under all the profiles with which it was tried within this time.
@@ -120,6 +139,10 @@ impl Knowledge {
         now: (MonoNs, UnixMs),
         config: &ArbiterConfig,
     ) -> Lesson {
+        let streak = self.streaks.entry(recipe.to_owned()).or_default();
+        // Under a profile that is yet to come, no recipe is hopeless.
+        streak.failures = if kept { 0 } else { streak.failures.saturating_add(1).min(HOPELESS) };
+        streak.backoff_until = now.0.after_ms(backoff_ms(streak.failures, config));
         let entry = self.entry(profile, recipe, now);
         entry.lesson.tried = entry.lesson.tried.saturating_add(1);
         if let Some((gain, error)) = gain.filter(|(g, e)| g.is_finite() && e.is_finite()) {
@@ -238,6 +261,20 @@ mod tests {
         let l = k.learn("p", "r", true, Some((0.3, 0.02)), (MonoNs(61 * S), UnixMs(60_000)), &config);
         assert!((0.1..0.2).contains(&l.mean_gain) && l.tried == 2 && l.kept == 1 && l.failures == 0, "{l:?}");
         assert!(k.is_proven("p", "r") && !k.is_proven("q", "r"));
+    }
+
+    #[test]
+    fn failures_under_other_profiles_add_up_to_an_hour() {
+        let mut k = Knowledge::default();
+        let mut rests_s = |profile: &str, kept| {
+            k.learn(profile, "r", kept, Some((0.1, 0.02)), (MonoNs(0), UnixMs(0)), &ArbiterConfig::default());
+            assert_eq!(k.shared_backoff_until("proven", "r", MonoNs(0)), None);
+            k.shared_backoff_until("new", "r", MonoNs(0)).map_or(0, |until| until.0 / S)
+        };
+        assert_eq!(rests_s("proven", true), 0);
+        let series = Vec::from_iter((0..20).map(|n| rests_s(&n.to_string(), false)));
+        assert_eq!([series[0], series[2], series[19]], [60, 240, 3600]);
+        assert_eq!(rests_s("0", true), 0);
     }
 
     #[test]

@@ -201,7 +201,7 @@ impl Chooser {
             rejected.into_iter().map(|it| (it.proposal, Rejection::Because(it.why))).collect();
         let mut offers = Vec::new();
         for proposal in safe {
-            match self.why_rejected(&proposal, host) {
+            match self.why_rejected(&proposal, host, families) {
                 Some(why) => rejected.push((proposal, Rejection::Because(why))),
                 None => offers.push(proposal),
             }
@@ -257,8 +257,8 @@ impl Chooser {
         host.config.arbiter.min_gain_pct / 100.0 * (1.0 + writes / WRITES_PER_PRICE)
     }
 
-    /// An owed guest that would pay for yet another trial. Each new mix of loads has a back-off of its own, and the model does not know
-    /// what a limit on a disk costs.
+    /// An owed guest that would pay for yet another trial. The back-off is short at first, and the model does not know what a limit on
+    /// a disk costs.
     fn pays_in_vain<'h>(&self, p: &Proposal, host: &'h Host) -> Option<&'h Guest> {
         let gains = |id| {
             let speeds = host.score.term(id).zip(p.prediction.score.term(id));
@@ -274,8 +274,10 @@ impl Chooser {
     }
 
     /// Why the proposal is not worth trying now, if it is not.
-    fn why_rejected(&self, p: &Proposal, host: &Host) -> Option<String> {
-        if let Some(until) = self.knowledge.backoff_until(&p.profile, &p.plan.recipe, host.now) {
+    fn why_rejected(&self, p: &Proposal, host: &Host, families: Families) -> Option<String> {
+        let own = self.knowledge.backoff_until(&p.profile, &p.plan.recipe, host.now);
+        let shared = self.knowledge.shared_backoff_until(&p.profile, &p.plan.recipe, host.now);
+        if let Some(until) = own.max(shared.filter(|_| families.recipe(&p.plan.recipe).is_costly)) {
             return Some(format!("was tried and taken back, and rests until {}", host.time_of(until)));
         }
         if let Some(Guest { name, .. }) = self.pays_in_vain(p, host) {

@@ -9,7 +9,9 @@
 //! seconds. Unused bandwidth goes to the other guests, and without competition there is no limit. Disks that the admin
 //! has limited are left alone.
 
-use super::{Family, Fitted, Kind, Monitor, Plan, Spec, Throughput, Tried, Undo, names, restore_steps, step};
+use super::{
+    Family, Fitted, Kind, Monitor, Plan, Recipe, Spec, Throughput, Tried, Undo, names, restore_steps, step,
+};
 use crate::decision::Step;
 use crate::host::{Guest, Host};
 use crate::identify::{Bottleneck, GuestRole};
@@ -21,6 +23,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use trimtab_base::mode::Mode;
 use trimtab_base::units::GuestId;
 
+const RECIPE: &str = "share-disk";
+
 /// Static description of the disk family.
 pub static SPEC: Spec = Spec {
     fitted: Some(&Disk),
@@ -29,6 +33,7 @@ pub static SPEC: Spec = Spec {
     settle_ms: 2_500,
     // A limit disappears with its disk.
     forgets_missing: true,
+    recipes: &[Recipe { is_costly: true, ..Recipe::new(RECIPE) }],
     ..Spec::new("disk", "disk", Undo::AtEveryExit, Kind::Tried(&Disk))
 };
 
@@ -172,7 +177,7 @@ impl Tried for Disk {
             let Some(worst) = worst.filter(|_| !steps.is_empty()) else { continue };
             let names = names(users.iter().map(|user| user.guest));
             let what = format!("limits by weight for {names} on {device}, which follow what it delivers");
-            plans.push(Plan::new(&SPEC, "share-disk", worst.guest.id, steps, what));
+            plans.push(Plan::new(&SPEC, RECIPE, worst.guest.id, steps, what));
         }
         plans
     }

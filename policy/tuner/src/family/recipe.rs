@@ -20,6 +20,8 @@ pub struct Recipe {
     pub is_fitted: bool,
     /// Whether it follows from the topology, and so has neither a trial nor a probation.
     pub is_computed: bool,
+    /// Whether its trial takes so much from some guest that a failure must also count for other loads.
+    pub is_costly: bool,
     /// Whether it saves energy rather than time.
     pub saves_energy: bool,
     /// Whether it protects services, and so goes before any plan that leaves them out.
@@ -39,6 +41,7 @@ impl Recipe {
             goes_home: false,
             is_fitted: false,
             is_computed: false,
+            is_costly: false,
             saves_energy: false,
             protects: false,
             on_all_nodes: None,

@@ -153,6 +153,12 @@ fn a_writer_does_not_pay_for_the_same_trial_again_and_again() {
     }
 }
 
+/// While one burner is idle, a layout could draw another one's memory to its node. That would cost it 15 % from then on.
+#[test]
+fn an_idle_guest_gets_no_new_neighbour_for_good() {
+    assert!(!tuned(3_004_165, false, 7200).1.iter().any(|it| it.is_harmed()));
+}
+
 /// On these hosts the best static settings gain 0.05, 0.40 and 0.07, and single steps less than half of that.
 #[test]
 fn writers_are_helped_where_single_steps_fail() {

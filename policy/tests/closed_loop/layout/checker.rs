@@ -31,8 +31,16 @@ fn cell(guest: usize, vcpus: usize, node: u32) -> Cell {
 
 fn lay_out(topology: &Topology, cells: &[Cell]) -> Result<Vec<Pins>, Misfit> {
     let numa = Numa { balances: true, free_kib: topology.cpus.iter().map(|it| (it.node, 1 << 30)).collect() };
-    let (pins, at_risk) =
-        compute(Site { topology, open: &topology.cpu_set(), numa: &numa, moves_memory: false }, cells)?;
+    let (pins, at_risk) = compute(
+        Site {
+            topology,
+            open: &topology.cpu_set(),
+            numa: &numa,
+            moves_memory: false,
+            is_overcommitted: false,
+        },
+        cells,
+    )?;
     at_risk.map_or(Ok(pins), |guest| Err(Misfit::Risky(guest)))
 }
 

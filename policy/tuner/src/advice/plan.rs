@@ -109,7 +109,13 @@ fn layout(host: &Host) -> Option<BTreeMap<GuestId, Vec<Pins>>> {
         }
     }
     let open = Some(allowed.minus(&taken)).filter(|it| !it.is_empty())?;
-    let site = Site { topology: &host.topology, open: &open, numa: &numa, moves_memory: true };
+    let site = Site {
+        topology: &host.topology,
+        open: &open,
+        numa: &numa,
+        moves_memory: true,
+        is_overcommitted: false,
+    };
     let mut plan: BTreeMap<GuestId, Vec<Pins>> = BTreeMap::new();
     for (cell, pins) in all.iter().zip(layout::compute_for_start(site, &all).ok()?) {
         plan.entry(ids[cell.guest]).or_default().push(pins);

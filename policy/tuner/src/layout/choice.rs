@@ -219,6 +219,12 @@ impl Chooser<'_> {
         let homes = Vec::from_iter(after.iter().map(|it| home(it)));
         if !self.site.moves_memory && self.shares.iter().map(|it| home(&it.memory)).ne(homes.iter().copied())
         {
+            // The scenarios know nothing of the idle guests, beside which such a cell would stay for good.
+            for ((cell, share), to) in self.cells.iter().zip(&self.shares).zip(&homes) {
+                if self.site.is_overcommitted && home(&share.memory).is_some_and(|from| Some(from) != *to) {
+                    choice.odds.harm[cell.guest] = 1.0;
+                }
+            }
             let ends = if self.machine.crowding(self.cells) > 1.0 { AFTERMATH_CROWDED } else { AFTERMATH };
             let later = self.aftermaths.entry(homes).or_insert_with(|| self.risks.without_pins(&after).harm);
             choice.odds.harm.iter_mut().zip(later).for_each(|(harm, later)| *harm += ends * *later);

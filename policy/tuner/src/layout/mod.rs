@@ -34,6 +34,8 @@ pub struct Site<'a> {
     pub numa: &'a Numa,
     /// Whether a cell may be sent away from its memory, so that it gets caches of its own.
     pub moves_memory: bool,
+    /// Whether its guests have more vCPUs than it has threads, so that a layout lasts only while some are idle.
+    pub is_overcommitted: bool,
 }
 
 /// One NUMA cell of a guest. A guest without cells is a single one.

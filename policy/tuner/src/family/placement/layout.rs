@@ -182,8 +182,14 @@ impl Demand {
 
     /// The layout, or why there is none.
     pub(crate) fn layout(&self, host: &Host) -> Result<Layout, NoLayout> {
-        let moves_memory = host.config.placement.move_memory;
-        let site = Site { topology: &host.topology, open: &self.open, numa: &host.numa, moves_memory };
+        let vcpus: u32 = host.present().map(Guest::known_vcpus).sum();
+        let site = Site {
+            topology: &host.topology,
+            open: &self.open,
+            numa: &host.numa,
+            moves_memory: host.config.placement.move_memory,
+            is_overcommitted: vcpus as usize > host.topology.cpus.len(),
+        };
         let (pins, at_risk) = layout::compute(site, &self.cells)?;
         let of = |(n, id): (usize, &GuestId)| {
             let own = || (0..pins.len()).filter(|at| self.cells[*at].guest == n);

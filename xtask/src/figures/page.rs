@@ -5,7 +5,7 @@ use super::results::{Figure, Kind, Results, Section, short};
 use anyhow::{Context, Result};
 
 const HEADING: &str =
-    "| what | value | bound | kind | command | hardware, date |\n|---|---|---|---|---|---|\n";
+    "| what | value | bound | settings | kind | command | hardware, date |\n|---|---|---|---|---|---|---|\n";
 
 /// The whole page of figures.
 pub(super) fn render(results: &Results) -> String {
@@ -34,6 +34,7 @@ fn row(figure: &Figure) -> String {
         format!("<a id=\"{}\"></a>{what}", figure.id),
         value + &range.unwrap_or_default(),
         figure.bound.as_ref().map_or_else(|| "-".to_owned(), |bound| figure.in_unit(bound)),
+        figure.settings.clone(),
         if figure.kind == Kind::Live { "live" } else { "simulated" }.to_owned(),
         format!("`{}`", figure.command),
         format!("{}, {}", figure.hardware, figure.date),
@@ -69,7 +70,8 @@ mod tests {
     #[test]
     fn a_missed_bound_is_bold_and_has_its_reason() {
         let page = |text: &str| render(&Results::parse(text).unwrap());
-        let met = "| <a id=\"a.b\"></a>in \\| out | 1.23 s | <= 2 s | live | `run` | A CPU, 2026-01-01 |\n";
+        let met =
+            "| <a id=\"a.b\"></a>in \\| out | 1.23 s | <= 2 s | none | live | `run` | A CPU, 2026-01-01 |\n";
         assert!(page(FILE).ends_with(met), "{}", page(FILE));
         let missed = page(&(FILE.replace("1.234", "3") + "missed = 'It rains.'\nrange = [2.5, 4]"));
         assert!(missed.contains("out. **Missed:** It rains. | **3 s** (2.5 to 4) | <= 2 s |"), "{missed}");

@@ -36,6 +36,8 @@ pub(super) struct Figure {
     /// Never changes: benchmarks report it, and other pages link to it.
     pub(super) id: String,
     pub(super) what: String,
+    /// The guests' marks and the settings that it needed, or `none`.
+    pub(super) settings: String,
     pub(super) value: f64,
     /// Absent for a ratio or a count.
     pub(super) unit: Option<String>,
@@ -128,7 +130,7 @@ pub(super) mod tests {
 
     pub(in crate::figures) const FILE: &str = "text = 'Opening.'\n[[section]]\ntitle = 'Gain'\ntext = 'Method.'\n\
         [[section.figure]]\nid = 'a.b'\nwhat = 'in | out'\nvalue = 1.234\nunit = 's'\nbound = '<= 2'\nkind = 'live'\n\
-        command = 'run'\nhardware = 'A CPU'\ndate = '2026-01-01'\n";
+        settings = 'none'\ncommand = 'run'\nhardware = 'A CPU'\ndate = '2026-01-01'\n";
 
     #[test]
     fn what_is_written_is_read_again() {

@@ -42,7 +42,12 @@ fn bootstrap() -> Result<PathBuf> {
     Ok(root)
 }
 
-/// A wrapper command that runs its arguments in `root`, with only cgroup v2.
+/// Whether the user wants this system's cgroups left as they are. debian13.sh reads the same variable.
+pub(super) fn keeps_cgroups() -> bool {
+    env::var_os("TRIMTAB_KEEP_CGROUPS").is_some_and(|value| value == "1")
+}
+
+/// A wrapper command that runs its arguments in `root`, with only cgroup v2 unless it [keeps the cgroups](keeps_cgroups).
 pub(super) fn command(root: &Path) -> Command {
     let mut command = Command::new("unshare");
     command.args(["--mount", "bash", "-c", include_str!("debian13.sh"), "bash"]).arg(root);

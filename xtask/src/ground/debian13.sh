@@ -9,7 +9,12 @@ mount --rbind "$root" "$root"
 cd "$root"
 for dir in dev proc; do mount --rbind "/$dir" "$dir"; done
 mount -t sysfs sysfs sys
-mount -t cgroup2 cgroup2 sys/fs/cgroup
+if [ "${TRIMTAB_KEEP_CGROUPS:-}" = 1 ]; then
+  echo "TRIMTAB_KEEP_CGROUPS=1: Debian 13 gets this system's cgroups, including those of v1" >&2
+  mount --rbind /sys/fs/cgroup sys/fs/cgroup
+else
+  mount -t cgroup2 cgroup2 sys/fs/cgroup
+fi
 mount -t tmpfs -o mode=1777 tmp tmp
 mount -t tmpfs -o mode=755 run run
 while [ "$1" != -- ]; do

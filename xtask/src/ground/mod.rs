@@ -32,7 +32,7 @@ enum Ground {
     /// This system with only cgroup v2, as on current distributions. Unused v1 hierarchies are temporarily unmounted
     Cgroup2,
     /// Debian 13 with only cgroup v2, installed under target/ on first use (650 MB). Shares this checkout and its build
-    /// directory
+    /// directory. Where cgroup v1 is in use, `TRIMTAB_KEEP_CGROUPS=1` runs it on that instead
     Debian13,
     /// Debian 13 booted under emulation, with KVM guests and Trimtab's packages, made under target/ on first use (2 GB). Runs tests of
     /// its own
@@ -53,13 +53,13 @@ pub(crate) fn run(args: &Args) -> Result<ExitCode> {
     let root = if args.ground == Ground::Debian13 { Some(debian13::root()?) } else { None };
     // A signal stops the command, but this process must survive to restore the mounts.
     let _signals = cmd::SignalGuard::take();
-    let taken = cgroup2::take()?;
+    let taken = if root.is_some() && debian13::keeps_cgroups() { None } else { Some(cgroup2::take()?) };
     let mut command = match &root {
         Some(root) => debian13::command(root),
         None => cgroup2::command(),
     };
     let status = cmd::shown(command.args(&args.command));
-    let put_back = taken.put_back();
+    let put_back = taken.map_or(Ok(()), cgroup2::Taken::put_back);
     let status = status?;
     put_back?;
     Ok(status.code().and_then(|code| u8::try_from(code).ok()).map_or(ExitCode::FAILURE, ExitCode::from))

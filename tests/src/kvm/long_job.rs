@@ -15,7 +15,9 @@ mountpoint /var/lib/trimtab-vc/parked || mount 127.0.0.1:/srv/parked /var/lib/tr
 printf '%s\n' 'bridge = "ovs"' 'addresses = "10.79.0.100/24"' 'boot_s = 600' 'link_mbit = 1000' \
   'park.dir = "/var/lib/trimtab-vc/parked"' > /etc/trimtab/vcluster.toml
 systemctl restart trimtab-vcd; seq 500000 | install -o user -m 600 /dev/stdin /home/user/numbers"#;
-const TAKE_DOWN: &str = "systemctl stop trimtab-vcd; umount /var/lib/trimtab-vc/parked; systemctl stop nfs-server; ovs-vsctl del-br ovs";
+/// Without its server, nfsdcld spins on a broken pipe and starves the next test.
+const TAKE_DOWN: &str = "systemctl stop trimtab-vcd; umount /var/lib/trimtab-vc/parked; \
+    systemctl stop nfs-server nfsdcld; ovs-vsctl del-br ovs";
 const VC: &str = "runuser -u user -- env -C /home/user trimtab-vc";
 const RUN: &str = "run -n1 --mem 192M --name job --detach --bandwidth 1M --data numbers -- \
     sh -c 'until [ -e /tmp/go ]; do sleep 1; done; md5sum < /data/numbers'";
@@ -45,5 +47,9 @@ pub(super) fn run(host: &Host) -> Result<()> {
     ensure!(limits.contains("ceil 1Mbit") && limits.contains("police"), "{limits}");
     let said = run(&format!("{VC} ssh job -- touch /tmp/go; {VC} attach job"))?;
     ensure!(said == run("md5sum < /home/user/numbers")?, "the job says: {said}");
+    // It learns of the job's end from trimtab-vcd, and would wait an hour for one that has stopped.
+    host.wait_for("the server of the data set has ended", 120, || {
+        Ok(host.run("pgrep -u user -x 'trimtab-vc|nbdkit' || true")?.is_empty().then_some(()))
+    })?;
     run(TAKE_DOWN).map(drop)
 }

@@ -10,6 +10,7 @@ mod dist;
 mod figures;
 mod ground;
 mod hosts;
+mod machine;
 mod mpi;
 mod qualify;
 mod setup;

@@ -261,7 +261,7 @@ pub(crate) fn run(args: &Args) -> Result<ExitCode> {
         // After Ctrl-C, do not start the next group.
         cmd::SignalGuard::take().check()?;
         if args.record {
-            figures::record(&new, openblas::Cpu::detect(None)?.name)?;
+            figures::record(&new)?;
         }
         rows.extend(new);
         all_met &= met;

@@ -3,8 +3,8 @@
 //! `--instructions` limits trimtab-bench and `OPENBLAS_CORETYPE` limits OpenBLAS. The latter is always set, because
 //! on a CPU too new for it to recognize, OpenBLAS falls back to SSE3 kernels. They run at a fifth of the speed, which would flatter us.
 
-use anyhow::{Context, Result, bail};
-use std::fs;
+use crate::machine;
+use anyhow::{Result, bail};
 
 /// A vector instruction set.
 #[derive(Debug)]
@@ -53,8 +53,7 @@ impl Cpu {
     /// # Errors
     /// The CPU lacks that set.
     pub(super) fn detect(only: Option<&str>) -> Result<Cpu> {
-        let info = fs::read_to_string("/proc/cpuinfo").context("cannot read /proc/cpuinfo")?;
-        let mut cpu = Cpu::from_cpuinfo(&info);
+        let mut cpu = Cpu::from_cpuinfo(&machine::cpuinfo()?);
         let names: Vec<&str> = cpu.sets.iter().map(|(set, _)| set.name).collect();
         if let Some(only) = only.filter(|only| !names.contains(only)) {
             bail!("the group hpcc has no part {only:?} on this CPU, but {}", names.join(", "));
@@ -74,11 +73,7 @@ impl Cpu {
     }
 
     fn from_cpuinfo(info: &str) -> Cpu {
-        let value = |key: &str| {
-            let line =
-                info.lines().find(|line| line.split(':').next().is_some_and(|name| name.trim() == key));
-            line.and_then(|line| line.split_once(':')).map(|(_, value)| value.trim()).unwrap_or_default()
-        };
+        let value = |key| machine::value(info, key);
         let flags: Vec<&str> = value("flags").split_whitespace().collect();
         let has = |needs: &[&str]| needs.iter().all(|flag| flags.contains(flag));
         let family = |set: &'static InstructionSet| {

@@ -4,6 +4,7 @@ mod page;
 mod record;
 mod results;
 
+use crate::machine::Run;
 use crate::workspace;
 use anyhow::{Context, Result};
 use results::Results;
@@ -35,10 +36,10 @@ pub(crate) fn run(args: &Args) -> Result<ExitCode> {
     Ok(if args.check && !outdated.is_empty() { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
-/// Enters the rows of a benchmark that has just run on this machine, whose CPU model is `cpu`, and brings the pages up to date.
-pub(crate) fn record(rows: &[Value], cpu: String) -> Result<()> {
+/// Enters the rows of a benchmark that has just run on this machine, and brings the pages up to date.
+pub(crate) fn record(rows: &[Value]) -> Result<()> {
     let mut results = load()?;
-    for figure in record::enter(&mut results, rows, &record::Run::here(cpu)?) {
+    for figure in record::enter(&mut results, rows, &Run::here()?) {
         println!("Recorded {figure}");
     }
     write(RESULTS, &results.to_toml()?)?;

@@ -1,30 +1,11 @@
 //! Enters a benchmark's rows into the recorded results. A row counts only if its `id` is that of a figure; its wording does not matter.
 
 use super::results::{Figure, Results};
-use crate::cmd;
-use anyhow::Result;
+use crate::machine::Run;
 use serde_json::Value;
-use std::process::Command;
 
 /// Stands until somebody has looked into a bound that is newly missed.
 const UNKNOWN: &str = "The reason is not known.";
-
-/// Where and when the rows were measured.
-pub(super) struct Run {
-    cpu: String,
-    cores: usize,
-    date: String,
-}
-
-impl Run {
-    pub(super) fn here(cpu: String) -> Result<Self> {
-        Ok(Self {
-            cpu,
-            cores: std::thread::available_parallelism()?.get(),
-            date: cmd::output(Command::new("date").arg("+%F"))?.trim().to_owned(),
-        })
-    }
-}
 
 /// Returns a line for each figure that was updated. One whose row has no value keeps the old one. Of several rows with one id, such as
 /// those of several instruction sets, the first counts.

@@ -43,7 +43,7 @@ fn bootstrap() -> Result<PathBuf> {
 }
 
 /// Whether the user wants this system's cgroups left as they are. debian13.sh reads the same variable.
-pub(super) fn keeps_cgroups() -> bool {
+pub(crate) fn keeps_cgroups() -> bool {
     env::var_os("TRIMTAB_KEEP_CGROUPS").is_some_and(|value| value == "1")
 }
 

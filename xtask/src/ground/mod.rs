@@ -6,6 +6,8 @@ mod cgroup2;
 mod debian13;
 mod kvm;
 
+pub(crate) use debian13::keeps_cgroups;
+
 use crate::cmd;
 use anyhow::{Result, bail};
 use clap::ValueEnum;
@@ -53,7 +55,7 @@ pub(crate) fn run(args: &Args) -> Result<ExitCode> {
     let root = if args.ground == Ground::Debian13 { Some(debian13::root()?) } else { None };
     // A signal stops the command, but this process must survive to restore the mounts.
     let _signals = cmd::SignalGuard::take();
-    let taken = if root.is_some() && debian13::keeps_cgroups() { None } else { Some(cgroup2::take()?) };
+    let taken = if root.is_some() && keeps_cgroups() { None } else { Some(cgroup2::take()?) };
     let mut command = match &root {
         Some(root) => debian13::command(root),
         None => cgroup2::command(),

@@ -10,7 +10,7 @@ use crate::cmd::SignalGuard;
 use crate::setup::{self, Consent, Purpose};
 use crate::workspace;
 use anyhow::{Context, Result, ensure};
-use areas::Area;
+use areas::{Area, Part};
 use clap::ValueEnum;
 use record::Record;
 use std::fs::{self, File};
@@ -25,27 +25,43 @@ pub(crate) struct Args {
     /// Run nothing, and say which areas have passed with the present sources
     #[arg(long)]
     status: bool,
-    /// Discard these areas' results, and run all their tests again
+    /// Discard the results of these areas or parts, and run all their tests again
     #[arg(long, conflicts_with = "status")]
     restart: bool,
+    /// Run only the parts whose name ends with this, such as `layout`. `--status` lists those that are open
+    #[arg(long, value_name = "NAME", conflicts_with = "status")]
+    part: Option<String>,
+}
+
+impl Args {
+    /// The parts of the area that are to run.
+    fn parts(&self, area: Area) -> Vec<Part> {
+        let end = self.part.as_deref().unwrap_or_default();
+        area.parts().iter().copied().filter(|part| part.name().ends_with(end)).collect()
+    }
 }
 
 /// Succeeds if each of the areas has passed.
 pub(crate) fn run(args: &Args) -> Result<ExitCode> {
     let areas = if args.areas.is_empty() { Area::value_variants() } else { &args.areas };
     if !args.status {
-        let dir = record::dir();
-        let lock = fs::create_dir_all(&dir).and_then(|()| File::create(dir.join("lock")));
+        ensure!(
+            areas.iter().any(|&area| !args.parts(area).is_empty()),
+            "no part has that name: `cargo xtask qualify --status` lists the open ones"
+        );
+        let dir = workspace::target_dir();
+        let lock = fs::create_dir_all(&dir).and_then(|()| File::create(dir.join("qualify.lock")));
         let lock = lock.with_context(|| format!("cannot write in {}", dir.display()))?;
         lock.try_lock().context("another qualification is running")?;
         setup::ensure_nextest(Consent::default())?;
         setup::ensure(&[Purpose::Host, Purpose::Mpi], Consent::default())?;
         for &area in areas.iter().filter(|_| args.restart) {
-            Record::create(record::file(area)?)?;
+            let mut record = Record::of(area)?;
+            args.parts(area).into_iter().try_for_each(|part| record.discard(part))?;
         }
         let signals = SignalGuard::take();
         for &area in areas {
-            let result = qualify(area, &signals);
+            let result = qualify(area, &args.parts(area), &signals);
             signals.check().context("`cargo xtask qualify` can continue this run")?;
             result.unwrap_or_else(|error| eprintln!("error: {area}: {error:#}"));
         }
@@ -57,18 +73,14 @@ pub(crate) fn run(args: &Args) -> Result<ExitCode> {
     Ok(if have_all_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn qualify(area: Area, signals: &SignalGuard) -> Result<()> {
-    ensure!(
-        area != Area::Packages || workspace::in_path("cargo-deny"),
-        "cargo-deny is missing: `cargo install --locked cargo-deny`"
-    );
-    let mut record = Record::open(record::file(area)?)?;
-    for &part in area.parts() {
+fn qualify(area: Area, parts: &[Part], signals: &SignalGuard) -> Result<()> {
+    let mut record = Record::of(area)?;
+    for &part in parts {
         if !record.is_complete(part) {
             println!("== {area}: {} ({} tests have ended earlier)", part.name(), record.ended(part).count());
             parts::prepare(part)?;
             signals.check()?;
-            ensure!(record::file(area)? == record.file, "its sources have changed during the run");
+            ensure!(record::sources(area)? == record.sources, "its sources have changed during the run");
             parts::run(part, &mut record, signals)?;
         }
     }
@@ -77,7 +89,7 @@ fn qualify(area: Area, signals: &SignalGuard) -> Result<()> {
 
 /// Returns whether the area has passed. It has not if all its tests are meant for another system.
 fn print_status(area: Area) -> Result<bool> {
-    let record = Record::open(record::file(area)?)?;
+    let record = Record::of(area)?;
     let totals = record.totals();
     let is_complete = totals.passed > 0 && area.parts().iter().all(|&part| record.is_complete(part));
     let verdict = match (totals.failed.is_empty(), is_complete) {
@@ -86,6 +98,8 @@ fn print_status(area: Area) -> Result<bool> {
         (true, true) => "passed",
     };
     println!("{area:<10} {verdict:<7} {totals}");
+    let open = area.parts().iter().filter(|&&part| !record.is_complete(part));
+    open.for_each(|part| println!("    open: {}", part.name()));
     totals.skipped.iter().for_each(|(name, why)| println!("    skipped {name}: {why}"));
     totals.failed.iter().for_each(|name| println!("    FAILED {name}"));
     Ok(is_complete && totals.failed.is_empty())

@@ -3,10 +3,11 @@
 use super::areas::Part;
 use super::record::Record;
 use crate::cmd::{self, SignalGuard};
+use crate::machine::Run;
 use crate::suite::nextest::Profile;
 use crate::suite::report::{self, Outcome};
 use crate::suite::{self, Crates, leftovers};
-use crate::workspace;
+use crate::{ground, workspace};
 use anyhow::{Result, ensure};
 use std::process::Command;
 use std::time::Instant;
@@ -34,12 +35,22 @@ pub(super) fn prepare(part: Part) -> Result<()> {
             let purposes = ["host", "mpi", "lab", "page", "dist", "vcluster", "storage", "checkup"];
             cmd::shown_ok(&mut on_debian13(xtask().args(["setup", "--yes"]).args(purposes)))
         }
-        Part::Script(_) => Ok(()),
+        Part::Script(script) => {
+            ensure!(
+                !script.starts_with("cargo deny") || workspace::in_path("cargo-deny"),
+                "cargo-deny is missing: `cargo install --locked cargo-deny`"
+            );
+            Ok(())
+        }
     }
 }
 
 /// Runs the part to its end. An error, unlike a failed test, leaves it open.
 pub(super) fn run(part: Part, record: &mut Record, signals: &SignalGuard) -> Result<()> {
+    let Run { cpu, cores, date } = Run::here()?;
+    let has_kept = matches!(part, Part::Debian13(_)) && ground::keeps_cgroups();
+    let cgroups = if has_kept { ", with TRIMTAB_KEEP_CGROUPS=1" } else { "" };
+    record.begin(part, format!("{date} on {cpu}, {cores} cores{cgroups}"));
     let before = leftovers::Before::now();
     match part {
         Part::Here(profile, crates) => tests(part, profile, profile.command(crates), record, signals)?,

@@ -1,39 +1,42 @@
-//! The results of an area with one state of its sources, in target/qualify/AREA-HASH.json.
+//! The results of an area, in docs/qualification/AREA.toml. They are committed, so that one qualification can go on on another machine.
 
 use super::areas::{Area, Part};
 use crate::suite::report::{Outcome, Totals};
 use crate::{cmd, workspace};
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{fs, io};
+
+const HEADER: &str = "# Written by `cargo xtask qualify`. Each test has its outcome and its seconds.\n";
 
 /// What is known of one part.
 #[derive(Default, Deserialize, Serialize)]
 struct Results {
     /// No test is left to run.
     is_complete: bool,
+    /// Where and when its tests have run.
+    runs: BTreeSet<String>,
     /// Each test's outcome and seconds.
     tests: BTreeMap<String, (Outcome, f64)>,
 }
 
-/// An area's results. Every change is written at once.
+/// An area's results with one state of its sources. Every change is written at once.
+#[derive(Deserialize, Serialize)]
 pub(super) struct Record {
-    pub(super) file: PathBuf,
+    #[serde(skip)]
+    file: PathBuf,
+    /// What [`sources`] has returned.
+    pub(super) sources: String,
     parts: BTreeMap<String, Results>,
 }
 
-/// The directory of all records.
-pub(super) fn dir() -> PathBuf {
-    workspace::target_dir().join("qualify")
-}
-
-/// The file for the area's present sources.
-pub(super) fn file(area: Area) -> Result<PathBuf> {
-    Ok(dir().join(format!("{area}-{:016x}.json", hash_sources(&workspace::root(), &area.independent_of())?)))
+/// A hash of the area's present sources. Another version of Rust may hash differently, which only voids the results.
+pub(super) fn sources(area: Area) -> Result<String> {
+    Ok(format!("{:016x}", hash_sources(&workspace::root(), &area.independent_of())?))
 }
 
 /// Hashes the files as they are in the work tree, so that committing them changes nothing.
@@ -52,40 +55,57 @@ fn hash_sources(root: &Path, without: &[&str]) -> Result<u64> {
 }
 
 impl Record {
-    /// A record without results, which replaces that in `file`.
-    pub(super) fn create(file: PathBuf) -> Result<Self> {
-        let record = Self { file, parts: BTreeMap::new() };
-        record.save().map(|()| record)
+    /// The results that hold for the area's present sources.
+    pub(super) fn of(area: Area) -> Result<Self> {
+        Self::open(workspace::root().join(format!("docs/qualification/{area}.toml")), sources(area)?)
     }
 
-    /// Reads a record. Without the file, it has no results.
-    pub(super) fn open(file: PathBuf) -> Result<Self> {
-        let parts = match fs::read(&file) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(BTreeMap::new()),
-            read => read.and_then(|json| Ok(serde_json::from_slice(&json)?)),
+    /// Reads a record. It has no results if the file is missing, or is for other sources.
+    fn open(file: PathBuf, sources: String) -> Result<Self> {
+        let stored: Result<Option<Self>> = match fs::read_to_string(&file) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            read => read.map_err(Into::into).and_then(|text| Ok(Some(toml::from_str(&text)?))),
         };
-        Ok(Self { parts: parts.with_context(|| format!("cannot read {}", file.display()))?, file })
+        let stored = stored.with_context(|| format!("cannot read {}", file.display()))?;
+        let parts = stored.filter(|it| it.sources == sources).map(|it| it.parts).unwrap_or_default();
+        Ok(Self { file, sources, parts })
     }
 
     fn save(&self) -> Result<()> {
-        let partial = self.file.with_extension("partial");
-        fs::write(&partial, serde_json::to_vec(&self.parts)?)
+        let (partial, text) = (self.file.with_extension("partial"), toml::to_string(self)?);
+        fs::create_dir_all(self.file.parent().unwrap_or(&self.file))
+            .and_then(|()| fs::write(&partial, format!("{HEADER}{text}")))
             .and_then(|()| fs::rename(&partial, &self.file))
             .with_context(|| format!("cannot write {}", self.file.display()))
     }
 
+    fn results(&mut self, part: Part) -> &mut Results {
+        self.parts.entry(part.name().to_owned()).or_default()
+    }
+
+    /// Forgets the results of a part.
+    pub(super) fn discard(&mut self, part: Part) -> Result<()> {
+        self.parts.remove(part.name());
+        self.save()
+    }
+
+    /// Notes where and when the part's next tests run. That is written with the first result.
+    pub(super) fn begin(&mut self, part: Part, run: String) {
+        self.results(part).runs.insert(run);
+    }
+
     /// Records how a test has ended. Nothing replaces a failure.
     pub(super) fn add(&mut self, part: Part, test: &str, outcome: Outcome, seconds: f64) -> Result<()> {
-        let tests = &mut self.parts.entry(part.name().to_owned()).or_default().tests;
+        let tests = &mut self.results(part).tests;
         if !matches!(tests.get(test), Some((Outcome::Failed, _))) {
-            tests.insert(test.to_owned(), (outcome, seconds));
+            tests.insert(test.to_owned(), (outcome, (seconds * 10.0).round() / 10.0));
         }
         self.save()
     }
 
     /// Records that all tests of the part have ended.
     pub(super) fn complete(&mut self, part: Part) -> Result<()> {
-        self.parts.entry(part.name().to_owned()).or_default().is_complete = true;
+        self.results(part).is_complete = true;
         self.save()
     }
 
@@ -122,7 +142,7 @@ mod tests {
     #[test]
     fn neither_a_second_try_nor_a_missing_tool_is_a_pass() {
         let (dir, part) = (scratch("record"), Part::Script("part"));
-        let open = || Record::open(dir.join("area.json")).unwrap();
+        let open = || Record::open(dir.join("area.toml"), "1".to_owned()).unwrap();
         open().add(part, "good", Outcome::Passed, 1.0).unwrap();
         open().add(part, "flaky", Outcome::Failed, 1.0).unwrap();
         open().add(part, "flaky", Outcome::Passed, 1.0).unwrap();
@@ -131,6 +151,21 @@ mod tests {
         assert!(!open().is_complete(part));
         open().complete(part).unwrap();
         assert!(open().is_complete(part));
+        fs::remove_dir_all(&dir).unwrap();
+    }
+
+    #[test]
+    fn results_hold_only_for_their_sources() {
+        let (dir, [first, second]) = (scratch("held"), ["first", "second"].map(Part::Script));
+        let open = |sources: &str| Record::open(dir.join("new/area.toml"), sources.to_owned()).unwrap();
+        let mut record = open("1");
+        record.begin(first, "a machine".to_owned());
+        record.add(first, "good", Outcome::Passed, 1.0).unwrap();
+        record.add(second, "bad", Outcome::Failed, 1.0).unwrap();
+        assert_eq!(open("2").totals().to_string(), "0 passed, 0 failed");
+        open("1").discard(second).unwrap();
+        assert_eq!(open("1").totals().to_string(), "1 passed, 0 failed");
+        assert_eq!(open("1").results(first).runs, ["a machine".to_owned()].into());
         fs::remove_dir_all(&dir).unwrap();
     }
 

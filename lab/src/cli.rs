@@ -156,7 +156,7 @@ pub(crate) enum Study {
     Osu,
     /// An emulated disk against virtio, and the cache modes
     Disks,
-    /// An emulated network card against virtio
+    /// An emulated NIC against virtio
     Cards,
     /// What a guest gets done while it moves to another host
     Move,

@@ -274,6 +274,8 @@ impl Admin<'_> {
         self.wait("[ \"$($vc --json ls)\" = [] ] && ! tail -n 1 provider.log | grep ^on")?;
         reconciler.kill()?;
         self.sh("! grep -E 'mpi|host' provider.log")?;
+        // A node makes the site's directories and scripts before its slurmd needs them.
+        self.sh("ls SHARED/slurmd.mpi1.log; ! grep 'Unable to open pidfile' SHARED/slurmd.mpi*.log")?;
         self.sh("cp site.orig slurm.conf")?;
         self.restart()?;
         self.sh("touch SHARED/jobs/stop")?;

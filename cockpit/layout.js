@@ -62,10 +62,10 @@ export class LayoutCard {
         this.element = h("section", { class: "card" });
     }
 
-    /** @param {Layout} layout It is shown only if the host has several caches or nodes. */
+    /** @param {Layout} layout It is shown only if the host has several caches or nodes, or a plan for its SMT siblings. */
     update(layout) {
         const [first] = layout.cores;
-        const matters = layout.cores.some(core => core.cache !== first.cache || core.node !== first.node);
+        const matters = layout.cores.some(core => core.cache !== first.cache || core.node !== first.node || core.planned.length > 0);
         show(this.element, matters);
         if (matters)
             fill(this.element, layout, content);

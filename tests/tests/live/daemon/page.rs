@@ -1,7 +1,7 @@
 //! The page in Cockpit, in a real browser against the real daemon and its guests.
 
 use super::stage::{Ask, NONE, SOON, endless_trial};
-use serde_json::Value;
+use serde_json::{Value, json};
 use trimtab_tests::browser::{Browser, can_browse};
 use trimtab_tests::promise_eq;
 use trimtab_tests::testbed::{odd_name, oddly_named, wait_for};
@@ -17,6 +17,20 @@ fn speed(browser: &mut Browser, guest: &str) -> Option<f64> {
          ?.querySelector('path').getAttribute('d').split(' ').at(-1)"
     );
     Some(100.0 - browser.value(&script).unwrap().as_str()?.parse::<f64>().ok()?)
+}
+
+/// The squares that the card of cores shows for two cores of one cache, on the first of which two guests run.
+fn drawn_cores(browser: &mut Browser, planned: [&[&str]; 2]) -> Value {
+    let core = |at: usize, now: &[&str]| {
+        let (cpus, planned) = ([at, at + 2], planned[at]);
+        json!({"socket": 0, "node": 0, "cache": 0, "cpus": cpus, "now": now, "planned": planned, "sidecore": false})
+    };
+    let layout = json!({"cores": [core(0, &["a", "b"]), core(1, &[])]});
+    let script = format!(
+        "import('./layout.js').then(it => {{ const card = new it.LayoutCard(); card.update({layout}); \
+         return [...card.element.querySelectorAll('.layouts .core')].map(core => core.textContent) }})"
+    );
+    browser.value(&script).unwrap()
 }
 
 #[test]
@@ -75,6 +89,9 @@ fn live_the_page_shows_guests_and_undoes_decisions() {
     oddly_named(&stage.host).unwrap();
     let odd = odd_name().replace('\u{7f}', "\\u{7f}").replace('\u{202e}', "\\u{202e}");
     browser.reads(&[&odd]).unwrap();
+
+    assert_eq!(drawn_cores(&mut browser, [&["b"], &["a"]]), json!(["*", "", "2", "1"]));
+    assert_eq!(drawn_cores(&mut browser, [&[], &[]]), json!([]));
 
     browser.value(AXE).unwrap();
     let found = browser

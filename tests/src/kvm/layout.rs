@@ -1,5 +1,6 @@
 //! A layout on a host with two NUMA nodes, checked against /proc.
 
+use super::families::configure;
 use super::guest::{BURNER, Guest, JOB};
 use super::host::Host;
 use anyhow::{Context, Result, ensure};
@@ -9,6 +10,9 @@ use std::time::Duration;
 use trimtab_policy::topology::CpuSet;
 use trimtab_stats::row::Bound;
 
+const GUESTS: [Guest; 2] = [JOB, BURNER];
+/// The CPUs of each node, without the idle first core.
+const CPUS: [&str; 2] = ["2-5", "6-11"];
 /// The memory that each guest keeps using, as a job does. The kernel moves only pages that are used, and not those of the guest's boot.
 const USED_MIB: u32 = 380;
 const PAGES_PER_MIB: f64 = 256.0;
@@ -60,29 +64,56 @@ fn place(host: &Host, guest: Guest) -> Result<Option<u32>> {
     Ok((is_there && first.node == second.node).then_some(first.node))
 }
 
-/// Each guest's vCPUs get whole cores of one node, that node holds as much as the guest uses, and `observe` undoes the pins.
-pub(super) fn layout(host: &Host) -> Result<()> {
-    let guests = [JOB, BURNER];
-    let all = || guests.iter().map(|guest| affinities(host, *guest, "")).collect::<Result<Vec<_>>>();
-    let before = all()?;
-    let load = format!("dd if=/dev/zero of=/dev/null bs={USED_MIB}M");
-    guests.iter().try_for_each(|guest| guest.work(&host.machine, &[&load]))?;
-    host.run("trimtabctl mode enforce")?;
-    for guest in guests {
-        let [local, all] =
-            host.wait_for(&format!("{} is where it is planned, with its memory", guest.name), 400, || {
-                std::thread::sleep(BETWEEN_LOOKS);
-                let found = place(host, guest)?.map(|node| memory(host, guest, node)).transpose()?;
-                Ok(found.filter(|[local, _]| *local >= 0.95 * f64::from(USED_MIB)))
-            })?;
-        host.figure(
-            &format!("local memory of {}", guest.name),
-            Some(100.0 * local / all),
-            Bound::Reported,
-            "%",
-        );
+/// Whether the node holds as much of the guest's memory as that uses. If so, returns its part of all in percent.
+fn local_pct(host: &Host, guest: Guest, node: u32) -> Result<Option<f64>> {
+    let [local, all] = memory(host, guest, node)?;
+    Ok((local >= 0.95 * f64::from(USED_MIB)).then_some(100.0 * local / all))
+}
+
+/// Lets the guests work with their memory on these nodes, and without pins. The kernel alone would choose other nodes in each run.
+fn begin_on(host: &Host, nodes: [u32; 2]) -> Result<()> {
+    let confine = |guest, cpus: &str| in_proc(host, guest, &format!("taskset -apc {cpus} ${{PWD##*/}}"));
+    // The kernel moves no page to a node that is full of cached files.
+    host.run("sync; echo 1 > /proc/sys/vm/drop_caches")?;
+    for (guest, node) in GUESTS.into_iter().zip(nodes) {
+        confine(guest, CPUS[node as usize])?;
+        guest.work(&host.machine, &[&format!("dd if=/dev/zero of=/dev/null bs={USED_MIB}M")])?;
     }
+    for (guest, node) in GUESTS.into_iter().zip(nodes) {
+        host.wait_for(&format!("the memory of {} is on node {node}", guest.name), 400, || {
+            std::thread::sleep(BETWEEN_LOOKS);
+            local_pct(host, guest, node)
+        })?;
+    }
+    GUESTS.iter().try_for_each(|guest| confine(*guest, &CPUS.join(",")).map(drop))
+}
+
+/// Each guest's vCPUs get whole cores of one node, that node holds as much as the guest uses, and `observe` undoes the pins.
+fn set_and_undo(host: &Host, case: &str) -> Result<()> {
+    let all = || GUESTS.iter().map(|guest| affinities(host, *guest, "")).collect::<Result<Vec<_>>>();
+    let before = all()?;
+    host.run("trimtabctl mode enforce")?;
+    let placed: Result<()> = GUESTS.into_iter().try_for_each(|guest| {
+        let what = format!("{} is where it is planned, with its memory", guest.name);
+        let local = host.wait_for(&what, 400, || {
+            std::thread::sleep(BETWEEN_LOOKS);
+            place(host, guest)?.map_or(Ok(None), |node| local_pct(host, guest, node))
+        })?;
+        host.figure(&format!("local memory of {}, {case}", guest.name), Some(local), Bound::Reported, "%");
+        Ok(())
+    });
     println!("{}", host.run("trimtabctl layout; trimtabctl notes")?);
+    placed?;
     host.run("trimtabctl mode observe")?;
     host.wait_for("all affinities are as before", 60, || Ok((all()? == before).then_some(())))
+}
+
+/// Guests on different nodes get a layout by default. If both are on one, it takes the permission to move memory.
+pub(super) fn layout(host: &Host) -> Result<()> {
+    begin_on(host, [0, 1])?;
+    set_and_undo(host, "from different nodes")?;
+    configure(host, "[policy.placement]\nmove_memory = true", "trimtabctl reload")?;
+    begin_on(host, [1, 1])?;
+    set_and_undo(host, "from the same node")?;
+    host.run("trimtabctl reload").map(drop)
 }

@@ -135,6 +135,7 @@ fn live_a_job_gets_its_input_and_settings_and_its_results_are_data() {
 fn live_results_are_fetched_however_a_job_ends() {
     let desk = Desk::new(live!(site(Nodes::Containers)));
     ctrl_c(&desk);
+    ctrl_c_without_out(&desk);
     lost_node(&desk, "unshare", [1, 2]);
     time_limit(&desk, 60);
     desk.site.down().unwrap();
@@ -233,6 +234,22 @@ fn ctrl_c(desk: &Desk) {
     desk.signal("stopped", Signal::INT);
     desk.ends(run, 130, &["bye"]);
     desk.has_all("stopped");
+    desk.site.clean(SOON).unwrap();
+}
+
+/// Ctrl-C in an `attach` without `--out` spares the files, also if mpirun is slow to end.
+fn ctrl_c_without_out(desk: &Desk) {
+    let vc = desk.site.services[0].inner(&[]);
+    let mpirun = |signal| format!("{vc} ssh slow -- sh -c 'kill -{signal} $(pidof mpirun orterun prterun)'");
+    let start = "(run slow --detach --in job --out out -- sh job)";
+    let attach = desk.spawn("alice", &format!("{start}; exec {vc} attach slow"));
+    desk.until_running("slow");
+    desk.site.host(0).exec(&["sh", "-c", &mpirun("STOP")]).unwrap();
+    desk.signal_process("trimtab-vc", "attach\0slow\0", Signal::INT);
+    desk.ends(attach, 130, &["fetch its files with"]);
+    let fetch = desk.spawn("alice", &format!("{}; exec {vc} attach slow --out out", mpirun("CONT")));
+    desk.ends(fetch, 0, &[]);
+    desk.has_all("slow");
     desk.site.clean(SOON).unwrap();
 }
 

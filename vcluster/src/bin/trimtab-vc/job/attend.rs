@@ -172,6 +172,8 @@ impl Job<'_> {
         };
         let is_cut_short = matches!(end, Err(_) | Ok(End::Exit(Exit { is_late: true, .. })));
         let unread = Ok(128 + Signal::PIPE.as_raw() as u8);
+        // Only a job's end tells whether somebody else has started it with --out.
+        let may_have_files = self.out.is_some() || role == Role::Attached;
         let (done, exit) = match end {
             Ok(End::Exit(exit)) if exit.is_late => {
                 (Err(format!("{} has ended: its time is up", self.name()).into()), Some(exit))
@@ -180,7 +182,7 @@ impl Job<'_> {
             Ok(End::Signal(signal)) if signal != Signal::INT.as_raw() || !client.is_attached() => {
                 return Verdict::Leave(Err(Failure::interrupted(signal)));
             }
-            Ok(End::Signal(signal)) if self.out.is_some() && self.is_parked().await => {
+            Ok(End::Signal(signal)) if may_have_files && self.is_parked().await => {
                 output.note(&format!(
                     "its files cannot be fetched while it is parked or restarted; to give them up: trimtab-vc down {}",
                     self.name()
@@ -207,9 +209,10 @@ impl Job<'_> {
                 return Verdict::Leave(Err(why));
             }
         };
-        if self.out.is_none() && exit.is_some_and(|exit| exit.has_files) {
+        if self.out.is_none() && exit.map_or(may_have_files, |exit| exit.has_files) {
+            let state = if exit.is_some() { "has ended" } else { "was told to end" };
             output.note(&format!(
-                "the job has ended; fetch its files with: trimtab-vc attach {} --out DIR",
+                "the job {state}; fetch its files with: trimtab-vc attach {} --out DIR",
                 self.name()
             ));
             return Verdict::Leave(done);

@@ -14,6 +14,15 @@ shut='shut() {
     done
 }'
 eval "$shut"
+# A paused guest would not shut down but be switched off, and a transient one could not be started again.
+for guest in $on $off; do
+    state=$(virsh -q domstate "$guest")
+    case $state in paused | pmsuspended) echo "$guest is $state: resume it or shut it down" >&2; exit 1 ;; esac
+done
+transient=$(virsh -q list --name --transient)
+for guest in $off; do
+    if printf '%s\n' "$transient" | grep -qxF "$guest"; then echo "$guest is transient, and would be gone after a shutdown: define it" >&2; exit 1; fi
+done
 if [ ! -e "$d/x-power" ]; then
     {
         printf 'set -e\n%s\n' "$shut"

@@ -16,8 +16,10 @@ present() {
         online_vcpus) echo "virsh -q setvcpus \$uuid $(virsh -q vcpucount "$1" --live) --live" ;;
         memory_mib) virsh -q dommemstat "$1" | awk '$1 == "actual" { print "virsh -q setmem $uuid", $2, "--live" }' ;;
         disk_mb_per_s) for disk in $(disks "$1"); do
-            virsh -q blkdeviotune "$1" "$disk" --live |
-                awk -v disk="$disk" '$1 ~ /^total_bytes_sec:?$/ { print "virsh -q blkdeviotune $uuid", disk, "--total-bytes-sec", $NF, "--live" }'
+            # libvirt drops the limits for reading and writing when it gets a total one.
+            virsh -q blkdeviotune "$1" "$disk" --live | awk -v disk="$disk" '
+                $1 ~ /^(total|read|write)_bytes_sec:?$/ { sub(":", "", $1); gsub("_", "-", $1); limits = limits " --" $1 " " $NF }
+                END { if (limits) print "virsh -q blkdeviotune $uuid", disk limits, "--live" }'
         done ;;
     esac
 }

@@ -13,7 +13,7 @@ use trimtab_tests::outcome::can_run;
 use trimtab_tests::scenario::Result;
 use trimtab_tests::scenario::hosts::{Hosts, Load};
 use trimtab_tests::testbed::{run, wait_for};
-use trimtab_tests::{Error, Host};
+use trimtab_tests::{Error, Host, promise_eq};
 
 /// Delays from the experiment's start to the fault; the experiment runs longer.
 const MOMENTS_MS: [u64; 5] = [500, 1_700, 3_100, 4_300, 5_900];
@@ -78,6 +78,34 @@ fn long_no_run_is_lost_or_repeated_and_no_knob_left_after_a_fault() {
         let dir = hosts.site.work().join(format!("lab/{name} {ms}"));
         fs::create_dir_all(&dir).and_then(|()| fs::write(dir.join("x.toml"), FILE)).unwrap();
         Round { hosts: &hosts, dir }.run(fault, Duration::from_millis(ms)).unwrap();
+    }
+}
+
+#[test]
+fn live_no_guest_and_no_disk_limit_is_lost() {
+    if !can_run() {
+        return;
+    }
+    let hosts = Hosts::start(Load::Guests).unwrap();
+    let round = Round { hosts: &hosts, dir: hosts.site.work().join("lab") };
+    let virsh = |line: &str| hosts.site.host(0).virsh(&[line]).unwrap();
+    let lab = |arms: &str| {
+        let nodes = &FILE[..FILE.find("[arms").unwrap()];
+        let file = format!("{nodes}{arms}\n[[run]]\ncommand = 'true'\n[repeat]\ntimes = 1");
+        fs::create_dir_all(&round.dir).and_then(|()| fs::write(round.dir.join("x.toml"), file)).unwrap();
+        run(&mut round.lab(&["run", "x.toml"])).map_err(|error| error.to_string())
+    };
+    let limits = virsh("blkdeviotune a1 vda --live --read-bytes-sec 7000000; blkdeviotune a1 vda --live");
+    lab("[arms.limited]\nnodes = 'a?'\nknobs.a1 = { disk_mb_per_s = 20 }").unwrap();
+    promise_eq!(virsh("blkdeviotune a1 vda --live").trim(), limits.trim());
+
+    for (change, state, refusal) in
+        [("suspend a2", "paused", "a2 is paused"), ("resume a2; undefine a2", "running", "a2 is transient")]
+    {
+        virsh(change);
+        let said = lab("[arms.one]\nnodes = 'a1'\n[arms.other]\nnodes = 'a2'").unwrap_err();
+        assert!(said.contains(refusal), "{said}");
+        promise_eq!(virsh("domstate a2").trim(), state);
     }
 }
 

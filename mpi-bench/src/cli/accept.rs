@@ -128,6 +128,11 @@ impl AcceptOptions {
             limits: limits.map_err(|error| Error::Usage(error.to_string()))?,
             stored: self.stored()?,
         };
+        self.spare_references(json).map(|()| references)
+    }
+
+    /// Fails if results in `json` would replace the file of `--against` or `--limits`.
+    pub(super) fn spare_references(&self, json: Option<&Path>) -> Result<()> {
         let written = json.and_then(|path| path.canonicalize().ok());
         let is_written = |path: &&PathBuf| written.is_some() && path.canonicalize().ok() == written;
         match self.against.iter().chain(&self.limits).find(is_written) {
@@ -135,7 +140,7 @@ impl AcceptOptions {
                 "--json would replace {}, by which this run is judged",
                 path.display()
             ))),
-            None => Ok(references),
+            None => Ok(()),
         }
     }
 

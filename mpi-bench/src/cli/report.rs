@@ -217,7 +217,8 @@ pub(super) fn dead_paths(world: &Team, selection: &Selection, options: &RunOptio
     let verdict = unjudged(suite, findings);
     show(options, selection.screen(), &verdict.text(selection.screen() == Screen::Figures));
     let document = Document { meta, results: Vec::new(), spreads: Vec::new(), acceptance: Some(verdict) };
-    let json = options.json.as_deref().map_or(Ok(()), |path| document.write(path));
+    let write = |path| suite.spare_references(Some(path)).and_then(|()| document.write(path));
+    let json = options.json.as_deref().map_or(Ok(()), write);
     if let Err(error) = json.and(options.pictures.write(Vec::new, || page::of_run(&document))) {
         say::warn(&error);
     }

@@ -1,7 +1,8 @@
 //! `suite accept` in its default mode on eight nodes in two racks, with faults outside the program. The nodes share this machine's CPUs,
 //! so a test looks only at the findings of its own kind.
 
-use std::process::Command;
+use std::path::Path;
+use std::process::{Command, Output};
 
 use trimtab_bench::document::Document;
 use trimtab_bench::verdict::Finding;
@@ -17,18 +18,26 @@ struct Run {
     findings: Vec<Finding>,
 }
 
+fn can_break_paths() -> bool {
+    if is_mpich() {
+        only_with_open_mpi();
+        return false;
+    }
+    is_root("racks")
+}
+
+/// Runs the suite in `dir`, where it writes a.json. racks.sh says what `fault` may be.
+fn accept(dir: &Path, fault: &str, args: &[&str]) -> Output {
+    let mut command = Command::new("unshare");
+    command.args(["--net", "--mount", "sh", RACKS, fault, PROGRAM, "suite", "accept", "--json=a.json"]);
+    command.args(SIZES.map(|size| format!("--param={size}"))).args(args).current_dir(dir);
+    command.output().expect("starts")
+}
+
 impl Run {
-    /// racks.sh says what `fault` may be.
     fn with(fault: &str, args: &[&str]) -> Option<Self> {
-        if is_mpich() {
-            only_with_open_mpi();
-            return None;
-        }
-        let dir = is_root("racks").then(|| tempfile::tempdir().expect("tempdir"))?;
-        let mut command = Command::new("unshare");
-        command.args(["--net", "--mount", "sh", RACKS, fault, PROGRAM, "suite", "accept", "--json=a.json"]);
-        command.args(SIZES.map(|size| format!("--param={size}"))).args(args).current_dir(dir.path());
-        let output = command.output().expect("starts");
+        let dir = can_break_paths().then(|| tempfile::tempdir().expect("tempdir"))?;
+        let output = accept(dir.path(), fault, args);
         let said = format!("{fault}: {}", text(&output));
         let verdict = Document::read(&dir.path().join("a.json")).expect(&said).acceptance;
         Some(Self {
@@ -61,6 +70,16 @@ fn a_dead_path_is_named_even_if_it_leads_to_rank_0() {
         let Some(run) = Run::with(fault, &["--param=patience=3"]) else { return };
         assert!(run.code == Some(3) && run.named("kernel") == [place], "{}", run.said);
     }
+}
+
+#[test]
+fn a_dead_path_spares_the_reference() {
+    let Some(dir) = can_break_paths().then(|| tempfile::tempdir().expect("tempdir")) else { return };
+    let reference = dir.path().join("a.json");
+    std::fs::write(&reference, "earlier").expect("written");
+    let output = accept(dir.path(), "drop 3 6 10", &["--param=patience=3", "--against=a.json"]);
+    assert!(text(&output).contains("--json would replace a.json"), "{}", text(&output));
+    assert_eq!(std::fs::read_to_string(reference).expect("it is there"), "earlier");
 }
 
 #[test]

@@ -252,3 +252,18 @@ fn a_host_that_looks_after_a_virtual_cluster_stays_on() {
     assert!(says(&site, SLEEPER, "virtual cluster"));
     run_until_off(&mut site);
 }
+
+#[test]
+fn no_guest_is_paused_to_save_power() {
+    let mut site = proven(3, 1);
+    site.hosts[..SLEEPER].iter_mut().for_each(|host| host.settings.power.keep = true);
+    site.hosts[SLEEPER].settings.cluster.max_pause_s = 600;
+    let dirty_mib_per_s = 1000.0 * site.hosts[SLEEPER].mib_per_s;
+    let id = start(&mut site, SLEEPER, Guest { dirty_mib_per_s, ..Guest::new("g", 1.0, 2048) });
+    run_until_leaving(&mut site);
+    let ended = |site: &Site| site.hosts[SLEEPER].disk.moves.iter().find(|it| it.seconds.is_some()).cloned();
+    assert!(site.step_until(3_000_000, |site| ended(site).is_some()));
+    let state = ended(&site).unwrap().state.to_string();
+    assert!(state.contains("max_throttle") && !site.hosts[SLEEPER].has_noted("paused"), "{state}");
+    assert_eq!(site.place_of(id), Some(SLEEPER));
+}

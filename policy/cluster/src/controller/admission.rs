@@ -46,6 +46,12 @@ impl Gate {
         self.admission(contact) == Admission::Evacuating
     }
 
+    /// Whether the host is being emptied for no other reason than to switch it off.
+    pub(super) fn only_saves_power(&self, contact: &Contact) -> bool {
+        let needed = contact.admission().and(self.health.response.stage().admission());
+        self.is_evacuating(contact) && needed != Admission::Evacuating
+    }
+
     /// Why this host takes no guests, if a reason is known.
     pub(super) fn reason(&self, contact: &Contact) -> Option<String> {
         let because = self.because.clone().filter(|_| contact.admission() != Admission::Open);

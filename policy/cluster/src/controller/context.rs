@@ -6,6 +6,7 @@ use super::facts::{ClusterOptions, Facts};
 use super::outbox::{Outbox, Owner};
 use crate::node::Node;
 use crate::peer::HostId;
+use crate::transfer::Limits;
 use crate::wire::Message;
 use trimtab_base::units::MonoNs;
 
@@ -19,11 +20,19 @@ pub(super) struct Context<'a> {
     pub(super) out: &'a mut Outbox,
     /// This host is being emptied, for whatever reason.
     pub(super) is_evacuating: bool,
+    /// That reason is only to switch it off, which is worth neither a guest's pause nor a job's bandwidth.
+    pub(super) only_saves_power: bool,
 }
 
 impl Context<'_> {
     pub(super) fn node(&self) -> Option<&Node> {
         self.contact.node.as_ref()
+    }
+
+    /// The limits of the moves that this host plans now.
+    pub(super) fn limits(&self) -> Limits {
+        let limits = self.options.settings.limits();
+        if self.only_saves_power { Limits { pause_s: 0, ..limits } } else { limits }
     }
 
     pub(super) fn io(&mut self, owner: Owner) -> Io<'_> {

@@ -88,11 +88,12 @@ impl Controller {
             }
             Event::Measured(interval) => {
                 let Parts { options, contact, gate, scheduler, out, .. } = parts;
-                let is_evacuating = gate.is_evacuating(contact);
+                let (is_evacuating, only_saves_power) =
+                    (gate.is_evacuating(contact), gate.only_saves_power(contact));
                 scheduler.on_measured(
                     &interval,
                     gate,
-                    &mut Context { facts, options, contact, out, is_evacuating },
+                    &mut Context { facts, options, contact, out, is_evacuating, only_saves_power },
                 );
             }
             Event::Timeout => parts.on_timeout(facts),

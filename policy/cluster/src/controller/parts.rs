@@ -34,8 +34,8 @@ impl Parts {
         act: impl FnOnce(&mut Scheduler, &mut Context<'_>) -> T,
     ) -> T {
         let Self { options, contact, gate, scheduler, out, .. } = self;
-        let is_evacuating = gate.is_evacuating(contact);
-        act(scheduler, &mut Context { facts, options, contact, out, is_evacuating })
+        let (is_evacuating, only_saves_power) = (gate.is_evacuating(contact), gate.only_saves_power(contact));
+        act(scheduler, &mut Context { facts, options, contact, out, is_evacuating, only_saves_power })
     }
 
     pub(super) fn resume_tasks(&mut self, facts: &Facts<'_>) {

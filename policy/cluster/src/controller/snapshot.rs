@@ -92,7 +92,7 @@ impl Totals {
         // A network for moves alone is none of the guests' links.
         let link_mbit_per_s = interval.link_mbit_per_s.filter(|_| settings.migrate_uri.is_empty());
         HostSnapshot {
-            route: Route { link_mbit_per_s, limits: settings.limits() },
+            route: Route { link_mbit_per_s, limits: cx.limits() },
             cores: (facts.cpus > 0).then_some(facts.cpus as f64),
             others_s: self.others_s,
             memory: known.map(|it| memory(it, &guests, settings.memory_factor, interval.has_huge_pages)),

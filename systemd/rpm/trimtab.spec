@@ -30,9 +30,9 @@ cp -a %{stage}/. %{buildroot}
 %post
 systemd-sysusers trimtab.conf || :
 systemd-tmpfiles --create trimtab.conf || :
-# An unchanged copy of release 0.1.0's permission to move guests lacks the calls with which disks are copied.
+# An unchanged copy of an earlier release's permission to move guests lacks the calls that copy disks or set the downtime.
 moves=/etc/dbus-1/system.d/trimtab-moves.conf
-if [ -f $moves ] && sha256sum $moves | grep -q ^365d9ed53fb0246a9f63117d9b7b5e9f981792aa9875349582c606c304995f7e; then
+if [ -f $moves ] && sha256sum $moves | grep -qE '^(365d9ed53fb0246a|50a399f4674c0729|50691f0e0a59a50d)'; then
     cp /usr/share/trimtab/trimtab-moves.conf $moves || :
 fi
 if [ -d /run/systemd/system ]; then

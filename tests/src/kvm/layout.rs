@@ -18,6 +18,8 @@ const USED_MIB: u32 = 380;
 const PAGES_PER_MIB: f64 = 256.0;
 /// A look keeps an emulated CPU busy for seconds. On a machine with two cores, the guests wait for the emulator meanwhile.
 const BETWEEN_LOOKS: Duration = Duration::from_secs(20);
+/// Trimtab waits three minutes before it lets memory follow, and this host's kernel has taken seven more to move it.
+const PLACED_S: u64 = 900;
 
 /// The output of `trimtabctl layout`.
 #[derive(Deserialize)]
@@ -71,21 +73,25 @@ fn local_pct(host: &Host, guest: Guest, node: u32) -> Result<Option<f64>> {
 }
 
 /// Lets the guests work with their memory on these nodes, and without pins. The kernel alone would choose other nodes in each run.
-fn begin_on(host: &Host, nodes: [u32; 2]) -> Result<()> {
-    let confine = |guest, cpus: &str| in_proc(host, guest, &format!("taskset -apc {cpus} ${{PWD##*/}}"));
+/// The daemon is stopped meanwhile, or it would take these pins for the admin's. It starts again with `settings`.
+fn begin_on(host: &Host, nodes: [u32; 2], settings: &str) -> Result<()> {
+    // A change of cpuset.mems moves the pages of all processes in the group (the kernel's cgroup-v2.rst).
+    let confine = |guest, cpus: &str, nodes: &str| {
+        let mems = "/sys/fs/cgroup$(grep -o '/.*[.]scope' cgroup)/cpuset.mems";
+        in_proc(host, guest, &format!("taskset -apc {cpus} ${{PWD##*/}}; echo {nodes} > \"{mems}\""))
+    };
     // The kernel moves no page to a node that is full of cached files.
-    host.run("sync; echo 1 > /proc/sys/vm/drop_caches")?;
+    host.run("systemctl stop trimtabd; sync; echo 1 > /proc/sys/vm/drop_caches")?;
     for (guest, node) in GUESTS.into_iter().zip(nodes) {
-        confine(guest, CPUS[node as usize])?;
+        confine(guest, CPUS[node as usize], &node.to_string())?;
         guest.work(&host.machine, &[&format!("dd if=/dev/zero of=/dev/null bs={USED_MIB}M")])?;
     }
     for (guest, node) in GUESTS.into_iter().zip(nodes) {
-        host.wait_for(&format!("the memory of {} is on node {node}", guest.name), 400, || {
-            std::thread::sleep(BETWEEN_LOOKS);
-            local_pct(host, guest, node)
-        })?;
+        let what = format!("the memory of {} is on node {node}", guest.name);
+        host.wait_for(&what, 400, || local_pct(host, guest, node))?;
     }
-    GUESTS.iter().try_for_each(|guest| confine(*guest, &CPUS.join(",")).map(drop))
+    GUESTS.iter().try_for_each(|guest| confine(*guest, &CPUS.join(","), "0-1").map(drop))?;
+    configure(host, settings, "systemctl start trimtabd")
 }
 
 /// Each guest's vCPUs get whole cores of one node, that node holds as much as the guest uses, and `observe` undoes the pins.
@@ -95,7 +101,7 @@ fn set_and_undo(host: &Host, case: &str) -> Result<()> {
     host.run("trimtabctl mode enforce")?;
     let placed: Result<()> = GUESTS.into_iter().try_for_each(|guest| {
         let what = format!("{} is where it is planned, with its memory", guest.name);
-        let local = host.wait_for(&what, 400, || {
+        let local = host.wait_for(&what, PLACED_S, || {
             std::thread::sleep(BETWEEN_LOOKS);
             place(host, guest)?.map_or(Ok(None), |node| local_pct(host, guest, node))
         })?;
@@ -110,10 +116,9 @@ fn set_and_undo(host: &Host, case: &str) -> Result<()> {
 
 /// Guests on different nodes get a layout by default. If both are on one, it takes the permission to move memory.
 pub(super) fn layout(host: &Host) -> Result<()> {
-    begin_on(host, [0, 1])?;
+    begin_on(host, [0, 1], "")?;
     set_and_undo(host, "from different nodes")?;
-    configure(host, "[policy.placement]\nmove_memory = true", "trimtabctl reload")?;
-    begin_on(host, [1, 1])?;
+    begin_on(host, [1, 1], "[policy.placement]\nmove_memory = true")?;
     set_and_undo(host, "from the same node")?;
     host.run("trimtabctl reload").map(drop)
 }

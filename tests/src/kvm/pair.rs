@@ -72,8 +72,9 @@ impl Pair {
         );
         let xml =
             Scribe::new(name, Work::Write, &disk).xml(BOOT.as_ref()).replace("type='qemu'", "type='kvm'");
-        self.0[0]
-            .run(&format!("echo {} > guest.xml; virsh 'define guest.xml; start {name}'", quoted(&xml)))?;
+        let start = format!("echo {} > guest.xml; virsh 'define guest.xml; start {name}'", quoted(&xml));
+        // On one emulated CPU, compiling the guest's AppArmor profile several times can outlast the usual limit.
+        self.0[0].machine.run(300, &start)?;
         self.goes_on(name)
     }
 

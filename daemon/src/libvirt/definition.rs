@@ -16,12 +16,15 @@ pub(super) fn parse(domain: Node<'_, '_>) -> Definition {
         devices.into_iter().flat_map(|node| node.children()).filter(move |node| node.has_tag_name(name))
     };
     let cells = cells(domain);
+    let has_host_device = devices.into_iter().flat_map(|node| node.children()).any(|it| has_dma_access(&it));
     Definition {
         memory_kib: child(domain, "memory").and_then(kib),
         vcpus: number(child(domain, "vcpu")),
         is_kvm: domain.attribute("type") == Some("kvm"),
-        is_pinned: devices.into_iter().flat_map(|node| node.children()).any(|device| has_dma_access(&device))
-            || has_fixed_memory(domain),
+        is_pinned: has_host_device || has_fixed_memory(domain),
+        has_own_device: has_host_device
+            || all("interface").any(|it| it.attribute("type") == Some("vhostuser")),
+        has_locked_memory: is_backed(domain, "locked"),
         // In live XML, libvirt has expanded `host-model` to a named model.
         has_named_cpu: child(domain, "cpu").is_some_and(|cpu| child(cpu, "model").is_some()),
         balloon: all("memballoon").find(is_virtio).map(balloon),
@@ -43,7 +46,7 @@ pub(super) fn parse(domain: Node<'_, '_>) -> Definition {
         origin: Origin::Libvirt,
         is_foreign: is_foreign(domain),
         has_shared_memory: has_shared_memory(domain),
-        has_reserved_pages: child(domain, "memoryBacking").is_some_and(|it| child(it, "hugepages").is_some()),
+        has_reserved_pages: is_backed(domain, "hugepages"),
         boots_from_others: devices::boot_devices(domain).any(|it| it != "hd"),
         boot_disk: devices::boot_disk(domain),
         flushing_disks: devices::flushing_disks(domain),
@@ -179,9 +182,12 @@ fn has_dma_access(device: &Node<'_, '_>) -> bool {
 
 /// Whether ballooning would free nothing because the memory is locked, backed by huge pages or encrypted (SEV, TDX).
 fn has_fixed_memory(domain: Node<'_, '_>) -> bool {
-    let backing = child(domain, "memoryBacking");
-    let backed = |name| backing.is_some_and(|backing| child(backing, name).is_some());
-    backed("locked") || backed("hugepages") || child(domain, "launchSecurity").is_some()
+    is_backed(domain, "locked") || is_backed(domain, "hugepages") || child(domain, "launchSecurity").is_some()
+}
+
+/// Whether `<memoryBacking>` has this element.
+fn is_backed(domain: Node<'_, '_>, name: &str) -> bool {
+    child(domain, "memoryBacking").is_some_and(|backing| child(backing, name).is_some())
 }
 
 /// The domain's current number of vCPUs.
@@ -277,6 +283,19 @@ mod tests {
             ..Definition::default()
         };
         assert_eq!(found, expected);
+    }
+
+    #[test]
+    fn huge_pages_are_neither_a_device_nor_locked_memory() {
+        for (domain, expected) in [
+            ("<devices><interface type='hostdev'/></devices>", (true, false)),
+            ("<devices><interface type='vhostuser'/></devices>", (true, false)),
+            ("<memoryBacking><hugepages/><locked/></memoryBacking>", (false, true)),
+            ("<memoryBacking><hugepages/></memoryBacking>", (false, false)),
+        ] {
+            let found = read(&format!("<domain>{domain}</domain>"));
+            assert_eq!((found.has_own_device, found.has_locked_memory), expected, "{domain}");
+        }
     }
 
     #[test]
@@ -398,6 +417,6 @@ mod tests {
         let none = read(
             "<domain><memory unit='GiB'>x</memory><devices><hostdev/><memballoon model='none'/></devices></domain>",
         );
-        assert_eq!(none, Definition { is_pinned: true, ..Definition::default() });
+        assert_eq!(none, Definition { is_pinned: true, has_own_device: true, ..Definition::default() });
     }
 }

@@ -2,6 +2,7 @@
 
 use super::hosts::{self, Shape};
 use super::world::host::{Constants, Draw, Load};
+use super::world::ram::Ram;
 use super::world::{QUOTA, SHARES, World};
 use std::ops::Range;
 use trimtab_policy::decision::Verdict;
@@ -93,6 +94,19 @@ fn a_batch_guest_that_goes_over_to_a_job_gets_turns() {
         w.seconds(300);
         let job = hosts::during(&mut w, |w| w.seconds(100))[0];
         assert!(job.work > 0.25 * job.seconds, "{cpus}: {job:?}\n{}", w.story());
+    }
+}
+
+#[test]
+fn a_job_in_huge_pages_gets_turns_unless_its_memory_is_locked() {
+    for is_locked in [false, true] {
+        let mut w = wide(2, [Load::Ranks, Load::Burner], Constants::default(), true);
+        let (id, mut ram) = (*w.host.guests.keys().next().unwrap(), Ram::new(256, 100, 0));
+        (ram.is_reserved, ram.is_locked) = (true, is_locked);
+        w.give_ram(id, ram);
+        w.seconds(300);
+        let mut steps = w.decisions().flat_map(|it| &it.changes);
+        assert_eq!(steps.any(|it| (it.guest, it.knob) == (id, QUOTA)), !is_locked, "{}", w.story());
     }
 }
 

@@ -14,6 +14,8 @@ const READS: u64 = 50_000_000;
 pub(crate) struct Ram {
     /// `<locked/>`: the host gets nothing back from the balloon.
     pub(crate) is_locked: bool,
+    /// `<hugepages/>`: the same.
+    pub(crate) is_reserved: bool,
     pub(crate) all: u64,
     /// Used by processes.
     pub(crate) used: u64,
@@ -40,6 +42,7 @@ impl Ram {
             used,
             files,
             is_locked: false,
+            is_reserved: false,
             is_mute: false,
             swaps: false,
             told: all,

@@ -17,6 +17,10 @@ pub struct Definition {
     /// Whether ballooning would free nothing: the memory is pinned for a host device, locked, encrypted or in huge
     /// pages.
     pub is_pinned: bool,
+    /// Whether it has a passed-through device or a vhost-user NIC, whose packets the host does not see.
+    pub has_own_device: bool,
+    /// Whether the admin has locked its memory in the host's RAM.
+    pub has_locked_memory: bool,
     /// Whether it uses a named CPU model, which other hosts may offer too, rather than host passthrough.
     pub has_named_cpu: bool,
     /// Its balloon; absent without one.

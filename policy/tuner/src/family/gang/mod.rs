@@ -265,8 +265,10 @@ fn why_no_gang(guest: &Guest) -> Option<&'static str> {
         && (guest.coupling() == Coupling::Unknown || guest.traffic.talks())
     {
         Some("it exchanges messages, which would have to wait for its turns")
-    } else if guest.definition.as_ref().is_some_and(|it| it.is_pinned || !it.card_nodes.is_empty()) {
+    } else if guest.definition.as_ref().is_some_and(|it| it.has_own_device) {
         Some("it may reach other hosts by a device of its own")
+    } else if guest.definition.as_ref().is_some_and(|it| it.has_locked_memory) {
+        Some("its memory is locked, so it may be a real-time guest")
     } else {
         (!has_its_quota(guest)).then_some("its quota is needed to try further vCPUs")
     }

@@ -160,13 +160,24 @@ pub struct Parkable {
 }
 
 /// The clusters to park so that these nodes fit: the youngest first, and none that is not needed. Empty if parking does not help.
-pub fn preempt(hosts: &[Room], nodes: u32, shape: Shape, mut parkable: Vec<Parkable>) -> Vec<Parkable> {
+pub fn preempt(hosts: &[Room], nodes: u32, shape: Shape, parkable: Vec<Parkable>) -> Vec<Parkable> {
+    preempt_with(hosts, nodes, shape, parkable, |_| true)
+}
+
+/// [`preempt`], where only a cluster that `lends` makes its addresses available by being parked.
+pub(crate) fn preempt_with(
+    hosts: &[Room],
+    nodes: u32,
+    shape: Shape,
+    mut parkable: Vec<Parkable>,
+    lends: impl Fn(&Parkable) -> bool,
+) -> Vec<Parkable> {
     let is_enough = |parked: &[Parkable]| {
         let fits = |Room { host, free, lendable, .. }: &Room| {
             let mut free = Capacity { addresses: free.addresses.saturating_add(*lendable), ..*free };
             for (it, &count) in parked.iter().filter_map(|it| Some((it, it.nodes.get(host)?))) {
                 free.vcpus = free.vcpus.saturating_add(it.shape.vcpus.saturating_mul(count));
-                free.addresses = free.addresses.saturating_add(count);
+                free.addresses = free.addresses.saturating_add(if lends(it) { count } else { 0 });
                 free.memory_mib =
                     free.memory_mib.saturating_add(it.shape.memory_mib.saturating_mul(count.into()));
             }
@@ -240,6 +251,27 @@ mod tests {
         };
         let expected = ["", "young", "young middle", "young old", "young middle old", ""];
         assert_eq!([1, 2, 3, 4, 5, 6].map(parked), expected);
+    }
+
+    #[test]
+    fn a_cluster_that_keeps_its_addresses_is_parked_only_for_its_other_room() {
+        let all = [("old", 900), ("young", 20)].map(|(id, age_s)| Parkable {
+            id: id.to_owned(),
+            coordinator: String::new(),
+            age_s,
+            shape: SHAPE,
+            nodes: [("h0".to_owned(), 1)].into(),
+        });
+        let parked = |nodes, addresses| {
+            let mut hosts = rooms(&[(0, 0)]);
+            hosts[0].free.addresses = addresses;
+            let chosen = preempt_with(&hosts, nodes, SHAPE, all.to_vec(), |it| it.id == "old");
+            chosen.into_iter().map(|it| it.id).collect::<Vec<_>>().join(" ")
+        };
+        assert_eq!(
+            [parked(1, 0), parked(2, 0), parked(1, 1), parked(2, 1)],
+            ["old", "", "young", "young old"]
+        );
     }
 
     proptest! {

@@ -73,6 +73,20 @@ async fn a_small_job_runs_on_while_a_large_node_is_written() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_cluster_with_checkpoints_is_not_parked_for_its_addresses() {
+    let mut site = one_large_host(1).await;
+    // It takes all of the host's addresses.
+    site.start(FIRST, Request { may_park: true, ..request("a", 6, 1) }).await;
+    site.reach("a", None, &|site| site.runs("a")).await;
+    site.call("a", Call::Checkpoint);
+    advances(&mut site, None).await;
+    site.start(FIRST, Request { urgent: true, ..request("urgent", 1, 1) }).await;
+    site.world.lock().fate("urgent").may_end = true;
+    site.reach("urgent", None, &|site| !site.runs("a")).await;
+    assert!(site.is_gone("urgent") && site.runs("a"), "{:?}", site.record("a"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn bandwidth_is_booked_while_a_cluster_runs() {
     let mut site = one_large_host(1).await;
     let capped = |name, nodes| Request { bandwidth_mbit: 400, ..request(name, nodes, 1) };

@@ -3,9 +3,10 @@
 use super::coordinator::Coordinator;
 use crate::error::{Error, Result};
 use crate::order::{Answer, Call, CoordinatorOrder};
-use crate::place::{self, Capacity, Parkable};
+use crate::place::{self, Capacity, Parkable, Room};
 use crate::record::{Request, Stage};
 use futures_util::future::{join_all, try_join_all};
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -54,7 +55,7 @@ async fn choose(own: &Coordinator, request: &Request, full: &[String]) -> Vec<Pa
     let answers = join_all(hosts.iter().map(|host| own.ask(host, CoordinatorOrder::ListParkable))).await;
     let silent = Vec::from_iter(hosts.iter().zip(&answers).filter(|it| it.1.is_err()).map(|it| it.0));
     let mut all = parkable(answers);
-    let chosen = place::preempt(&rooms, request.nodes, request.shape, all.clone());
+    let chosen = choose_among(own, &rooms, request, &all).await;
     if !chosen.is_empty() {
         return chosen;
     }
@@ -65,7 +66,42 @@ async fn choose(own: &Coordinator, request: &Request, full: &[String]) -> Vec<Pa
     ));
     // Busy nodes want more CPU than their share, so parking them frees more than that.
     own.hosts.use_allocated(&mut rooms, |host| all.iter().any(|it| it.nodes.contains_key(host))).await;
-    place::preempt(&rooms, request.nodes, request.shape, all)
+    choose_among(own, &rooms, request, &all).await
+}
+
+/// A [`Parkable`] does not say whether the cluster lends its addresses, so those chosen are asked if the choice depends on that.
+async fn choose_among(
+    own: &Coordinator,
+    rooms: &[Room],
+    request: &Request,
+    all: &[Parkable],
+) -> Vec<Parkable> {
+    let (nodes, shape) = (request.nodes, request.shape);
+    let without_loans = place::preempt_with(rooms, nodes, shape, all.to_vec(), |_| false);
+    let mut keepers: BTreeSet<String> = BTreeSet::new();
+    loop {
+        let chosen = place::preempt_with(rooms, nodes, shape, all.to_vec(), |it| !keepers.contains(&it.id));
+        if chosen == without_loans {
+            return chosen;
+        }
+        let (known, answers) = (keepers.len(), join_all(chosen.iter().map(|it| lends(own, it))).await);
+        keepers.extend(chosen.iter().zip(answers).filter(|it| !it.1).map(|it| it.0.id.clone()));
+        if keepers.len() == known {
+            return chosen;
+        }
+    }
+}
+
+/// Whether a cluster is known to lend its addresses. Its hosts keep them from the first attempt at a checkpoint, even if that fails.
+async fn lends(own: &Coordinator, it: &Parkable) -> bool {
+    match own.insist(&it.coordinator, CoordinatorOrder::Call(it.id.clone(), Call::Show)).await {
+        Ok(Answer::Record(record, _)) => {
+            let checkpoints = &record.checkpoints;
+            checkpoints.whole.is_empty() && !checkpoints.is_wanted && checkpoints.failure.is_none()
+        }
+        Ok(Answer::Ended) => true,
+        _ => false,
+    }
 }
 
 fn parkable(answers: Vec<Result<Answer>>) -> Vec<Parkable> {

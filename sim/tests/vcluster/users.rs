@@ -87,6 +87,21 @@ async fn a_cluster_with_checkpoints_is_not_parked_for_its_addresses() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_parked_cluster_returns_at_once_if_the_urgent_one_is_refused() {
+    let mut site = one_large_host(1).await;
+    site.start(FIRST, Request { may_park: true, ..request("a", 2, 3) }).await;
+    site.reach("a", None, &|site| site.runs("a")).await;
+    site.world.lock().hosts[FIRST].is_crowded = true;
+    site.start(FIRST, Request { urgent: true, ..request("urgent", 1, 3) }).await;
+    site.world.lock().fate("urgent").may_end = true;
+    assert!(!site.reach("urgent", None, &|site| site.runs("urgent")).await);
+    assert!(site.is_parked("a"), "{:?}", site.record("a"));
+    site.world.lock().hosts[FIRST].is_crowded = false;
+    // The hold would last for a minute.
+    assert!(site.run_until(MINUTE / 3, &|site| site.runs("a")).await, "{:?}", site.record("a"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn bandwidth_is_booked_while_a_cluster_runs() {
     let mut site = one_large_host(1).await;
     let capped = |name, nodes| Request { bandwidth_mbit: 400, ..request(name, nodes, 1) };

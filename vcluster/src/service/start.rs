@@ -29,7 +29,13 @@ pub(super) async fn bring_up(own: &Coordinator, handle: &Handle) -> Result<()> {
     let (name, request) = (handle.name(), handle.read(|cluster| cluster.request.clone()));
     let mut search = Search { own, name, request, placing: Placing::default(), preempted: Vec::new() };
     loop {
-        let plan = search.plan().await?;
+        let plan = match search.plan().await {
+            Ok(plan) => plan,
+            Err(why) => {
+                let_return(own, &search.name, &search.preempted).await;
+                return Err(why);
+            }
+        };
         // Recorded first, so that teardown reaches every host that may have received an order.
         handle.change(|cluster| placing::assign(cluster, plan));
         let places = handle.read(|cluster| cluster.places().to_vec());

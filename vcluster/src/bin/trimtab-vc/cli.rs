@@ -4,6 +4,7 @@ use crate::data::Spec;
 use crate::output::Failure;
 use crate::slurm::conf::HOOKS;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
+use clap::error::ErrorKind;
 use clap::{Args, Parser, Subcommand};
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -39,6 +40,24 @@ pub(crate) struct Cli {
 
     #[command(subcommand)]
     pub(crate) command: Command,
+}
+
+impl Cli {
+    /// Refuses a kind of device that is given twice, since a node would get only one.
+    pub(crate) fn checked(self) -> Result<Self, clap::Error> {
+        let devices = match &self.command {
+            Command::Run(args) => &args.cluster.devices,
+            Command::Up(args) => &args.cluster.devices,
+            Command::SlurmConf(args) => &args.devices,
+            _ => return Ok(self),
+        };
+        let is_repeated = |kind: &Device| devices.iter().filter(|it| *it == kind).count() > 1;
+        let Some(kind) = Device::ALL.into_iter().find(is_repeated) else { return Ok(self) };
+        let text = format!(
+            "a node can have only one device of each kind; write '--device {kind}' once, and ask for more nodes to get more devices\n"
+        );
+        Err(clap::Error::raw(ErrorKind::ArgumentConflict, text))
+    }
 }
 
 #[derive(Debug, Subcommand)]
@@ -165,7 +184,7 @@ pub(crate) struct ClusterArgs {
     /// If there is no room, have clusters parked that were started with --may-park, the youngest first
     #[arg(long, conflicts_with = "may_park")]
     urgent: bool,
-    /// Give each node a NIC or GPU of its own; may be repeated. Such nodes cannot move, be parked or take checkpoints
+    /// Give each node a NIC or GPU of its own; may be repeated for other kinds. Such nodes cannot move, be parked or take checkpoints
     #[arg(long = "device", value_name = "KIND", value_parser = device())]
     devices: Vec<Device>,
     /// Keep /tmp on a disk of this size, such as 100G, instead of in memory. Such nodes stay on their hosts, too
@@ -427,6 +446,22 @@ mod tests {
         assert_eq!((mebibytes("512M"), mebibytes("4g"), seconds("8h")), (Ok(512), Ok(4096), Ok(28_800)));
         for bad in ["", "1", "M", "0G", "-1G", "99999999999999999999G", "1é"] {
             assert!(mebibytes(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn a_kind_of_device_is_given_only_once() {
+        for command in
+            ["run -n 1 DEVICES -- ./app", "up x -n 1 DEVICES", "slurm-conf -n 1 --device-nodes 1 DEVICES"]
+        {
+            let parse = |devices: &str| {
+                let line = format!("trimtab-vc {}", command.replace("DEVICES", devices));
+                Cli::try_parse_from(line.split(' ')).unwrap().checked()
+            };
+            parse("--device gpu --device network").unwrap();
+            let error = parse("--device gpu --device network --device gpu").unwrap_err();
+            assert!(error.to_string().contains("write '--device gpu' once"), "{error}");
+            assert_eq!(error.exit_code(), 2);
         }
     }
 

@@ -27,6 +27,7 @@ fn main() -> ExitCode {
         arguments.splice(..1, ["trimtab-vc", "power", &name].map(OsString::from));
     }
     let cli: Cli = trimtab_cli::arguments::try_parse(trimtab_version::version!(), arguments)
+        .and_then(Cli::checked)
         .unwrap_or_else(|error| error.exit());
     let output = Output::new(cli.json);
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {

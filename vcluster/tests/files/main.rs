@@ -3,3 +3,4 @@
 mod archive;
 mod fuzz;
 mod purge;
+mod rc;

@@ -11,6 +11,7 @@ pub mod figure;
 pub mod gate;
 pub mod host;
 pub mod metadata;
+pub mod mounts;
 pub mod proxy;
 pub mod records;
 pub mod stored;

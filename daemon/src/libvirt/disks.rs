@@ -8,8 +8,10 @@ use roxmltree::Node;
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Component, Path, PathBuf};
-use trimtab_policy::cluster::safety;
+use trimtab_client::mounts::Mount;
 use trimtab_policy::sample::DiskPlace;
+
+pub(crate) use trimtab_client::mounts::{is_exported, is_mounted_read_only, mount_of};
 
 /// Recursion limit for stacked volumes and symlinks.
 const DEPTH_MAX: usize = 16;
@@ -48,43 +50,10 @@ pub(crate) fn trace_volumes(places: &[DiskPlace], paths: &BTreeMap<String, Strin
     places.iter().map(trace).collect()
 }
 
-/// The file system on which a path is, as the process `1` or `self` sees it. Its number is only the device's.
-pub(crate) fn mount_of(process: &str, path: &Path) -> Option<safety::Mount> {
-    let table = std::fs::read_to_string(format!("/proc/{process}/mountinfo")).ok()?;
-    mount_in(&table, &std::fs::read_to_string("/etc/fstab").unwrap_or_default(), path)
-}
-
-/// Under a mount point of `fstab` that is not mounted, the type is none that counts as local: mounting it would hide a copy.
-fn mount_in(table: &str, fstab: &str, path: &Path) -> Option<safety::Mount> {
-    let Mount { number, root, point, kind, source, .. } = Mount::find(table, path)?;
-    let entries = fstab.lines().filter(|line| !line.trim_start().starts_with('#'));
-    let mut points = entries.filter_map(|line| line.split_whitespace().nth(1).map(plain));
-    let awaited = points.find(|it| path.starts_with(it) && !Path::new(&point).starts_with(it));
-    let kind = awaited.map_or(kind, |point| format!("the unmounted {point}"));
-    let inner = Path::new(&root).join(path.strip_prefix(point).ok()?).to_str()?.to_owned();
-    Some(safety::Mount { kind, number, origin: source, inner })
-}
-
-/// Whether the host's own mount of a path is read-only. In the sandbox, all are.
-pub(crate) fn is_mounted_read_only(path: &Path) -> bool {
-    let table = std::fs::read_to_string("/proc/1/mountinfo").unwrap_or_default();
-    Mount::find(&table, path).is_some_and(|mount| mount.is_read_only)
-}
-
-/// Whether this host's NFS server lets others write to a path, by the table that exportfs(8) keeps.
-pub(crate) fn is_exported(path: &Path) -> bool {
-    Host { root: "/".into() }.is_exported(path)
-}
-
 /// Whether a block device is known to be one that no other host can have.
 pub(crate) fn is_internal(path: &str) -> bool {
     let host = Host { root: "/".into() };
     host.device_number(path).is_some_and(|number| host.is_internal(&host.at("sys/dev/block").join(number), 0))
-}
-
-/// A path from a table of mounts or exports, without its escapes.
-fn plain(text: &str) -> String {
-    text.replace("\\040", " ").replace("\\011", "\t").replace("\\134", "\\")
 }
 
 /// The number of a block device, and a name that it has on every host, if there is one.
@@ -207,14 +176,6 @@ impl Host {
         ["naa.", "eui.", "uuid."].iter().any(|kind| name.starts_with(kind)).then(|| name + &serial)
     }
 
-    fn is_exported(&self, path: &Path) -> bool {
-        let table = std::fs::read_to_string(self.at("var/lib/nfs/etab")).unwrap_or_default();
-        let mut exports = table.lines().filter_map(|line| line.split_once(char::is_whitespace));
-        exports.any(|(dir, client)| {
-            path.starts_with(plain(dir)) && client.split(['(', ',', ')']).any(|it| it == "rw")
-        })
-    }
-
     /// `dir` is the device's directory in sysfs. Only LVM and RAID are followed down: DRBD makes shared storage of internal disks.
     fn is_internal(&self, dir: &Path, depth: usize) -> bool {
         let Some(dir) = std::fs::canonicalize(dir).ok().filter(|_| depth < DEPTH_MAX) else { return false };
@@ -275,40 +236,6 @@ impl Host {
             server if server.contains(':') || server.starts_with("//") => server.to_owned(),
             _ => mount.number.clone(),
         }
-    }
-}
-
-/// A line of `mountinfo` (proc_pid_mountinfo(5)).
-struct Mount {
-    number: String,
-    /// The directory of the file system that is mounted.
-    root: String,
-    point: String,
-    kind: String,
-    source: String,
-    is_read_only: bool,
-}
-
-impl Mount {
-    fn find(table: &str, path: &Path) -> Option<Self> {
-        let mounts = table.lines().filter_map(Self::read).filter(|mount| path.starts_with(&mount.point));
-        mounts.max_by_key(|mount| mount.point.len())
-    }
-
-    /// Whether paths on it can be looked up without asking a server.
-    fn is_local(&self) -> bool {
-        !self.number.starts_with("0:")
-            || ["btrfs", "zfs", "tmpfs", "overlay", "rootfs"].contains(&self.kind.as_str())
-    }
-
-    fn read(line: &str) -> Option<Self> {
-        let (mount, system) = line.split_once(" - ")?;
-        let (mut mount, mut system) = (mount.split(' ').skip(2), system.split(' '));
-        let number = mount.next()?.to_owned();
-        let (root, point) = (plain(mount.next()?), plain(mount.next()?));
-        let (kind, source) = (system.next()?.to_owned(), plain(system.next()?));
-        let is_read_only = mount.take(1).chain(system).any(|options| options.split(',').next() == Some("ro"));
-        Some(Self { number, root, point, kind, source, is_read_only })
     }
 }
 
@@ -444,23 +371,6 @@ mod tests {
         std::fs::create_dir(host.at("sys/class/block/sda/device")).unwrap();
         std::fs::write(host.at("sys/class/block/sda/device/transport"), "pcie\n").unwrap();
         assert_eq!(found(), [true, true, true, false]);
-    }
-
-    #[test]
-    fn an_empty_mount_point_is_not_local() {
-        let table = "22 1 8:1 / / rw - ext4 /dev/sda1 rw\n23 22 8:2 / /data rw - xfs /dev/sda2 rw";
-        let fstab = "LABEL=a / ext4\nLABEL=b /data/ xfs\nLABEL=c none swap\n#nas:/ /old nfs\nnas:/ /data/my\\040vms nfs";
-        let found = ["/a", "/data/a", "/old/a", "/data/my vms/a"]
-            .map(|path| mount_in(table, fstab, Path::new(path)).unwrap().is_local());
-        assert_eq!(found, [true, true, true, false]);
-    }
-
-    #[test]
-    fn only_a_writable_export_counts() {
-        let (_dir, host) = host();
-        std::fs::create_dir_all(host.at("var/lib/nfs")).unwrap();
-        std::fs::write(host.at("var/lib/nfs/etab"), "/vms\t*(rw,sync)\n/\tbackup(ro,sync)\n").unwrap();
-        assert_eq!(["/vms/a", "/vms2/a"].map(|path| host.is_exported(Path::new(path))), [true, false]);
     }
 
     #[test]

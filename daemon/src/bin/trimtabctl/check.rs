@@ -12,8 +12,8 @@ use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{SystemTime, UNIX_EPOCH};
-use trimtab_client::Client;
 use trimtab_client::proxy::{NO_CERTIFICATE, expand_uri};
+use trimtab_client::{Client, mounts};
 
 /// The D-Bus policy file that allows trimtabd to migrate guests.
 const POLICY_FILE: &str = "/etc/dbus-1/system.d/trimtab-moves.conf";
@@ -238,12 +238,7 @@ fn try_disk(dir: &str, there: &Route, setting: &str) -> Result<&'static str, Str
         let xml = test_guest_xml(&name, there, Some(&path));
         // Only a host that sees this very directory has the file.
         let is_shared = create(uri, &xml).is_ok() && virsh(uri, &["destroy", &name], "").is_ok();
-        let options: &[&str] = match (is_shared, setting) {
-            (true, "shared") => &[],
-            (true, _) => &["--unsafe"],
-            (false, "copied") => &["--copy-storage-all"],
-            (false, _) => return Err("it is not shared, and cluster.disks is not \"copied\"".to_owned()),
-        };
+        let options = disk_options(is_shared, possible_share(Path::new(dir)), setting)?;
         create(None, &xml)?;
         let went = migrate(None, &name, there, options);
         drop(virsh(uri.filter(|_| went.is_ok()), &["destroy", &name], ""));
@@ -257,6 +252,34 @@ fn try_disk(dir: &str, there: &Route, setting: &str) -> Result<&'static str, Str
     let found = attempt();
     std::fs::remove_file(&path).map_err(|error| format!("{path} is left: {error}"))?;
     found
+}
+
+/// Where a directory is, unless it is local storage of this host. trimtabd copies no disk from such a place.
+fn possible_share(dir: &Path) -> Option<String> {
+    let dir = std::fs::canonicalize(dir).unwrap_or_else(|_| dir.to_owned());
+    let mount = mounts::mount_of("self", &dir).unwrap_or_default();
+    if mount.is_local() {
+        mounts::is_exported(&dir).then(|| "in an NFS export".to_owned())
+    } else {
+        Some(format!("on {}", mount.kind))
+    }
+}
+
+/// The options with which trimtabd would migrate a disk, or why it would not.
+fn disk_options(
+    is_shared: bool,
+    share: Option<String>,
+    setting: &str,
+) -> Result<&'static [&'static str], String> {
+    match (is_shared, share, setting) {
+        (true, _, "shared") => Ok(&[]),
+        (true, _, _) => Ok(&["--unsafe"]),
+        (false, Some(share), _) => Err(format!(
+            "it is {share} but not shared with that host, and only local storage is copied: check the mounts"
+        )),
+        (false, None, "copied") => Ok(&["--copy-storage-all"]),
+        (false, None, _) => Err("it is not shared, and cluster.disks is not \"copied\"".to_owned()),
+    }
 }
 
 /// Migrates as trimtabd does: with TLS, falling back to plain text if certificates are missing.
@@ -295,6 +318,16 @@ fn virsh(uri: Option<&str>, command: &[&str], input: &str) -> Result<String, Str
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_share_that_the_other_host_lacks_is_not_copied() {
+        // Like a share, /proc is none of the local file systems.
+        let share = possible_share(Path::new("/proc"));
+        let why = disk_options(false, share.clone(), "copied").unwrap_err();
+        assert!(why.starts_with("it is on proc ") && why.ends_with("check the mounts"), "{why}");
+        assert_eq!(disk_options(true, share, "copied").unwrap(), ["--unsafe"]);
+        assert_eq!(disk_options(false, None, "copied").unwrap(), ["--copy-storage-all"]);
+    }
 
     #[test]
     fn only_for_rdma_does_the_test_guest_have_a_limit() {

@@ -281,6 +281,29 @@ fn others_that_tune_the_host_are_named() {
     assert!(others().unwrap().starts_with("the scheduler lavd, numad"));
 }
 
+#[test]
+fn a_profile_of_tuned_that_isolates_cores_is_found_under_any_name() {
+    let host = FakeHost::with_topology("xeon-2s-smt");
+    host.put("run/tuned/tuned.pid", "41");
+    host.put("proc/41/comm", "tuned\n");
+    let isolating = "[scheduler]\nisolated_cores=${isolated_cores}\n";
+    for (dir, text) in [
+        ("usr/lib/tuned/profiles/realtime", isolating),
+        ("etc/tuned/renamed", isolating),
+        ("etc/tuned/profiles/site", "[main]\ninclude = missing, -base\n"),
+        ("etc/tuned/base", "[main]\ninclude=base\n"),
+        ("usr/lib/tuned/base", "[main]\ninclude=realtime\n"),
+        ("etc/tuned/circle", "[main]\ninclude=circle\n# include=realtime\n# isolated_cores=1\n"),
+    ] {
+        host.put(&format!("{dir}/tuned.conf"), text);
+    }
+    for (active, places) in [("renamed", true), ("site", true), ("site circle", true), ("circle", false)] {
+        host.put("etc/tuned/active_profile", active);
+        let tuners = host.sensors().host().tuners;
+        assert_eq!(tuners[0].places_threads().is_some(), places, "{active}");
+    }
+}
+
 /// OpenZFS 2.3 on 64 GiB: the kernel counts its cache as used. Pools of huge pages are no memory that could be available.
 #[test]
 fn memory_that_could_be_had_is_available() {

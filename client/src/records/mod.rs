@@ -131,7 +131,7 @@ record! {
         pub pid: Option<i32>,
         /// Number of online vCPUs; missing until the guest has been sampled.
         pub vcpus: Option<u32>,
-        /// Weight from the domain's metadata; 1024 by default.
+        /// Weight from a rule, else the domain's metadata, else its original CPU shares; 1024 by default.
         pub weight: u32,
         /// MPI job named by a rule or in the domain's metadata, if any.
         pub job: Option<String>,

@@ -90,7 +90,7 @@ impl Manager {
     /// Keys of each decision: id (t), time (x: ms since the Unix epoch), guest (s: UUID of the guest that should gain),
     /// guest_name (s), knob (s: family), changes (a(sssss): guest UUID, guest name, knob, from, to), why (s), profile (s),
     /// expected (d: relative gain, 0.1 = +10 %), before (d) and after (d): objective, 0 to 1, missing if not measured,
-    /// verdict (s: pending, kept, reverted, advised), outcome (s), closed (x: ms since the epoch, missing while pending).
+    /// verdict (s: pending, kept, accepted, reverted, advised), outcome (s), closed (x: ms since the epoch, missing while pending).
     /// Errors: NotFound, InvalidArgs, Failed.
     #[zbus(out_args("decisions"))]
     async fn decisions(&self, filter: HashMap<String, OwnedVariant>) -> Result<Vec<DecisionRecord>, Error> {

@@ -19,7 +19,7 @@
       <annotation name="org.gtk.GDBus.DocString" value="Number of online vCPUs; missing until the guest has been sampled."/>
     </property>
     <property name="Weight" type="u" access="read">
-      <annotation name="org.gtk.GDBus.DocString" value="Weight from the domain's metadata; 1024 by default."/>
+      <annotation name="org.gtk.GDBus.DocString" value="Weight from a rule, else the domain's metadata, else its original CPU shares; 1024 by default."/>
     </property>
     <property name="Job" type="s" access="read">
       <annotation name="org.gtk.GDBus.DocString" value="MPI job named by a rule or in the domain's metadata, if any."/>

@@ -11,7 +11,7 @@
     <method name="Decisions">
       <arg name="filter" type="a{sv}" direction="in"/>
       <arg name="decisions" type="aa{sv}" direction="out"/>
-      <annotation name="org.gtk.GDBus.DocString" value="Decisions from the journal, newest first. Filter keys, all optional: guest (s: UUID or name), since (x: made at or after this time, ms since the Unix epoch), limit (u: at most so many, 1 to 10000, default 100). Keys of each decision: id (t), time (x: ms since the Unix epoch), guest (s: UUID of the guest that should gain), guest_name (s), knob (s: family), changes (a(sssss): guest UUID, guest name, knob, from, to), why (s), profile (s), expected (d: relative gain, 0.1 = +10 %), before (d) and after (d): objective, 0 to 1, missing if not measured, verdict (s: pending, kept, reverted, advised), outcome (s), closed (x: ms since the epoch, missing while pending). Errors: NotFound, InvalidArgs, Failed."/>
+      <annotation name="org.gtk.GDBus.DocString" value="Decisions from the journal, newest first. Filter keys, all optional: guest (s: UUID or name), since (x: made at or after this time, ms since the Unix epoch), limit (u: at most so many, 1 to 10000, default 100). Keys of each decision: id (t), time (x: ms since the Unix epoch), guest (s: UUID of the guest that should gain), guest_name (s), knob (s: family), changes (a(sssss): guest UUID, guest name, knob, from, to), why (s), profile (s), expected (d: relative gain, 0.1 = +10 %), before (d) and after (d): objective, 0 to 1, missing if not measured, verdict (s: pending, kept, accepted, reverted, advised), outcome (s), closed (x: ms since the epoch, missing while pending). Errors: NotFound, InvalidArgs, Failed."/>
     </method>
     <method name="Explain">
       <arg name="id" type="t" direction="in"/>

@@ -123,7 +123,7 @@ export class GuestRow extends Row {
             return back === undefined ? `${knob}: ${set}, was ${original}` : `${knob}: going back to ${back}`;
         });
         return [
-            ...(this.reason ? [["Left alone", this.reason]] : []),
+            ...(this.reason ? [["Why it is still held back", this.reason]] : []),
             ["State", guest.State],
             ["vCPUs", String(guest.Vcpus ?? "–")],
             ["Weight", String(guest.Weight)],

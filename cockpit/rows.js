@@ -3,7 +3,7 @@
 import { Chart } from "./chart.js";
 import { cpuTime } from "./cpu-time.js";
 import { fill, h, setText, show } from "./dom.js";
-import { VERDICTS, duration, figure, localTime, gain, heldBack, interval, losses, percent, rate } from "./text.js";
+import { VERDICTS, duration, figure, localTime, gain, heldBack, interval, knobValue, losses, percent, rate } from "./text.js";
 
 /** @typedef {{ guest: Guest, points: Point[], events: import("./chart.js").Mark[], now: number }} GuestItem */
 /** @typedef {{ decision: Decision, allowed: boolean }} DecisionItem */
@@ -120,7 +120,9 @@ export class GuestRow extends Row {
     describe({ guest }) {
         const turned = guest.Originals.map(([knob, original, set]) => {
             const back = guest.GoingBack[knob];
-            return back === undefined ? `${knob}: ${set}, was ${original}` : `${knob}: going back to ${back}`;
+            return back === undefined
+                ? `${knob}: ${knobValue(knob, set)}, was ${knobValue(knob, original)}`
+                : `${knob}: going back to ${knobValue(knob, back)}`;
         });
         return [
             ...(this.reason ? [["Why it is still held back", this.reason]] : []),
@@ -175,7 +177,8 @@ export class DecisionRow extends Row {
     describe({ decision }) {
         const speeds = decision.guests.map(guest => `${guest.guest_name}: ${percent(guest.before)} without the change, ` +
             `${percent(guest.expected)} expected, ${percent(guest.after)} with it`);
-        const changes = decision.changes.map(([, guest, knob, from, to]) => `${guest} ${knob}: ${from} → ${to}`);
+        const changes = decision.changes.map(([, guest, knob, from, to]) =>
+            `${guest} ${knob}: ${knobValue(knob, from)} → ${knobValue(knob, to)}`);
         return [
             ["Decision", `${decision.id}, for ${decision.guest_name}`],
             ...(decision.outcome ? [["Outcome", decision.outcome]] : []),

@@ -92,6 +92,17 @@ export function count(n, word) {
 }
 
 /**
+ * Formats a knob's value. A CPU quota comes in µs per 100 ms, and is negative if there is none.
+ * @param {string} knob
+ * @param {string} value
+ */
+export function knobValue(knob, value) {
+    if (knob !== "cpu.quota" || !/^-?\d+$/.test(value))
+        return value;
+    return Number(value) < 0 ? "no limit" : count(Number((Number(value) / 1e5).toFixed(2)), "CPU");
+}
+
+/**
  * Describes the guest's bottleneck, or why it is not tuned.
  * @param {Guest} guest
  */

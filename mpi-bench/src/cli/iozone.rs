@@ -7,7 +7,6 @@ use super::launch;
 use super::option_table::{OptionSpec, OptionTable, Parsed, flag, rest, value, values};
 use crate::error::{Error, Exit, Result};
 use crate::io::clock::Clock;
-use crate::io::head;
 use crate::io::iozone::children;
 use crate::io::iozone::kernel::mixed;
 use crate::io::iozone::ops::{Op, TESTS};
@@ -15,6 +14,7 @@ use crate::io::iozone::run::{Settings, TestFile};
 use crate::io::iozone::sweep::{self, Range};
 use crate::io::iozone::text::{self, Cell, LINES, ThroughputFormat, Totals, Unit};
 use crate::io::scratch::require_space;
+use crate::io::{head, in_use};
 use crate::janitor::TempPath;
 use crate::setup::parse_bytes;
 use crate::{output, say, watchdog};
@@ -219,7 +219,7 @@ impl Options {
         self.tests.as_ref().is_none_or(|tests| tests.contains(&0))
     }
 
-    /// Checks alignment, file types and free space before writing, and warns about files that will be deleted.
+    /// Checks alignment, file types, other users and free space, and warns about files that will be deleted.
     fn check(&self, record: u64, bytes: u64, files: &[PathBuf]) -> Result<()> {
         if self.settings.direct && !record.is_multiple_of(512) {
             return Err(Error::Usage(format!(
@@ -227,7 +227,11 @@ impl Options {
                 record >> 10
             )));
         }
+        let writes = |test: &usize| TESTS.get(*test).is_some_and(|ops| ops.iter().any(Op::writes));
         for file in files {
+            if self.tests.as_ref().is_none_or(|tests| tests.iter().any(writes)) {
+                in_use::refuse(file)?;
+            }
             match file.metadata() {
                 Ok(there) if !there.is_file() => {
                     return Err(Error::Usage(format!("-f {}: is there and no plain file", file.display())));

@@ -5,6 +5,7 @@ pub mod cache;
 pub mod clock;
 pub mod files;
 pub mod head;
+pub(crate) mod in_use;
 pub mod ior;
 pub mod iozone;
 pub mod mdtest;

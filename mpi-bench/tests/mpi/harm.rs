@@ -76,6 +76,27 @@ fn iozone_removes_what_it_makes_also_when_it_is_stopped() {
     assert!(wait_until(false), "it leaves its file");
 }
 
+#[test]
+fn a_file_that_another_program_has_locked_is_only_read() {
+    let dir = tempfile::tempdir().expect("tempdir");
+    let file = dir.path().join("guest.qcow2");
+    fs::write(&file, [7; 65536]).expect("written");
+    let guest = fs::File::open(&file).expect("opened");
+    rustix::fs::fcntl_lock(&guest, rustix::fs::FlockOperation::LockShared).expect("locked");
+    let iozone = |test: &str| {
+        let mut command = Command::new(PROGRAM);
+        command.args(["iozone", "-r", "4k", "-s", "64k", "-i", test, "-f"]).arg(&file);
+        command.output().expect("starts")
+    };
+    for output in [ior(2, "-w", &file), ior(2, "-w -E", &file), iozone("0"), iozone("2")] {
+        let said = text(&output);
+        assert_eq!(output.status.code(), Some(3), "{said}");
+        assert_eq!(said.matches("it is in use").count(), 1, "{said}");
+    }
+    assert_eq!(iozone("1").status.code(), Some(0));
+    assert!(fs::read(&file).expect("it stays") == [7; 65536], "it was changed");
+}
+
 /// Sleeps between polls of a condition.
 fn pause() -> bool {
     std::thread::sleep(Duration::from_millis(20));

@@ -16,7 +16,7 @@ use super::test::Test;
 use super::walk::{Random, Reorder};
 use crate::error::{Error, Result};
 use crate::io::cache::{self, Cache};
-use crate::io::files;
+use crate::io::{files, in_use};
 use crate::janitor::TempPath;
 use crate::output;
 use crate::team::Team;
@@ -124,18 +124,24 @@ pub struct Finished {
 /// Checks the target paths and returns IOR's warning if any exists already (valid on rank 0). Collective.
 ///
 /// # Errors
-/// A target is neither a file nor a device, or is a disk in use.
+/// A target is neither a file nor a device, or is to be written and is in use.
 pub fn check_targets(team: &Team, options: &Options) -> Result<Option<String>> {
     let test = &options.test;
-    let concerned = !test.access.is_dummy() && (test.file_per_process || team.is_root());
+    // The same path may be another disk on each node.
+    let first_on_node = team.node().is_root();
+    let concerned = !test.access.is_dummy() && (test.file_per_process || first_on_node);
     let repetitions = if options.multi_file { options.repetitions } else { 1 };
     let file = |n| test.file(&options.files, team.index() as u64, options.multi_file.then_some(n));
-    let there: Vec<PathBuf> = (0..repetitions)
+    let mut there: Vec<PathBuf> = (0..repetitions)
         .filter(|_| concerned)
         .map(file)
         .filter(|file| file.symlink_metadata().is_ok())
         .collect();
     team.agree(there.iter().try_for_each(|file| check_target(file, options.write)))?;
+    // The warning counts a shared file once.
+    if !test.file_per_process && !team.is_root() {
+        there.clear();
+    }
     let count = team.sum_u64(there.len() as u64);
     let first = team.first(there.first().map(|file| file.as_os_str().as_bytes().to_vec()).as_ref());
     Ok(first.filter(|_| options.write).map(|first| {
@@ -151,11 +157,14 @@ fn is_replaceable(path: &Path) -> bool {
     path.metadata().map_or(true, |there| there.is_file())
 }
 
-/// Rejects directories, FIFOs, sockets, and block devices that are in use.
+/// Rejects directories, FIFOs, sockets, and for writing whatever is in use.
 fn check_target(path: &Path, write: bool) -> Result<()> {
     let Ok(there) = path.metadata().map(|there| there.file_type()) else { return Ok(()) };
     if there.is_dir() || there.is_fifo() || there.is_socket() {
         return Err(Error::Usage(format!("-o {}: is neither a file nor a device", path.display())));
+    }
+    if write {
+        in_use::refuse(path)?;
     }
     if write && there.is_block_device() {
         // Without O_CREAT, O_EXCL fails if the device is mounted.

@@ -1,0 +1,125 @@
+//! Refuses to destroy a file or disk that another program uses, such as the disk of a running guest.
+//!
+//! qemu does not open its disks exclusively, but holds read locks on some of their bytes. The locks on a device belong to its
+//! node, and libvirt gives qemu a /dev of its own, so for devices the open files of other processes are searched too.
+
+use std::fs::{self, File};
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use crate::error::{Error, Result};
+
+/// udev reads a disk for a moment whenever somebody has written to it, so a process gets this long to close the disk.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// Checks a path that is about to be overwritten or deleted. Only regular files and block devices can be refused.
+///
+/// # Errors
+/// It is in use on this node, or cannot be opened to find out.
+pub(crate) fn refuse(path: &Path) -> Result<()> {
+    let Ok(there) = path.metadata() else { return Ok(()) };
+    let is_disk = there.file_type().is_block_device();
+    if !is_disk && !there.is_file() {
+        return Ok(());
+    }
+    let in_use = |why: &str| Error::Environment(format!("cannot write over {}: {why}", path.display()));
+    if is_locked(&File::open(path).map_err(Error::io("check who uses", path))?) {
+        return Err(in_use("it is in use and locked by another program, such as a running guest"));
+    }
+    let is_this_disk = |open: &fs::Metadata| {
+        open.file_type().is_block_device() && overlap(Path::new("/sys/dev/block"), open.rdev(), there.rdev())
+    };
+    if is_disk && !holders(&is_this_disk).is_empty() {
+        std::thread::sleep(PATIENCE);
+        if let Some(pid) = holders(&is_this_disk).first() {
+            let name = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
+            return Err(in_use(&format!("it is in use by process {pid} ({})", name.trim())));
+        }
+    }
+    Ok(())
+}
+
+/// A lock on `len` bytes from `start`; 0 bytes reach to the end of the file.
+fn lock(kind: libc::c_int, start: libc::off_t, len: libc::off_t) -> libc::flock {
+    let (l_type, l_whence) = (kind as libc::c_short, libc::SEEK_SET as libc::c_short);
+    libc::flock { l_type, l_whence, l_start: start, l_len: len, l_pid: 0 }
+}
+
+/// Whether any byte is locked. A file system that has no locks, and so fails the call, has none.
+fn is_locked(file: &File) -> bool {
+    let mut found = lock(libc::F_WRLCK, 0, 0);
+    // SAFETY: the descriptor is open, and `found` is a valid `flock` that outlives the call.
+    let status = unsafe { libc::fcntl(file.as_raw_fd(), libc::F_OFD_GETLK, &raw mut found) };
+    status == 0 && libc::c_int::from(found.l_type) != libc::F_UNLCK
+}
+
+/// Whether two block devices are the same, or a disk and its partition, whose directory in sysfs is inside the disk's.
+fn overlap(sysfs: &Path, one: u64, other: u64) -> bool {
+    let dir = |device: u64| {
+        sysfs.join(format!("{}:{}", rustix::fs::major(device), rustix::fs::minor(device))).canonicalize().ok()
+    };
+    one == other || dir(one).zip(dir(other)).is_some_and(|(a, b)| a.starts_with(&b) || b.starts_with(&a))
+}
+
+/// The processes that have such a device open, as far as we may see. Those of this program are left out, because the other
+/// ranks check their targets at the same time.
+fn holders(is_wanted: &dyn Fn(&fs::Metadata) -> bool) -> Vec<u32> {
+    let entries = |dir: PathBuf| fs::read_dir(dir).into_iter().flatten().flatten();
+    let program = fs::read_link("/proc/self/exe").ok();
+    // The name comes first, because asking for a file on a dead network file system would hang.
+    let is_device = |fd: PathBuf| {
+        fd.read_link().is_ok_and(|name| name.starts_with("/dev"))
+            && fd.metadata().is_ok_and(|open| is_wanted(&open))
+    };
+    entries(PathBuf::from("/proc"))
+        .filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok())
+        .filter(|pid| fs::read_link(format!("/proc/{pid}/exe")).ok() != program)
+        .filter(|pid| entries(PathBuf::from(format!("/proc/{pid}/fd"))).any(|fd| is_device(fd.path())))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+
+    #[test]
+    fn a_file_with_the_lock_of_qemu_is_refused() {
+        let image = tempfile::NamedTempFile::new().expect("a file");
+        refuse(image.path()).expect("it is open, but not locked");
+        let byte = lock(libc::F_RDLCK, 100, 1);
+        // SAFETY: the descriptor is open, and `byte` is a valid `flock` that outlives the call.
+        let status = unsafe { libc::fcntl(image.as_file().as_raw_fd(), libc::F_OFD_SETLK, &raw const byte) };
+        assert_eq!(status, 0);
+        let said = refuse(image.path()).expect_err("locked").to_string();
+        assert!(said.contains("in use and locked"), "{said}");
+    }
+
+    #[test]
+    fn a_process_with_the_device_open_is_found_unless_it_is_this_program() {
+        let device = File::open("/dev/zero").expect("opened");
+        let number = device.metadata().expect("a device").rdev();
+        let input = device.try_clone().expect("a copy");
+        let mut other = Command::new("sleep").arg("60").stdin(input).spawn().expect("starts");
+        let found = holders(&|open: &fs::Metadata| open.rdev() == number);
+        other.kill().expect("killed");
+        other.wait().expect("ends");
+        assert!(found.contains(&other.id()) && !found.contains(&std::process::id()), "{found:?}");
+    }
+
+    #[test]
+    fn a_disk_overlaps_with_its_partitions_but_they_not_with_each_other() {
+        let sysfs = tempfile::tempdir().expect("tempdir");
+        for (number, dir) in [("8:0", "sda"), ("8:1", "sda/sda1"), ("8:2", "sda/sda2")] {
+            fs::create_dir(sysfs.path().join(dir)).expect("made");
+            std::os::unix::fs::symlink(dir, sysfs.path().join(number)).expect("linked");
+        }
+        for (one, other, is) in [(0, 1, true), (1, 0, true), (1, 2, false), (9, 9, true), (0, 9, false)] {
+            let [a, b] = [one, other].map(|minor| rustix::fs::makedev(8, minor));
+            assert_eq!(overlap(sysfs.path(), a, b), is, "{one} {other}");
+        }
+    }
+}

@@ -6,9 +6,11 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-/// The lock file, in a world-writable directory. It is never removed, because a holder may have it open.
+/// The lock file, in a world-writable directory. It is never removed, because a holder may have it open. It does not follow
+/// TMPDIR, which differs between users and sessions. The variable is for tests, which play many nodes on one machine.
 fn path() -> PathBuf {
-    std::env::temp_dir().join("trimtab-lab.lock")
+    let dir = std::env::var_os("TRIMTAB_LAB_LOCK_DIR").filter(|dir| !dir.is_empty());
+    dir.map_or_else(|| PathBuf::from("/tmp"), PathBuf::from).join("trimtab-lab.lock")
 }
 
 /// Long enough for the agents of a killed lab to exit.

@@ -11,7 +11,7 @@ const PAIRS: usize = 3;
 
 const OURS: &str = r#"
 [nodes]
-far = { command = "ssh -F config node env TMPDIR=$PWD XDG_CACHE_HOME=$PWD/remote sh" }
+far = { command = "ssh -F config node env TRIMTAB_LAB_LOCK_DIR=$PWD XDG_CACHE_HOME=$PWD/remote sh" }
 [factors]
 n = [NUMBERS]
 [[run]]

@@ -42,6 +42,7 @@ impl Rig {
 
     pub(crate) fn in_here(&self, command: &mut Command) {
         command.current_dir(self.dir.path()).stdin(Stdio::null()).stdout(Stdio::null());
+        command.env("TRIMTAB_LAB_LOCK_DIR", self.dir.path());
         command.env("TMPDIR", self.dir.path()).env("XDG_CACHE_HOME", self.path("cache"));
     }
 

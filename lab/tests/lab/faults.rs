@@ -98,8 +98,12 @@ fn a_second_lab_on_the_same_node_is_refused_by_name() {
     let rig = Rig::new(&FILE.replace("MARK", "mark-second-7303").replace("sleep 0.1", "sleep 1"));
     let mut first = rig.start(&["run", "x.toml"]);
     wait("a run", LIMIT, || runs(&rig, "done") >= 1);
-    let (code, _, errors) = rig.lab(&["--store", "other.sqlite", "run", "x.toml"]);
-    assert_eq!(code, 3, "{errors}");
+    // Another session has another TMPDIR.
+    let elsewhere = tempfile::tempdir().expect("a directory");
+    let mut second = rig.command(&["--store", "other.sqlite", "run", "x.toml"]);
+    let output = second.env("TMPDIR", elsewhere.path()).output().expect("trimtab-lab starts");
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(3), "{errors}");
     assert!(errors.contains("this node is measured by `x` of "), "{errors}");
     let (code, _, errors) = rig.lab(&["run", "x.toml"]);
     assert!(code == 3 && errors.contains("another trimtab-lab is writing to it"), "{errors}");
@@ -172,7 +176,10 @@ fn a_full_disk_stops_the_batch_and_loses_nothing() {
          {{ {lab} --store small/s.sqlite run x.toml; code=$?; cp small/s.sqlite* .; exit $code; }}"
     );
     let mut command = std::process::Command::new("unshare");
-    command.args(["--mount", "sh", "-c", &script]).current_dir(rig.path("")).env("TMPDIR", rig.path(""));
+    command
+        .args(["--mount", "sh", "-c", &script])
+        .current_dir(rig.path(""))
+        .env("TRIMTAB_LAB_LOCK_DIR", rig.path(""));
     let output = command.env("XDG_CACHE_HOME", rig.path("cache")).output().expect("unshare starts");
     let errors = String::from_utf8_lossy(&output.stderr);
     if errors.contains("not permitted") {

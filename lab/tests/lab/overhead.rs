@@ -54,7 +54,7 @@ printf '[\n  {"reason": "It is emulated.",\n   "xml": "%s"}\n]\n' "<target dev='
 fn rig(file: &str) -> Rig {
     let rig = Rig::new(file);
     // Each node needs a lock of its own.
-    let enter = "mkdir -p \"$1\" && TMPDIR=$PWD/$1 PATH=$PWD:$PATH exec sh";
+    let enter = "mkdir -p \"$1\" && TRIMTAB_LAB_LOCK_DIR=$PWD/$1 PATH=$PWD:$PATH exec sh";
     for (name, text) in [("enter", enter), ("virsh", VIRSH), ("trimtabctl", TRIMTABCTL)] {
         std::fs::write(rig.path(name), text).expect("written");
         std::fs::set_permissions(rig.path(name), std::fs::Permissions::from_mode(0o755)).expect("executable");

@@ -58,7 +58,7 @@ fn a_guest_that_goes_off_is_started_again_and_in_the_end_all_are_as_before() {
     command
         .env("LANG", "de_DE.UTF-8")
         .env("STATE", rig.path(""))
-        .env("TMPDIR", rig.path(""))
+        .env("TRIMTAB_LAB_LOCK_DIR", rig.path(""))
         .env("XDG_CACHE_HOME", rig.path("cache"));
     let output = command.output().expect("unshare starts");
     let errors = String::from_utf8_lossy(&output.stderr);

@@ -7,8 +7,7 @@ use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-/// A lab of one's own. Tests that run side by side would be two labs on one node, so each has a TMPDIR with a lock of
-/// its own.
+/// A lab of one's own. Tests that run side by side would be two labs on one node, so each has a lock of its own.
 pub(crate) struct Rig {
     dir: TempDir,
 }
@@ -31,6 +30,7 @@ impl Rig {
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_trimtab-lab"));
         command.args(arguments).current_dir(self.dir.path()).stdin(Stdio::null());
+        command.env("TRIMTAB_LAB_LOCK_DIR", self.dir.path());
         command.env("TMPDIR", self.dir.path()).env("XDG_CACHE_HOME", self.path("cache"));
         command
     }

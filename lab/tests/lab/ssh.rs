@@ -14,7 +14,7 @@ fn the_agent_is_sent_once_and_all_goes_through_one_session() {
     let rig = Rig::new(
         r#"
 [nodes]
-"n[1-3]" = { command = "env XDG_CACHE_HOME=$PWD/cache ssh -F config node env TMPDIR=$PWD XDG_CACHE_HOME=$PWD/remote sh" }
+"n[1-3]" = { command = "env XDG_CACHE_HOME=$PWD/cache ssh -F config node env TRIMTAB_LAB_LOCK_DIR=$PWD XDG_CACHE_HOME=$PWD/remote sh" }
 [[run]]
 on = "*"
 command = "echo {{ node }} $SSH_CONNECTION"
@@ -49,7 +49,7 @@ fn a_link_that_is_cut_for_a_while_only_delays() {
     let rig = Rig::new(
         r#"
 [nodes]
-far = { command = "ssh -F config node env TMPDIR=$PWD XDG_CACHE_HOME=$PWD/remote sh" }
+far = { command = "ssh -F config node env TRIMTAB_LAB_LOCK_DIR=$PWD XDG_CACHE_HOME=$PWD/remote sh" }
 [[run]]
 command = "sleep 0.2; echo value 7"
 record = "value ([0-9]+)"
@@ -110,7 +110,7 @@ fn what_ssh_would_ask_for_is_said_at_once() {
             &format!("{} check x.toml", lab.get_program().display()),
             "/dev/null",
         ]);
-        command.current_dir(rig.path("")).env("PATH", path).env("TMPDIR", rig.path(""));
+        command.current_dir(rig.path("")).env("PATH", path).env("TRIMTAB_LAB_LOCK_DIR", rig.path(""));
         let output = command.output().expect("script starts");
         (String::from_utf8_lossy(&output.stdout).into_owned(), began.elapsed())
     };

@@ -135,6 +135,41 @@ pub(crate) fn power(on: &[&Node], off: &[&Node]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::os::unix::fs::PermissionsExt as _;
+
+    /// Keeps each guest's state in a file of its name. Like libvirt, it does not shut down a paused guest.
+    const VIRSH: &str = r#"#!/bin/sh
+case $2 in
+    domstate) cat "$3" ;;
+    start) echo running > "$3" ;;
+    shutdown) grep -q running "$3" && echo "shut off" > "$3" ;;
+    destroy) echo "shut off" > "$3" ;;
+esac
+"#;
+
+    #[test]
+    fn a_guest_that_was_paused_since_its_start_is_not_switched_off() {
+        let dir = tempfile::tempdir().unwrap();
+        let at = |name: &str| dir.path().join(name);
+        for (name, text) in
+            [("virsh", VIRSH), ("sleep", "#!/bin/sh\n"), ("a", "shut off\n"), ("b", "shut off\n")]
+        {
+            std::fs::write(at(name), text).unwrap();
+            std::fs::set_permissions(at(name), std::fs::Permissions::from_mode(0o755)).unwrap();
+        }
+        let sh = |script: &str| {
+            let script = format!("PATH=$PWD:$PATH d=saved on='a b' off=\n{}", script.replace(DIRECTORY, ""));
+            std::process::Command::new("sh").arg("-c").arg(script).current_dir(dir.path()).output().unwrap()
+        };
+        assert!(sh(include_str!("knobs/power.sh")).status.success());
+        std::fs::write(at("a"), "paused\n").unwrap();
+        let undone = sh(&restore_host());
+        let said = String::from_utf8_lossy(&undone.stderr);
+        let states = ["a", "b"].map(|guest| std::fs::read_to_string(at(guest)).unwrap());
+        assert_eq!(states, ["paused\n", "shut off\n"], "{said}");
+        assert!(!undone.status.success() && said.contains("a is paused"), "{said}");
+        assert!(!at("saved/x-power").exists(), "a later session would shut it down");
+    }
 
     #[test]
     fn values_are_checked_before_they_reach_a_shell() {

@@ -1,10 +1,16 @@
 # shellcheck shell=sh disable=SC2043,SC2154,SC2174 # what the lab puts before it, and in it
 set -e
 mkdir -p -m 700 "$d"
-# Shuts a guest down. One that does not listen, such as one that never booted, is switched off after a minute.
-shut='shut() {
+# Shuts a guest down. One that does not listen, such as one that never booted, is switched off after a minute. One that
+# somebody has paused cannot listen and would lose what it has not written yet, so it is spared.
+shut='spared=0
+shut() {
     tries=0
     until virsh -q domstate "$1" | grep -q "shut off"; do
+        case $(virsh -q domstate "$1" --reason) in
+            *"shutting down"*) ;;
+            paused* | pmsuspended*) echo "$1 is paused and stays so: resume it and shut it down" >&2; spared=1; return ;;
+        esac
         case $tries in
             0) virsh -q shutdown "$1" || : ;;
             60) virsh -q destroy "$1" ;;
@@ -30,12 +36,14 @@ if [ ! -e "$d/x-power" ]; then
             if virsh -q domstate "$guest" | grep -q 'shut off'; then echo "shut '$guest'"
             else echo "virsh -q domstate '$guest' | grep -q running || virsh -q start '$guest'"; fi
         done
+        # A spared guest is no longer the lab's: no later session may shut it down.
+        echo "[ \$spared = 0 ] || { rm -f \"\$0\"; exit 1; }"
     } > "$d/x-power.new"
     mv "$d/x-power.new" "$d/x-power"
 fi
 pids=
 for guest in $off; do
-    shut "$guest" &
+    { shut "$guest"; exit "$spared"; } &
     pids="$pids $!"
 done
 for pid in $pids; do wait "$pid"; done

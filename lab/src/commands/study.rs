@@ -55,3 +55,25 @@ pub(super) fn study(path: &Path, study: Study) -> Result<(), Failure> {
     report::report(path, batch, &PathBuf::from(format!("{name}.html")), OutputFormat::default())?;
     complete
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn filesize_leaves_no_file_of_its_own_and_removes_no_other() {
+        let study: toml::Table = toml::from_str(include_str!("../../examples/filesize.toml")).unwrap();
+        let command = study["run"][0]["command"].as_str().unwrap();
+        let command =
+            command.replace("{{ size }}", "1m").replace("{{ total }}", "32").replace("{{ file }}", "data");
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("data");
+        let size_after_a_run = || {
+            let mut shell = std::process::Command::new("sh");
+            let output = shell.arg("-c").arg(&command).current_dir(dir.path()).output().unwrap();
+            assert!(output.status.success(), "{output:?}");
+            file.metadata().ok().map(|there| there.len())
+        };
+        assert_eq!(size_after_a_run(), None);
+        std::fs::write(&file, "").unwrap();
+        assert_eq!(size_after_a_run(), Some(1 << 20));
+    }
+}

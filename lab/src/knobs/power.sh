@@ -3,6 +3,7 @@ set -e
 mkdir -p -m 700 "$d"
 # Shuts a guest down. One that does not listen, such as one that never booted, is switched off after a minute. One that
 # somebody has paused cannot listen and would lose what it has not written yet, so it is spared.
+# shellcheck disable=SC2016 # expanded where it is run
 shut='spared=0
 shut() {
     tries=0

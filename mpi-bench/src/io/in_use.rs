@@ -82,7 +82,8 @@ fn holders(is_wanted: &dyn Fn(&fs::Metadata) -> bool) -> Vec<u32> {
 
 #[cfg(test)]
 mod tests {
-    use std::process::Command;
+    use std::io::Read as _;
+    use std::process::{Command, Stdio};
 
     use super::*;
 
@@ -103,7 +104,8 @@ mod tests {
         let device = File::open("/dev/zero").expect("opened");
         let number = device.metadata().expect("a device").rdev();
         let input = device.try_clone().expect("a copy");
-        let mut other = Command::new("sleep").arg("60").stdin(input).spawn().expect("starts");
+        let mut other = Command::new("cat").stdin(input).stdout(Stdio::piped()).spawn().expect("starts");
+        other.stdout.as_mut().expect("a pipe").read_exact(&mut [0]).expect("it is cat by now");
         let found = holders(&|open: &fs::Metadata| open.rdev() == number);
         other.kill().expect("killed");
         other.wait().expect("ends");

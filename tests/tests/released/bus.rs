@@ -87,7 +87,8 @@ impl Bus {
             .current_dir(self.dir());
         command
             .envs(["DBUS_SYSTEM_BUS_ADDRESS", "DBUS_SESSION_BUS_ADDRESS"].map(|name| (name, &self.address)));
-        command.envs(["TMPDIR", "XDG_CACHE_HOME"].map(|name| (name, self.dir()))).env("TRIMTAB_LOG", "error");
+        let dirs = ["TMPDIR", "TRIMTAB_LAB_LOCK_DIR", "XDG_CACHE_HOME"].map(|name| (name, self.dir()));
+        command.envs(dirs).env("TRIMTAB_LOG", "error");
         command
     }
 

@@ -67,7 +67,8 @@ pub(crate) fn field_lines(documents: impl IntoIterator<Item = (impl Display, Str
 pub(crate) fn run(dir: &Path, line: &str) -> String {
     let mut words = line.split(' ');
     let mut command = Command::new(program(words.next().unwrap()).unwrap());
-    command.args(words).current_dir(dir).env("TMPDIR", dir).env("XDG_CACHE_HOME", dir);
+    command.args(words).current_dir(dir);
+    command.envs(["TMPDIR", "TRIMTAB_LAB_LOCK_DIR", "XDG_CACHE_HOME"].map(|name| (name, dir)));
     command.env("PATH", format!("{}:{}", dir.display(), std::env::var("PATH").unwrap()));
     let output = command.output().unwrap();
     String::from_utf8(if output.stdout.is_empty() { output.stderr } else { output.stdout }).unwrap()

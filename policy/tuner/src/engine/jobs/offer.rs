@@ -48,7 +48,7 @@ impl Jobs {
             self.all.values().filter(|_| core.families.recipe(&plan.recipe).on_all_nodes.is_some());
         let other = others.find(|it| reaches_further(it) && it.nodes.iter().any(spins_near))?;
         Some(format!(
-            "would stall job {}, which shares CPUs with it here and runs on other hosts, too",
+            "would stall job {}, which shares a cache with it here and runs on other hosts, too",
             other.name
         ))
     }

@@ -1,5 +1,5 @@
 //! The plan of the placement family that keeps guests on the NUMA node of their PCI device or memory
-//! (docs/internals/algorithms/placement.md).
+//! (docs/internals/algorithms/large-hosts.md).
 
 use super::seats::{Seats, home_node};
 use super::{SPEC, affinities, layout, role};
@@ -15,7 +15,7 @@ use trimtab_base::units::GuestId;
 
 /// The recipe's name.
 pub const RECIPE: &str = "home-node";
-/// How much longer work takes on a node other than that of the memory or PCI device (docs/internals/algorithms/large-hosts.md).
+/// How much longer work takes on a node other than that of the memory or PCI device (docs/internals/algorithms/simulator.md).
 pub(crate) const REMOTE_COST: f64 = 0.2;
 
 /// The plan for as many guests as one decision may change, those that gain most first.

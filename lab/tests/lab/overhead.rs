@@ -47,7 +47,7 @@ END
 "#;
 
 const TRIMTABCTL: &str = r#"#!/bin/sh
-[ "$2" = advice ] || exit 1
+[ "$2" = advice ] || exit 3
 printf '[\n  {"reason": "It is emulated.",\n   "xml": "%s"}\n]\n' "<target dev='vda' bus='virtio'/>"
 "#;
 

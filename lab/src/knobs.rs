@@ -4,7 +4,9 @@
 
 use crate::json::unquoted;
 use crate::remote::quoted;
-use crate::spec::{Invalid, Node};
+use crate::spec::file::{Arm, Patterns};
+use crate::spec::{Experiment, Invalid, Node};
+use indexmap::IndexMap;
 use serde_json::Value;
 use std::fmt::Write as _;
 
@@ -76,12 +78,9 @@ fn command(domain: &str, knob: &str, value: &str, when: &str) -> String {
     // For libvirt, `r` means all CPUs of the host.
     let cpus = if value == "free" { "r" } else { value };
     match knob {
-        "vcpus" => {
-            let cpus = if matches!(value, "one-to-one" | "spread") { "$vcpu" } else { cpus };
-            format!(
-                "for vcpu in $(seq 0 $(($(virsh vcpucount {domain} --live) - 1))); do virsh vcpupin {domain} $vcpu {cpus} {when}; done"
-            )
-        }
+        "vcpus" => format!(
+            "for vcpu in $(seq 0 $(($(virsh vcpucount {domain} --live) - 1))); do virsh vcpupin {domain} $vcpu {cpus} {when}; done"
+        ),
         "emulator" => format!("virsh -q emulatorpin {domain} {cpus} {when}"),
         "iothreads" => format!(
             "for id in $(virsh -q iothreadinfo {domain} --live | awk '{{ print $1 }}'); do virsh -q iothreadpin {domain} $id {cpus} {when}; done"
@@ -95,10 +94,38 @@ fn command(domain: &str, knob: &str, value: &str, when: &str) -> String {
     }
 }
 
-/// The command that makes a knob's value permanent; `None` if the value is the default.
-pub(crate) fn persistent_command(guest: &Node, knob: &str, value: &Value) -> Option<String> {
-    let value = unquoted(value);
-    (value != "free").then(|| command(&quoted(&guest.domain), knob, &value, "--live --config"))
+/// The commands that make permanent what [`turn`] does on one host. Each stands alone, and a default value needs none.
+pub(crate) fn persistent_commands(settings: &[KnobValue<'_>]) -> Vec<String> {
+    let cpu = |before: &str| format!("$((({before}vcpu) % $(grep -c ^processor /proc/cpuinfo)))");
+    let (mut commands, mut spread) = (Vec::new(), String::new());
+    for (guest, knob, value) in settings {
+        let domain = quoted(&guest.domain);
+        let value = match unquoted(value).as_str() {
+            "free" => continue,
+            "one-to-one" => cpu(""),
+            "spread" => {
+                let own = cpu(&spread);
+                // Writing to a String cannot fail.
+                let _ = write!(spread, "$(virsh vcpucount {domain} --live) + ");
+                own
+            }
+            value => value.to_owned(),
+        };
+        commands.push(command(&domain, knob, &value, "--live --config"));
+    }
+    commands
+}
+
+/// The knobs that an arm sets, by host, in the order in which they are turned.
+pub(crate) fn by_host<'a>(experiment: &'a Experiment, arm: &'a Arm) -> IndexMap<String, Vec<KnobValue<'a>>> {
+    let mut by_host: IndexMap<String, Vec<KnobValue<'_>>> = IndexMap::new();
+    for (guests, knobs) in &arm.knobs {
+        for guest in experiment.pick(&Patterns(vec![guests.clone()])) {
+            let settings = by_host.entry(guest.host.clone().unwrap_or_default()).or_default();
+            settings.extend(knobs.iter().map(|(knob, value)| (guest, knob.as_str(), value)));
+        }
+    }
+    by_host
 }
 
 /// Puts back the knobs of all guests on a host.
@@ -146,6 +173,40 @@ case $2 in
     destroy) echo "shut off" > "$3" ;;
 esac
 "#;
+
+    /// Runs a script after shell functions that stand in for the host's programs.
+    fn run_with(functions: &str, script: &str) -> std::process::Output {
+        std::process::Command::new("sh").arg("-c").arg(format!("{functions}\n{script}")).output().unwrap()
+    }
+
+    #[test]
+    fn permanent_pins_are_those_that_were_measured() {
+        let guest = |name: &str| Node {
+            name: name.to_owned(),
+            command: Vec::new(),
+            address: String::new(),
+            host: None,
+            domain: name.to_owned(),
+        };
+        let host = r#"grep() { echo 3; }; virsh() { [ $1 = vcpucount ] && echo 2 || printf '%s ' "$2:$4"; }"#;
+        let (a, b) = (guest("a"), guest("b"));
+        for (value, pins) in
+            [("spread", "a:0 a:1 b:2 b:0 "), ("one-to-one", "a:0 a:1 b:0 b:1 "), ("free", "")]
+        {
+            let value = Value::from(value);
+            let commands = persistent_commands(&[(&a, "vcpus", &value), (&b, "vcpus", &value)]);
+            assert_eq!(String::from_utf8_lossy(&run_with(host, &commands.join("\n")).stdout), pins);
+        }
+    }
+
+    #[test]
+    fn a_daemon_that_cannot_be_asked_is_not_taken_for_absent() {
+        let ended = [3, 4].map(|status| {
+            let output = run_with(&format!("trimtabctl() {{ echo no; return {status}; }}"), &pause_daemon());
+            (output.status.success(), String::from_utf8(output.stderr).unwrap())
+        });
+        assert_eq!(ended, [(true, String::new()), (false, "cannot pause trimtabd: no\n".to_owned())]);
+    }
 
     #[test]
     fn a_guest_that_was_paused_since_its_start_is_not_switched_off() {

@@ -3,11 +3,9 @@
 
 use super::attempt::Runner;
 use super::processes::{BatchError, Job, Role};
-use crate::knobs::{self, KnobValue};
-use crate::plan;
 use crate::spec::Node;
-use crate::spec::file::{Arm, Patterns};
-use indexmap::IndexMap;
+use crate::spec::file::Arm;
+use crate::{knobs, plan};
 use std::time::Duration;
 
 /// Setting knobs is quick, but a guest may need a minute to shut down.
@@ -71,13 +69,7 @@ impl<'a> Runner<'a> {
 
     /// Applies an arm's knob settings, and leaves trimtabd paused unless the arm uses it.
     pub(super) fn apply_arm(&mut self, arm: &Arm) -> Result<(), BatchError> {
-        let mut by_host: IndexMap<String, Vec<KnobValue<'_>>> = IndexMap::new();
-        for (guests, knobs) in &arm.knobs {
-            for guest in self.experiment.pick(&Patterns(vec![guests.clone()])) {
-                let settings = by_host.entry(guest.host.clone().unwrap_or_default()).or_default();
-                settings.extend(knobs.iter().map(|(knob, value)| (guest, knob.as_str(), value)));
-            }
-        }
+        let by_host = knobs::by_host(self.experiment, arm);
         let script = |host: &&Node| {
             // Pause every time: trimtabd resumes when our session with its host ends, even if the connection merely dropped.
             let mut scripts = vec![knobs::pause_daemon()];

@@ -116,15 +116,9 @@ pub(crate) fn confirming(experiment: &Experiment, found: Arm) -> Experiment {
 pub(crate) fn commands(experiment: &Experiment, tune: &Tune, found: &Arm) -> Vec<String> {
     let factor = |name: &String| Some(format!("{name} = {}", unquoted(found.set.get(name)?)));
     let mut lines: Vec<String> = tune.factors.iter().filter_map(factor).collect();
-    for node in &experiment.nodes {
-        for (knob, value) in found.knobs.get(&node.name).into_iter().flatten() {
-            let host = node.host.as_deref().unwrap_or_default();
-            lines.extend(
-                knobs::persistent_command(node, knob, value)
-                    .into_iter()
-                    .map(|command| format!("{host}# {command}")),
-            );
-        }
+    for (host, settings) in knobs::by_host(experiment, found) {
+        lines
+            .extend(knobs::persistent_commands(&settings).iter().map(|command| format!("{host}# {command}")));
     }
     lines
 }

@@ -135,7 +135,8 @@ impl Guest {
         Definition {
             memory_kib: self.ram.as_ref().map(|ram| ram.all).or((kib > 0).then_some(kib)),
             vcpus: self.more_vcpus.map(|(most, _)| most),
-            is_pinned: self.card.is_some() || self.ram.as_ref().is_some_and(|ram| ram.is_locked || ram.is_reserved),
+            is_pinned: self.card.is_some()
+                || self.ram.as_ref().is_some_and(|ram| ram.is_locked || ram.is_reserved),
             has_own_device: self.card.is_some(),
             has_locked_memory: self.ram.as_ref().is_some_and(|ram| ram.is_locked),
             card_nodes: self.card.into_iter().collect(),

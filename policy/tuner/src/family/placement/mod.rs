@@ -9,7 +9,7 @@
 //! | `service-clear` | service threads on K, vCPUs free | all threads on R |
 //! | `thin-out` | all threads on K | half of each one's vCPUs on R |
 //! | `pin-one` | all threads on K | as they are |
-//! | `pin-all` | every busy vCPU on a core of its own, a guest's cores in one LLC, else one node, where it fits | same |
+//! | `pin-all` | every vCPU of the busy guests on a core of its own, a guest's cores in one LLC, else one node, where it fits | same |
 //! | `home-node` | on the NUMA node of their card or memory, where they fit (`home_node.rs`) | same |
 //! | `service-cores` | service threads on a few cores, vCPUs on the others (`service_cores.rs`) | vCPUs on the others |
 //! | `own-cache`, `own-cores` | a guest that loses to shared caches or cores gets its own (`own_cache.rs`) | off those |
@@ -490,6 +490,7 @@ fn pin_all(host: &Host, seats: &Seats) -> Option<Plan> {
             steps.extend(place(guest, |role| (role == vcpu).then_some(core)));
         }
     }
-    let what = "one core for every busy vCPU, those of a guest in one cache or node where they fit";
+    let what =
+        "one core for every vCPU of the busy guests, those of a guest in one cache or node where they fit";
     Some(Plan::new(&SPEC, "pin-all", beneficiary, steps, what.to_owned()))
 }

@@ -95,7 +95,7 @@ fn begin_on(host: &Host, nodes: [u32; 2], settings: &str) -> Result<()> {
 }
 
 /// Each guest's vCPUs get whole cores of one node, that node holds as much as the guest uses, and `observe` undoes the pins.
-fn set_and_undo(host: &Host, case: &str) -> Result<()> {
+fn set_and_undo(host: &Host, case: &str, local_bound: Bound) -> Result<()> {
     let all = || GUESTS.iter().map(|guest| affinities(host, *guest, "")).collect::<Result<Vec<_>>>();
     let before = all()?;
     host.run("trimtabctl mode enforce")?;
@@ -105,7 +105,7 @@ fn set_and_undo(host: &Host, case: &str) -> Result<()> {
             std::thread::sleep(BETWEEN_LOOKS);
             place(host, guest)?.map_or(Ok(None), |node| local_pct(host, guest, node))
         })?;
-        host.figure(&format!("local memory of {}, {case}", guest.name), Some(local), Bound::Reported, "%");
+        host.figure(&format!("local memory of {}, {case}", guest.name), Some(local), local_bound, "%");
         Ok(())
     });
     println!("{}", host.run("trimtabctl layout; trimtabctl notes")?);
@@ -117,8 +117,9 @@ fn set_and_undo(host: &Host, case: &str) -> Result<()> {
 /// Guests on different nodes get a layout by default. If both are on one, it takes the permission to move memory.
 pub(super) fn layout(host: &Host) -> Result<()> {
     begin_on(host, [0, 1], "")?;
-    set_and_undo(host, "from different nodes")?;
+    set_and_undo(host, "from different nodes", Bound::AtLeast(95.0))?;
     begin_on(host, [1, 1], "[policy.placement]\nmove_memory = true")?;
-    set_and_undo(host, "from the same node")?;
+    // The pages that a guest does not use stay behind.
+    set_and_undo(host, "from the same node", Bound::Reported)?;
     host.run("trimtabctl reload").map(drop)
 }

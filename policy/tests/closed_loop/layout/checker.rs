@@ -191,7 +191,10 @@ fn awkward_guests(topology: &Topology) -> Vec<Cell> {
 #[ignore = "needs the topologies of real machines"]
 #[expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "it reads those, and takes the time")]
 fn real_machines() {
-    for file in std::fs::read_dir(std::env::var("MACHINES").unwrap()).unwrap().map(|it| it.unwrap().path()) {
+    let files = std::fs::read_dir(std::env::var("MACHINES").unwrap()).unwrap();
+    let files = Vec::from_iter(files.map(|it| it.unwrap().path()));
+    assert!(files.len() >= 10, "{files:?} are too few");
+    for file in files {
         let cpu = |line: &str| {
             let it: Vec<u32> = line.split([',', ':']).map(|it| it.parse().unwrap_or(0)).collect();
             Cpu { cpu: it[0], core: it[1], node: it[2], llc: it[it.len() - 1], package: 0 }

@@ -2,6 +2,7 @@
 
 use crate::hosts::{self, Shape, during, guest};
 use crate::world::host::{Constants, Load};
+use crate::world::ram::Ram;
 use crate::world::{EMULATOR, World, vcpu};
 use std::collections::BTreeSet;
 use trimtab_policy::decision::{Mode, Verdict};
@@ -254,6 +255,31 @@ fn cells_whose_memory_is_only_guessed_wait_for_their_nodes() {
     w.seconds(30);
     let node = |n| w.host.guests[&id].knobs[&vcpu(n)].cpus().unwrap().iter().last().unwrap() % 16 / 8;
     assert!((0..16).all(|n| node(n) == n / 8), "{}", w.story());
+}
+
+#[test]
+fn huge_pages_on_an_unknown_node_get_no_layout() {
+    for gib in [[8, 0], [0, 8]] {
+        let mut w = host(0.7);
+        let [id, _] = [gib, [0, 8]].map(|gib| start(&mut w, 4, gib));
+        let mut ram = Ram::new(8 << 10, 1 << 10, 0);
+        ram.is_reserved = true;
+        w.give_ram(id, ram);
+        w.seconds(400);
+        assert_eq!(w.writes, 0, "{}", w.story());
+        assert!(w.engine.layout().is_err_and(|why| why.contains("its huge pages")));
+    }
+}
+
+#[test]
+fn a_guest_goes_to_the_node_of_its_device_unless_its_memory_is_elsewhere() {
+    for (gib, node) in [([3, 5], 1), ([8, 0], 0)] {
+        let mut w = host(0.7);
+        let [id, _, _] = [(4, gib), (3, [8, 0]), (3, [0, 8])].map(|(vcpus, gib)| start(&mut w, vcpus, gib));
+        guest(&mut w, id).card = Some(1);
+        w.seconds(20);
+        assert_eq!(nodes(&w, id), [node], "{:?}", w.engine.layout());
+    }
 }
 
 #[test]

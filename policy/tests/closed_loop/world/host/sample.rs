@@ -107,7 +107,7 @@ impl Guest {
                 value,
                 from: MonoNs(then),
             }),
-            memory: self.all_memory(),
+            memory: if self.has_reserved_pages() { numa::Memory::new() } else { self.all_memory() },
             memory_stats: self.ram.as_ref().map(Ram::stats),
             definition: Some(Arc::new(self.definition())),
             disks: names
@@ -128,6 +128,11 @@ impl Guest {
         all
     }
 
+    /// cgroups do not count such pages.
+    fn has_reserved_pages(&self) -> bool {
+        self.ram.as_ref().is_some_and(|ram| ram.is_reserved)
+    }
+
     fn definition(&self) -> Definition {
         let vcpus =
             |cell| (0..self.vcpus).filter(|n| numa::cell_of(self, ThreadRole::Vcpu(*n)) == cell).collect();
@@ -137,6 +142,7 @@ impl Guest {
             vcpus: self.more_vcpus.map(|(most, _)| most),
             is_pinned: self.card.is_some()
                 || self.ram.as_ref().is_some_and(|ram| ram.is_locked || ram.is_reserved),
+            has_reserved_pages: self.has_reserved_pages(),
             has_own_device: self.card.is_some(),
             has_locked_memory: self.ram.as_ref().is_some_and(|ram| ram.is_locked),
             card_nodes: self.card.into_iter().collect(),

@@ -260,6 +260,9 @@ fn cells(
         if bounds.any(|it| it != bound) || barred().any(|(_, cpus)| !cpus.and(bound).is_empty()) {
             return Err("its admin has pinned it to CPUs that it shares");
         }
+        if guest.has_unseen_pages() && cell.node.is_none() && nodes.len() - barred().count() > 1 {
+            return Err("no <numatune> says on which NUMA node its huge pages are");
+        }
         let own = || loads().filter(|it| number(it.role).is_some_and(|n| cell.vcpus.contains(n)));
         let part = vcpus.len() as f64 / knobs.len() as f64;
         let movable_kib = definition.memory_kib.filter(|_| !is_fixed).map(|kib| (part * kib as f64) as u64);

@@ -37,6 +37,8 @@ pub(super) fn parse(domain: Node<'_, '_>) -> Definition {
         cells,
         threads_per_core: threads_per_core(domain),
         binds_memory: child(domain, "numatune").is_some(),
+        prefers_nodes: bindings(domain, "memnode").any(|it| it.attribute("mode") == Some("preferred")),
+        hides_memory: hides_memory(domain),
         hidden_vectors: vectors::hidden(domain),
         lacks_huge_pages: lacks_huge_pages(domain, Path::new("/sys")),
         has_thread_quota: ["", "emulator_", "iothread_"].map(|kind| has_quota(domain, kind)),
@@ -148,12 +150,27 @@ fn threads_per_core(domain: Node<'_, '_>) -> Option<u32> {
     child(child(domain, "cpu")?, "topology")?.attribute("threads")?.parse().ok()
 }
 
+/// The elements of `<numatune>` that have this name.
+fn bindings<'a, 'b>(domain: Node<'a, 'b>, name: &'static str) -> impl Iterator<Item = Node<'a, 'b>> {
+    child(domain, "numatune").into_iter().flat_map(|it| it.children()).filter(move |it| it.has_tag_name(name))
+}
+
+/// libvirt also puts shared memory into a file unless its source is a memfd (`qemuBuildMemoryBackendProps`).
+fn hides_memory(domain: Node<'_, '_>) -> bool {
+    let backing = |element, name| child(child(domain, "memoryBacking")?, element)?.attribute(name);
+    let is_shared = backing("access", "mode") == Some("shared");
+    let is_in_file = backing("source", "type") == Some("file") || (is_shared && !has_shared_memory(domain));
+    let has_one_node = bindings(domain, "memory").any(|it| {
+        it.attribute("mode").is_none_or(|mode| matches!(mode, "strict" | "restrictive"))
+            && it.attribute("nodeset").is_some_and(|nodes| nodes.parse::<u32>().is_ok())
+    });
+    (is_in_file || is_backed(domain, "hugepages")) && !has_one_node
+}
+
 /// The guest's NUMA cells. libvirt writes their lists of vCPUs and nodes as plain ranges, whatever the admin has typed.
 fn cells(domain: Node<'_, '_>) -> Vec<VirtualCell> {
-    let bindings = || child(domain, "numatune").into_iter().flat_map(|it| it.children());
     let cell = |cell: Node<'_, '_>| {
-        let own = bindings()
-            .find(|it| it.has_tag_name("memnode") && it.attribute("cellid") == cell.attribute("id"));
+        let own = bindings(domain, "memnode").find(|it| it.attribute("cellid") == cell.attribute("id"));
         VirtualCell {
             vcpus: cell.attribute("cpus").and_then(|list| list.parse().ok()).unwrap_or_default(),
             node: own.and_then(|it| it.attribute("nodeset")?.parse().ok()),
@@ -295,6 +312,24 @@ mod tests {
         ] {
             let found = read(&format!("<domain>{domain}</domain>"));
             assert_eq!((found.has_own_device, found.has_locked_memory), expected, "{domain}");
+        }
+    }
+
+    #[test]
+    fn memory_that_no_cgroup_counts_is_hidden_unless_it_is_bound_to_one_node() {
+        for (backing, binding, expected) in [
+            ("<hugepages/>", "", (true, false)),
+            ("<hugepages/>", "<memory mode='strict' nodeset='1'/>", (false, false)),
+            ("<hugepages/>", "<memory mode='strict' nodeset='0-1'/>", (true, false)),
+            ("<hugepages/>", "<memory mode='preferred' nodeset='1'/>", (true, false)),
+            ("<source type='file'/>", "", (true, false)),
+            ("<access mode='shared'/>", "", (true, false)),
+            ("<source type='memfd'/><access mode='shared'/>", "", (false, false)),
+            ("<locked/>", "<memnode cellid='0' mode='preferred' nodeset='1'/>", (false, true)),
+        ] {
+            let xml = format!("<memoryBacking>{backing}</memoryBacking><numatune>{binding}</numatune>");
+            let found = read(&format!("<domain>{xml}</domain>"));
+            assert_eq!((found.hides_memory, found.prefers_nodes), expected, "{xml}");
         }
     }
 

@@ -63,7 +63,7 @@ fn a_card_takes_no_guest_away_from_its_memory() {
     assert_eq!(plan(&host().host(), "home-node"), "");
     assert_eq!(plan(&host().host(), "pin-all"), "a.vcpu0=0 a.vcpu1=1");
     assert_eq!(plan(&host().memory("a", &[]).host(), "home-node"), "a.vcpu0=4-7 a.vcpu1=4-7 a.emulator=4-7");
-    let in_huge_pages = host().defined("a", Definition { has_reserved_pages: true, ..card.clone() });
+    let in_huge_pages = host().defined("a", Definition { hides_memory: true, ..card.clone() });
     assert_eq!(plan(&in_huge_pages.memory("a", &[]).host(), "home-node"), "");
 }
 

@@ -143,15 +143,14 @@ impl Guest {
         nodes.first().copied().filter(|_| nodes.len() == 1)
     }
 
-    /// Whether its memory is in reserved huge pages on unknown nodes. qemu takes those before any vCPU runs, and they never move, so
-    /// neither its vCPUs nor its devices say where they are.
-    pub(crate) fn has_unseen_pages(&self) -> bool {
-        self.memory.is_empty() && self.definition.as_ref().is_some_and(|it| it.has_reserved_pages)
+    /// See [`Definition::hides_memory`].
+    pub(crate) fn hides_memory(&self) -> bool {
+        self.definition.as_ref().is_some_and(|it| it.hides_memory)
     }
 
     /// Whether more than half of its memory is on this NUMA node, or can be taken to be because its place is unknown.
     pub fn is_mostly_on(&self, node: u32) -> bool {
-        (self.memory.is_empty() && !self.has_unseen_pages())
+        (self.memory.is_empty() && !self.hides_memory())
             || self.memory.get(&node).is_some_and(|part| *part > 0.5)
     }
 

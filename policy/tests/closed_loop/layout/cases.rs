@@ -267,7 +267,20 @@ fn huge_pages_on_an_unknown_node_get_no_layout() {
         w.give_ram(id, ram);
         w.seconds(400);
         assert_eq!(w.writes, 0, "{}", w.story());
-        assert!(w.engine.layout().is_err_and(|why| why.contains("its huge pages")));
+        assert!(w.engine.layout().is_err_and(|why| why.contains("may be on any NUMA node")));
+    }
+}
+
+#[test]
+fn a_cell_goes_to_its_preferred_node_only_if_its_memory_is_there() {
+    for second in [0, 1] {
+        let mut w = host(0.0);
+        let id = hosts::start(&mut w, Load::Ranks, 8);
+        let program = &mut guest(&mut w, id).program;
+        (program.cells, program.preferred) =
+            (vec![[(0, 8 << 30)].into(), [(second, 8 << 30)].into()], vec![0, 1]);
+        w.seconds(400);
+        assert_eq!(w.writes > 0, second == 1, "{:?}\n{}", w.engine.layout(), w.story());
     }
 }
 

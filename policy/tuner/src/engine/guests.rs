@@ -97,7 +97,10 @@ fn copy_sample(guest: &mut Guest, seen: &GuestSample, sample: &Sample) {
     guest.readings.clone_from(&seen.readings);
     guest.disks.set_places(&seen.disks);
     guest.definition.clone_from(&seen.definition);
-    if !seen.memory.is_empty() {
+    if guest.hides_memory() {
+        // What is counted is only qemu's own memory.
+        guest.memory.clear();
+    } else if !seen.memory.is_empty() {
         let all = seen.memory.values().sum::<u64>().max(1) as f64;
         guest.memory = seen.memory.iter().map(|(&node, &bytes)| (node, bytes as f64 / all)).collect();
     }

@@ -43,6 +43,11 @@ pub struct Definition {
     pub threads_per_core: Option<u32>,
     /// Whether the admin has said on which nodes its memory is.
     pub binds_memory: bool,
+    /// Whether a cell only prefers its node, and gets memory elsewhere if that node is full.
+    pub prefers_nodes: bool,
+    /// Whether nothing tells on which nodes its memory is: cgroups count neither reserved huge pages nor a file's pages as a process's
+    /// memory, and no binding leaves it a single node. Such pages do not follow the vCPUs.
+    pub hides_memory: bool,
     /// The oldest vector instructions that the host has and its CPU model hides.
     pub hidden_vectors: Option<Vectors>,
     /// Whether the host gives its memory no huge pages, neither reserved nor transparent ones.

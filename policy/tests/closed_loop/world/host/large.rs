@@ -51,6 +51,8 @@ pub(crate) struct Program {
     /// The memory of each of its NUMA cells, if it has any, and the threads of each of its cores.
     pub(crate) cells: Vec<numa::Memory>,
     pub(crate) threads_per_core: Option<u32>,
+    /// The node that each cell prefers, if its admin has named any.
+    pub(crate) preferred: Vec<u32>,
     /// The memory of its cells, once pins have made the kernel move some.
     pub(crate) moved: Option<Vec<numa::Memory>>,
     /// The CPUs on which its threads run, which may be fewer than they are allowed.

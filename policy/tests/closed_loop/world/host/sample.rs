@@ -107,7 +107,7 @@ impl Guest {
                 value,
                 from: MonoNs(then),
             }),
-            memory: if self.has_reserved_pages() { numa::Memory::new() } else { self.all_memory() },
+            memory: self.all_memory(),
             memory_stats: self.ram.as_ref().map(Ram::stats),
             definition: Some(Arc::new(self.definition())),
             disks: names
@@ -128,11 +128,6 @@ impl Guest {
         all
     }
 
-    /// cgroups do not count such pages.
-    fn has_reserved_pages(&self) -> bool {
-        self.ram.as_ref().is_some_and(|ram| ram.is_reserved)
-    }
-
     fn definition(&self) -> Definition {
         let vcpus =
             |cell| (0..self.vcpus).filter(|n| numa::cell_of(self, ThreadRole::Vcpu(*n)) == cell).collect();
@@ -142,13 +137,17 @@ impl Guest {
             vcpus: self.more_vcpus.map(|(most, _)| most),
             is_pinned: self.card.is_some()
                 || self.ram.as_ref().is_some_and(|ram| ram.is_locked || ram.is_reserved),
-            has_reserved_pages: self.has_reserved_pages(),
+            hides_memory: self.ram.as_ref().is_some_and(|ram| ram.is_reserved),
+            prefers_nodes: !self.program.preferred.is_empty(),
             has_own_device: self.card.is_some(),
             has_locked_memory: self.ram.as_ref().is_some_and(|ram| ram.is_locked),
             card_nodes: self.card.into_iter().collect(),
             has_several_cells: self.program.cells.len() > 1,
             cells: (0..self.program.cells.len())
-                .map(|cell| VirtualCell { vcpus: vcpus(cell), node: None })
+                .map(|cell| VirtualCell {
+                    vcpus: vcpus(cell),
+                    node: self.program.preferred.get(cell).copied(),
+                })
                 .collect(),
             threads_per_core: self.program.threads_per_core,
             ..Definition::default()

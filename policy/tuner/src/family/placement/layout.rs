@@ -33,6 +33,8 @@ const YOUNG_MS: u64 = 180_000;
 const YOUNG_IO_MS: u64 = 20_000;
 /// A layout is computed anew once this part of a cell's load or memory has shifted.
 const SHIFT: f64 = 0.15;
+/// A cell that only prefers a node is taken to be there if the node holds this part of the cell's share of the guest's memory.
+const PREFERRED: f64 = 0.75;
 
 /// The affinities that a layout gives each guest. A thread that is not listed keeps its original one.
 pub type Layout = BTreeMap<GuestId, BTreeMap<Knob, CpuSet>>;
@@ -244,7 +246,8 @@ fn cells(
     let whole = [VirtualCell { vcpus: knobs.keys().copied().collect(), node: None }];
     let is_covered = whole[0].vcpus.is_subset(&union(definition.cells.iter().map(|it| &it.vcpus)));
     let defined = if is_covered { &definition.cells[..] } else { &whole };
-    let is_fixed = pages.are_stuck || definition.is_pinned || definition.binds_memory;
+    let is_fixed =
+        pages.are_stuck || definition.is_pinned || definition.binds_memory || definition.hides_memory;
     let (is_placed, busy_from) = (is_placed(guest), busy_from(guest));
     let now = |n: &u32| match guest.knobs.lasting(knobs[n]).and_then(KnobValue::cpus) {
         Some(pin) => pin.clone(),
@@ -260,11 +263,17 @@ fn cells(
         if bounds.any(|it| it != bound) || barred().any(|(_, cpus)| !cpus.and(bound).is_empty()) {
             return Err("its admin has pinned it to CPUs that it shares");
         }
-        if guest.has_unseen_pages() && cell.node.is_none() && nodes.len() - barred().count() > 1 {
-            return Err("no <numatune> says on which NUMA node its huge pages are");
-        }
         let own = || loads().filter(|it| number(it.role).is_some_and(|n| cell.vcpus.contains(n)));
         let part = vcpus.len() as f64 / knobs.len() as f64;
+        let is_on = |node| guest.memory.get(&node).is_some_and(|it| *it >= PREFERRED * part);
+        let is_located = match cell.node {
+            Some(node) => !definition.prefers_nodes || is_on(node),
+            None => !is_fixed || !guest.memory.is_empty(),
+        };
+        // A wrong guess would keep it away from its memory for good, and nothing would show that.
+        if !is_located && nodes.len() - barred().count() > 1 {
+            return Err("its memory does not follow its vCPUs, and may be on any NUMA node");
+        }
         let movable_kib = definition.memory_kib.filter(|_| !is_fixed).map(|kib| (part * kib as f64) as u64);
         let is_sorted = defined.len() > 1 && host.numa.balances && !is_fixed;
         let card = guest.card_node().filter(|node| defined.len() == 1 && guest.is_mostly_on(*node));

@@ -94,7 +94,7 @@ async fn a_parked_cluster_returns_at_once_if_the_urgent_one_is_refused() {
     site.world.lock().hosts[FIRST].is_crowded = true;
     site.start(FIRST, Request { urgent: true, ..request("urgent", 1, 3) }).await;
     site.world.lock().fate("urgent").may_end = true;
-    assert!(!site.reach("urgent", None, &|site| site.runs("urgent")).await);
+    assert!(site.run_until(MINUTE / 3, &|site| site.ending("urgent").is_some()).await);
     assert!(site.is_parked("a"), "{:?}", site.record("a"));
     site.world.lock().hosts[FIRST].is_crowded = false;
     // The hold would last for a minute.

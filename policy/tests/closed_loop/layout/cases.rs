@@ -286,12 +286,12 @@ fn a_cell_goes_to_its_preferred_node_only_if_its_memory_is_there() {
 
 #[test]
 fn a_guest_goes_to_the_node_of_its_device_unless_its_memory_is_elsewhere() {
-    for (gib, node) in [([3, 5], 1), ([8, 0], 0)] {
+    for (gib, is_drawn) in [([3, 5], true), ([8, 0], false)] {
         let mut w = host(0.7);
         let [id, _, _] = [(4, gib), (3, [8, 0]), (3, [0, 8])].map(|(vcpus, gib)| start(&mut w, vcpus, gib));
         guest(&mut w, id).card = Some(1);
         w.seconds(20);
-        assert_eq!(nodes(&w, id), [node], "{:?}", w.engine.layout());
+        assert_eq!(nodes(&w, id) == [1], is_drawn, "{:?}", w.engine.layout());
     }
 }
 

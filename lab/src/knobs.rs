@@ -164,11 +164,11 @@ mod tests {
     use super::*;
     use std::os::unix::fs::PermissionsExt as _;
 
-    /// Keeps each guest's state in a file of its name. Like libvirt, it does not shut down a paused guest.
+    /// Keeps each guest's state in a file of its name. Like libvirt, it neither starts nor shuts down a paused guest.
     const VIRSH: &str = r#"#!/bin/sh
 case $2 in
     domstate) cat "$3" ;;
-    start) echo running > "$3" ;;
+    start) grep -q "shut off" "$3" && echo running > "$3" ;;
     shutdown) grep -q running "$3" && echo "shut off" > "$3" ;;
     destroy) echo "shut off" > "$3" ;;
 esac
@@ -208,28 +208,41 @@ esac
         assert_eq!(ended, [(true, String::new()), (false, "cannot pause trimtabd: no\n".to_owned())]);
     }
 
-    #[test]
-    fn a_guest_that_was_paused_since_its_start_is_not_switched_off() {
+    /// Lets the lab start the guests `on` and shut down those `off`, pauses `a`, and puts the host back. Both guests begin in `state`.
+    /// Returns their states in the end, how the undo has ended, and whether it is kept for a later session.
+    fn undo_with_a_paused(state: &str, on: &str, off: &str) -> ([String; 2], std::process::Output, bool) {
         let dir = tempfile::tempdir().unwrap();
         let at = |name: &str| dir.path().join(name);
-        for (name, text) in
-            [("virsh", VIRSH), ("sleep", "#!/bin/sh\n"), ("a", "shut off\n"), ("b", "shut off\n")]
-        {
+        for (name, text) in [("virsh", VIRSH), ("sleep", "#!/bin/sh\n"), ("a", state), ("b", state)] {
             std::fs::write(at(name), text).unwrap();
             std::fs::set_permissions(at(name), std::fs::Permissions::from_mode(0o755)).unwrap();
         }
         let sh = |script: &str| {
-            let script = format!("PATH=$PWD:$PATH d=saved on='a b' off=\n{}", script.replace(DIRECTORY, ""));
+            let script = script.replace(DIRECTORY, "");
+            let script = format!("PATH=$PWD:$PATH d=saved on='{on}' off='{off}'\n{script}");
             std::process::Command::new("sh").arg("-c").arg(script).current_dir(dir.path()).output().unwrap()
         };
         assert!(sh(include_str!("knobs/power.sh")).status.success());
         std::fs::write(at("a"), "paused\n").unwrap();
         let undone = sh(&restore_host());
-        let said = String::from_utf8_lossy(&undone.stderr);
         let states = ["a", "b"].map(|guest| std::fs::read_to_string(at(guest)).unwrap());
+        (states, undone, at("saved/x-power").exists())
+    }
+
+    #[test]
+    fn a_guest_that_was_paused_since_its_start_is_not_switched_off() {
+        let (states, undone, is_kept) = undo_with_a_paused("shut off\n", "a b", "");
+        let said = String::from_utf8_lossy(&undone.stderr);
         assert_eq!(states, ["paused\n", "shut off\n"], "{said}");
         assert!(!undone.status.success() && said.contains("a is paused"), "{said}");
-        assert!(!at("saved/x-power").exists(), "a later session would shut it down");
+        assert!(!is_kept, "a later session would shut it down");
+    }
+
+    #[test]
+    fn a_paused_guest_keeps_no_other_from_being_started_again() {
+        let (states, undone, is_kept) = undo_with_a_paused("running\n", "a", "b");
+        assert_eq!(states, ["paused\n", "running\n"], "{undone:?}");
+        assert!(undone.status.success() && !is_kept, "{undone:?}");
     }
 
     #[test]

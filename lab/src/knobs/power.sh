@@ -35,7 +35,7 @@ if [ ! -e "$d/x-power" ]; then
         printf 'set -e\n%s\n' "$shut"
         for guest in $on $off; do
             if virsh -q domstate "$guest" | grep -q 'shut off'; then echo "shut '$guest'"
-            else echo "virsh -q domstate '$guest' | grep -q running || virsh -q start '$guest'"; fi
+            else echo "virsh -q domstate '$guest' | grep -qE 'running|paused|pmsuspended' || virsh -q start '$guest'"; fi
         done
         # A spared guest is no longer the lab's: no later session may shut it down.
         echo "[ \$spared = 0 ] || { rm -f \"\$0\"; exit 1; }"

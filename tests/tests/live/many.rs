@@ -16,7 +16,7 @@ const TURNED: usize = 54;
 const HUNG: [&str; 3] = ["idle-199", "idle-3", "idle-77"];
 /// Guests that run a load on demand: one with a high weight and two competitors.
 const BUSY: [&str; 3] = ["writer", "burner1", "burner2"];
-/// On two slow cores that the busy guests use too, a debug build takes two minutes to read all guests.
+/// On two slow cores that the busy guests use too, a debug build can take two minutes to read all guests.
 const SOON: Duration = Duration::from_secs(300);
 /// Polling interval. Reporting on all guests is expensive for the daemon.
 const PAUSE: Duration = Duration::from_secs(1);

@@ -126,11 +126,20 @@ impl<'a> Session<'a> {
         );
         let file = self.dir.join("home").join(format!("{name}.xml"));
         std::fs::write(&file, xml).unwrap();
-        self.run(&["virsh", "-q", "-c", "qemu:///session", &format!("create {}", file.display())]);
+        let (create, console) =
+            (format!("create {}", file.display()), self.dir.join(format!("rt/{name}.console")));
+        self.run(&["virsh", "-q", "-c", "qemu:///session", &create]);
+        // An emulated guest sometimes hangs while it boots, so it gets one restart, as in `Guest::restart_unless_booted`.
+        if let Err(error) =
+            wait_for(name, SOON, || if ticks(&console) > 0 { Ok(()) } else { Err("no tick".to_owned()) })
+        {
+            eprintln!("RESTARTED: {error}");
+            self.run(&["virsh", "-q", "-c", "qemu:///session", &format!("destroy {name}; {create}")]);
+        }
         let wanted = format!("guest={name},");
         let is_it = |pid: &i32| proc::command_line(*pid).is_some_and(|line| line.contains(&wanted));
         let pid = self.host.processes("qemu-system-x86").into_iter().find(is_it).unwrap();
-        Guest { name, weight, pid, vcpus, console: self.dir.join(format!("rt/{name}.console")) }
+        Guest { name, weight, pid, vcpus, console }
     }
 }
 
@@ -143,15 +152,14 @@ struct Guest {
     console: PathBuf,
 }
 
-impl Guest {
-    fn ticks(&self) -> usize {
-        std::fs::read(&self.console)
-            .map_or(0, |text| String::from_utf8_lossy(&text).matches("TB-TICK").count())
-    }
+fn ticks(console: &std::path::Path) -> usize {
+    std::fs::read(console).map_or(0, |text| String::from_utf8_lossy(&text).matches("TB-TICK").count())
+}
 
+impl Guest {
     fn wait_ticks(&self, more: usize) {
-        let wanted = self.ticks() + more;
-        wait_for("ticks of a guest", Duration::from_secs(180), || match self.ticks() {
+        let wanted = ticks(&self.console) + more;
+        wait_for("ticks of a guest", Duration::from_secs(180), || match ticks(&self.console) {
             now if now >= wanted => Ok(()),
             now => Err(format!("{now} of {wanted}")),
         })

@@ -4,6 +4,7 @@
 //! node, and libvirt gives qemu a /dev of its own, so for devices the open files of other processes are searched too.
 
 use std::fs::{self, File};
+use std::io;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
@@ -17,7 +18,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// Checks a path that is about to be overwritten or deleted. Only regular files and block devices can be refused.
 ///
 /// # Errors
-/// It is in use on this node, or cannot be opened to find out.
+/// It is in use on this node, or that cannot be found out.
 pub(crate) fn refuse(path: &Path) -> Result<()> {
     let Ok(there) = path.metadata() else { return Ok(()) };
     let is_disk = there.file_type().is_block_device();
@@ -25,7 +26,7 @@ pub(crate) fn refuse(path: &Path) -> Result<()> {
         return Ok(());
     }
     let in_use = |why: &str| Error::Environment(format!("cannot write over {}: {why}", path.display()));
-    if is_locked(&File::open(path).map_err(Error::io("check who uses", path))?) {
+    if File::open(path).and_then(|file| is_locked(&file)).map_err(Error::io("check who uses", path))? {
         return Err(in_use("it is in use and locked by another program, such as a running guest"));
     }
     let is_this_disk = |open: &fs::Metadata| {
@@ -47,12 +48,17 @@ fn lock(kind: libc::c_int, start: libc::off_t, len: libc::off_t) -> libc::flock 
     libc::flock { l_type, l_whence, l_start: start, l_len: len, l_pid: 0 }
 }
 
-/// Whether any byte is locked. A file system that has no locks, and so fails the call, has none.
-fn is_locked(file: &File) -> bool {
+/// Whether any byte is locked. Any failure is an error, such as ENOLCK while the lock server of NFS is away (fcntl(2)), unless it
+/// says that the file system has no locks at all.
+fn is_locked(file: &File) -> io::Result<bool> {
     let mut found = lock(libc::F_WRLCK, 0, 0);
     // SAFETY: the descriptor is open, and `found` is a valid `flock` that outlives the call.
     let status = unsafe { libc::fcntl(file.as_raw_fd(), libc::F_OFD_GETLK, &raw mut found) };
-    status == 0 && libc::c_int::from(found.l_type) != libc::F_UNLCK
+    if status == 0 {
+        return Ok(libc::c_int::from(found.l_type) != libc::F_UNLCK);
+    }
+    let error = io::Error::last_os_error();
+    if matches!(error.raw_os_error(), Some(libc::ENOSYS | libc::EOPNOTSUPP)) { Ok(false) } else { Err(error) }
 }
 
 /// Whether two block devices are the same, or a disk and its partition, whose directory in sysfs is inside the disk's.
@@ -83,6 +89,7 @@ fn holders(is_wanted: &dyn Fn(&fs::Metadata) -> bool) -> Vec<u32> {
 #[cfg(test)]
 mod tests {
     use std::io::Read as _;
+    use std::os::unix::fs::OpenOptionsExt as _;
     use std::process::{Command, Stdio};
 
     use super::*;
@@ -97,6 +104,14 @@ mod tests {
         assert_eq!(status, 0);
         let said = refuse(image.path()).expect_err("locked").to_string();
         assert!(said.contains("in use and locked"), "{said}");
+    }
+
+    #[test]
+    fn a_failed_query_is_not_taken_for_no_lock() {
+        let image = tempfile::NamedTempFile::new().expect("a file");
+        // The kernel answers no query about locks on a descriptor that only names a file.
+        let name = File::options().read(true).custom_flags(libc::O_PATH).open(image.path()).expect("opened");
+        assert!(is_locked(&name).is_err());
     }
 
     #[test]

@@ -4,6 +4,7 @@ use crate::common::{SETTLED_MS, command, met, restart, run_up_to, start};
 use rand::RngExt;
 use trimtab_policy::cluster::command::{ClusterCommand, PowerCommand};
 use trimtab_policy::cluster::controller::Request;
+use trimtab_policy::cluster::migration::Disks;
 use trimtab_policy::cluster::power::{Size, Stage};
 use trimtab_policy::cluster::state::OffState;
 use trimtab_policy::cluster::summary::Admission;
@@ -253,17 +254,32 @@ fn a_host_that_looks_after_a_virtual_cluster_stays_on() {
     run_until_off(&mut site);
 }
 
+/// Starts a guest whose move off the host that wants to sleep will fail, and returns how that move has ended.
+fn stays_on_sleeper(site: &mut Site, guest: Guest) -> String {
+    let id = start(site, SLEEPER, guest);
+    run_until_leaving(site);
+    let ended = |site: &Site| site.hosts[SLEEPER].disk.moves.iter().find(|it| it.seconds.is_some()).cloned();
+    assert!(site.step_until(3_000_000, |site| ended(site).is_some()));
+    assert_eq!(site.place_of(id), Some(SLEEPER));
+    ended(site).unwrap().state.to_string()
+}
+
 #[test]
 fn no_guest_is_paused_to_save_power() {
     let mut site = proven(3, 1);
     site.hosts[..SLEEPER].iter_mut().for_each(|host| host.settings.power.keep = true);
     site.hosts[SLEEPER].settings.cluster.max_pause_s = 600;
     let dirty_mib_per_s = 1000.0 * site.hosts[SLEEPER].mib_per_s;
-    let id = start(&mut site, SLEEPER, Guest { dirty_mib_per_s, ..Guest::new("g", 1.0, 2048) });
-    run_until_leaving(&mut site);
-    let ended = |site: &Site| site.hosts[SLEEPER].disk.moves.iter().find(|it| it.seconds.is_some()).cloned();
-    assert!(site.step_until(3_000_000, |site| ended(site).is_some()));
-    let state = ended(&site).unwrap().state.to_string();
+    let state = stays_on_sleeper(&mut site, Guest { dirty_mib_per_s, ..Guest::new("g", 1.0, 2048) });
     assert!(state.contains("max_throttle") && !site.hosts[SLEEPER].has_noted("paused"), "{state}");
-    assert_eq!(site.place_of(id), Some(SLEEPER));
+}
+
+#[test]
+fn no_guests_writes_wait_to_save_power() {
+    let mut site = proven(3, 1);
+    site.hosts[..SLEEPER].iter_mut().for_each(|host| host.settings.power.keep = true);
+    site.hosts.iter_mut().for_each(|host| host.settings.cluster.disks = Disks::Copied);
+    let guest = Guest { outruns_copy: true, disks_mib: 5, ..Guest::new("g", 1.0, 2048) };
+    let state = stays_on_sleeper(&mut site, guest);
+    assert!(state.contains("only an evacuation slows its writes"), "{state}");
 }

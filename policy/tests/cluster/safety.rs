@@ -297,6 +297,19 @@ fn the_plan_goes_around_obstacles_and_names_them() {
     );
 }
 
+#[test]
+fn the_plan_of_an_idle_host_names_the_guests_that_an_evacuation_would_leave() {
+    let mut guests = ["own", "managed"].map(|name| Guest::new(name, 1.0, 1024));
+    (guests[0].rules.stay, guests[1].rules.manager) = (true, Some("Nova"));
+    let plan =
+        plan::MovePlan::nothing(&guests, "all is well").with_obstacles(&guests).with_obstacles(&guests);
+    assert_eq!(plan.rejected[0].why, "all is well; it is to stay where it is");
+    assert_eq!(
+        plan.rejected[1].why,
+        "all is well; it belongs to Nova, which moves it (cluster.move_managed)"
+    );
+}
+
 proptest! {
     /// Each image is shared (0), local (1), or local with another guest's file under its path on the target (2).
     #[test]

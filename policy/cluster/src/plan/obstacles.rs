@@ -1,5 +1,6 @@
 //! What `safety` has found against moving a guest, as the planner obeys and reports it.
 
+use super::unit::Unit;
 use super::{Guest, MovePlan};
 use std::collections::BTreeMap;
 use trimtab_base::constraints::Obstacles;
@@ -27,9 +28,16 @@ impl MovePlan {
     /// Adds the obstacles of guests that stay for another reason, so that the admin hears of them before they have to leave.
     #[must_use]
     pub fn with_obstacles(mut self, guests: &[Guest]) -> Self {
-        for guest in guests.iter().filter(|guest| guest.rules.obstacles != Obstacles::default()) {
+        let is_hindered = |it: &&Guest| it.rules.is_fixed() || !it.rules.obstacles.at.is_empty();
+        for guest in guests.iter().filter(is_hindered) {
             let Some(it) = self.rejected.iter_mut().find(|it| it.guest == guest.name) else { continue };
             let Obstacles { everywhere, at } = &guest.rules.obstacles;
+            if let Some(why) = Unit::new(vec![guest]).why_immovable()
+                && everywhere.is_none()
+                && !it.why.contains(&why)
+            {
+                it.why += &format!("; it {why}");
+            }
             let texts = match everywhere {
                 Some(why) if it.why.contains(why) => Vec::new(),
                 Some(why) => vec![format!("any host: {why}")],

@@ -7,8 +7,10 @@ mod site;
 use rand::RngExt;
 use rand::seq::IteratorRandom;
 use site::Site;
+use std::sync::Arc;
 use trimtab_policy::decision::{Mode, Verdict};
 use trimtab_policy::engine::Command;
+use trimtab_policy::family::gang;
 use trimtab_policy::knob::Name;
 use trimtab_policy::rules::Rule;
 
@@ -180,11 +182,31 @@ fn what_the_admin_undoes_on_one_host_ends_on_all_and_no_other_brings_it_back() {
 }
 
 #[test]
-fn a_host_that_only_observes_is_not_changed() {
+fn no_turns_are_tried_while_a_crowded_node_cannot_take_them() {
+    for reason in ["the mode is observe", "excluded by its metadata"] {
+        let mut site = crowded(5, 0.55);
+        if reason.ends_with("observe") {
+            site.command(1, Command::SetMode(Mode::Observe));
+        } else {
+            let node = site.hosts[1].guests.values_mut().find(|it| it.job.is_some()).unwrap();
+            Arc::make_mut(&mut node.meta).excluded_knobs.insert(gang::SPEC.name);
+        }
+        site.seconds(600);
+        assert!(site.hosts.iter().all(|host| host.decisions.is_empty()), "{reason}: {}", site.story());
+        let says_so = |site: &Site| {
+            let (host, node, _) = site.nodes(0).next().unwrap();
+            host.engine.why_nothing(node).is_some_and(|why| why.contains(reason))
+        };
+        assert!(site.within(60, says_so), "{reason}");
+    }
+}
+
+#[test]
+fn a_host_that_only_observes_does_not_hinder_turns_that_its_node_does_not_need() {
     let mut site = crowded(5, 0.55);
-    site.command(1, Command::SetMode(Mode::Observe));
-    site.seconds(600);
-    assert!(site.hosts[1].decisions.is_empty() && verdicts(&site, Verdict::Kept) == 0, "{}", site.story());
+    site.command(2, Command::SetMode(Mode::Observe));
+    assert!(site.within(120, |site| site.kept(0) == 3), "{}", site.story());
+    assert!(site.hosts[2].decisions.is_empty());
 }
 
 #[test]

@@ -34,7 +34,7 @@ pub(crate) struct Job {
 
 pub(crate) struct Guest {
     pub(crate) job: Option<usize>,
-    meta: Arc<GuestMeta>,
+    pub(crate) meta: Arc<GuestMeta>,
     knobs: BTreeMap<Knob, KnobValue>,
     holdings: Holdings,
     pub(crate) run_s: f64,

@@ -2,7 +2,8 @@
 
 use super::{Job, Jobs};
 use crate::engine::core::Core;
-use crate::family::reach;
+use crate::family::gang::Gang;
+use crate::family::{Family as _, reach};
 use crate::knob::FamilyName;
 use crate::propose::{Proposal, Proposals, propose};
 use trimtab_base::job::JobKey;
@@ -53,19 +54,33 @@ impl Jobs {
         ))
     }
 
+    /// Says so if one of the job's nodes here would need turns, and this host may not give it any.
+    fn why_left_out(&self, core: &Core, key: JobKey) -> Option<String> {
+        let nodes = self.all.get(&key)?.nodes.iter().filter_map(|id| core.host.guests.get(id));
+        nodes.filter(|it| it.finding.waits_for_cpus && it.is_always_busy()).find_map(|node| {
+            let why = match core.host.config.mode {
+                Mode::Enforce if core.paused => "tuning is paused".to_owned(),
+                Mode::Enforce => Gang.why_blocked(&core.host, node)?,
+                mode => format!("the mode is {mode}"),
+            };
+            Some(format!("{} waits for CPUs and cannot take turns: {why}", node.name))
+        })
+    }
+
     /// This host's change for the job: cores of its own if they can be had. An error if it needs one that rests after a failure, or
     /// turns that it may not take: turns on the other hosts alone would slow the job.
     pub(super) fn offer(&self, core: &Core, key: JobKey) -> Result<Option<Proposal>, String> {
-        let host = &core.host;
+        let (host, left_out) = (&core.host, self.why_left_out(core, key));
         if host.config.mode != Mode::Enforce || core.paused {
-            return Ok(None);
+            return left_out.map_or(Ok(None), Err);
         }
         let Proposals { mut safe, rejected } = propose(host, core.families, &[]);
         let is_for_job = |it: &Proposal| self.job_of_proposal(core, it) == Some(key);
         safe.retain(is_for_job);
-        let barred = rejected.iter().find(|it| {
-            core.families.recipe(&it.proposal.plan.recipe).on_all_nodes.is_some() && is_for_job(&it.proposal)
-        });
+        let is_turns = |it: &Proposal| core.families.recipe(&it.plan.recipe).on_all_nodes.is_some();
+        safe.retain(|it| left_out.is_none() || !is_turns(it));
+        let barred = rejected.iter().find(|it| is_turns(&it.proposal) && is_for_job(&it.proposal));
+        let barred = left_out.or_else(|| barred.map(|it| format!("its change {}", it.why)));
         let rest =
             |it: &Proposal| core.chooser.knowledge.backoff_until(&it.profile, &it.plan.recipe, host.now);
         let rests_until = safe.iter().filter_map(rest).min();
@@ -83,7 +98,7 @@ impl Jobs {
                     None => Ok(Some(offer)),
                 }
             }
-            (None, None) => barred.map_or(Ok(None), |it| Err(format!("its change {}", it.why))),
+            (None, None) => barred.map_or(Ok(None), Err),
         }
     }
 }

@@ -261,7 +261,7 @@ fn stays_on_sleeper(site: &mut Site, guest: Guest) -> String {
     let ended = |site: &Site| site.hosts[SLEEPER].disk.moves.iter().find(|it| it.seconds.is_some()).cloned();
     assert!(site.step_until(3_000_000, |site| ended(site).is_some()));
     assert_eq!(site.place_of(id), Some(SLEEPER));
-    ended(site).unwrap().state.to_string()
+    ended(site).expect("it has ended").state.to_string()
 }
 
 #[test]

@@ -20,7 +20,7 @@ pub(super) struct Context<'a> {
     pub(super) out: &'a mut Outbox,
     /// This host is being emptied, for whatever reason.
     pub(super) is_evacuating: bool,
-    /// That reason is only to switch it off, which is not worth a guest's pause, its slower writes, a crowded target or a job's bandwidth.
+    /// That reason is only to switch it off, which is not worth a guest's pause, its slower writes or a job's bandwidth.
     pub(super) only_saves_power: bool,
 }
 

@@ -172,6 +172,7 @@ impl Moves {
             side,
             own,
             limits,
+            has_to_leave: cx.is_evacuating && !cx.only_saves_power,
             begun,
             paused_at: None,
             is_paused_for_copy: false,

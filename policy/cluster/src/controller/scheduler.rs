@@ -126,8 +126,7 @@ impl Scheduler {
             return None;
         }
         let (settings, limits, node) = (&cx.options.settings, cx.limits(), cx.contact.node.as_mut()?);
-        let (to, mut needs) = node.needs(cx.facts.now, it)?;
-        needs.must &= !cx.only_saves_power;
+        let (to, needs) = node.needs(cx.facts.now, it)?;
         let mark = Mark { id: node.next_move_id(), to, autostart: false };
         // A move yields to the jobs on both hosts, unless it has a network of its own or the host has to be emptied.
         let yields = settings.migrate_uri.is_empty() && (!cx.is_evacuating || cx.only_saves_power);

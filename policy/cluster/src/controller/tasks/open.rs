@@ -40,6 +40,8 @@ pub(crate) struct OpenMove {
     pub(crate) own: Peer,
     /// What a transfer may cost that a previous daemon started.
     pub(crate) limits: Limits,
+    /// The admin or failing hardware needs this host empty.
+    pub(crate) has_to_leave: bool,
     /// `None` if a previous daemon started the move.
     pub(crate) begun: Option<MonoNs>,
     /// When the guest was paused on the source for the final transfer.

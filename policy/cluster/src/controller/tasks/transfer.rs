@@ -169,7 +169,7 @@ impl Transfer {
             (Ok(()), _) => return Some(Ok(())),
             (Err(setback), None) => Outcome::Stayed(setback),
             (Err(_), Some(Abort::For(outcome))) => outcome,
-            (Err(_), Some(Abort::Outrun)) => match why_not_synchronous(spec) {
+            (Err(_), Some(Abort::Outrun)) => match why_not_synchronous(spec, it) {
                 Some(why) => Outcome::GivenUp(format!("given up: it {OUTRUNS}, and {why}")),
                 None => {
                     let (name, id) = (&spec.needs.guest.name, spec.mark.id);
@@ -204,10 +204,10 @@ fn pause_guest(seconds: f64, it: &mut OpenMove, io: &mut Io<'_>) {
 }
 
 /// Synchronous writes slow a guest, and stop it while the link is down. So they are for a guest that has to leave and could not otherwise.
-fn why_not_synchronous(spec: &MoveSpec) -> Option<&'static str> {
+fn why_not_synchronous(spec: &MoveSpec, it: &OpenMove) -> Option<&'static str> {
     if spec.migration.limits.first_throttle_percent().is_none() {
         Some("must not be slowed (cluster.max_throttle_percent)")
     } else {
-        (!spec.needs.must).then_some("only an evacuation slows its writes")
+        (!it.has_to_leave).then_some("only an evacuation slows its writes")
     }
 }

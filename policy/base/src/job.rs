@@ -64,6 +64,8 @@ pub struct Report {
     pub check: Option<UnixMs>,
     /// How its last round has ended.
     pub ended: Option<Ending>,
+    /// Whether one of its nodes needs turns and cannot have them. Turns on the other hosts alone would slow the job.
+    pub lacks_turns: bool,
 }
 
 /// A report on its way out.

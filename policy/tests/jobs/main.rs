@@ -183,30 +183,38 @@ fn what_the_admin_undoes_on_one_host_ends_on_all_and_no_other_brings_it_back() {
 
 #[test]
 fn no_turns_are_tried_while_a_crowded_node_cannot_take_them() {
-    for reason in ["the mode is observe", "excluded by its metadata"] {
+    for is_observing in [true, false] {
         let mut site = crowded(5, 0.55);
-        if reason.ends_with("observe") {
+        if is_observing {
             site.command(1, Command::SetMode(Mode::Observe));
         } else {
             let node = site.hosts[1].guests.values_mut().find(|it| it.job.is_some()).unwrap();
             Arc::make_mut(&mut node.meta).excluded_knobs.insert(gang::SPEC.name);
         }
         site.seconds(600);
-        assert!(site.hosts.iter().all(|host| host.decisions.is_empty()), "{reason}: {}", site.story());
+        let mut decisions = site.hosts.iter().flat_map(|host| host.decisions.values());
+        assert!(decisions.all(|it| it.recipe != gang::JOB_TURNS), "{}", site.story());
+        assert!(!is_observing || site.hosts[1].decisions.is_empty());
         let says_so = |site: &Site| {
             let (host, node, _) = site.nodes(0).next().unwrap();
-            host.engine.why_nothing(node).is_some_and(|why| why.contains(reason))
+            host.engine.why_nothing(node).is_some_and(|why| why.contains("may not take turns"))
         };
-        assert!(site.within(60, says_so), "{reason}");
+        assert!(site.within(60, says_so), "{}", site.story());
     }
 }
 
 #[test]
-fn a_host_that_only_observes_does_not_hinder_turns_that_its_node_does_not_need() {
+fn a_host_that_only_observes_ends_the_turns_when_its_node_comes_to_wait() {
     let mut site = crowded(5, 0.55);
     site.command(2, Command::SetMode(Mode::Observe));
     assert!(site.within(120, |site| site.kept(0) == 3), "{}", site.story());
-    assert!(site.hosts[2].decisions.is_empty());
+    site.guest(2, None);
+    assert!(site.within(30, Site::is_untouched), "{}", site.story());
+    assert!(
+        site.story().contains("may not take turns") && site.hosts[2].decisions.is_empty(),
+        "{}",
+        site.story()
+    );
 }
 
 #[test]

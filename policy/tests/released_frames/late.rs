@@ -105,5 +105,6 @@ fn report() -> Report {
         is_for: true,
         check: Some(UnixMs(3)),
         ended: Some(Ending { round: round(1), why: "slower".into(), is_failure: true }),
+        ..Report::default()
     }
 }

@@ -111,6 +111,11 @@ impl Members {
         self.all.values().filter_map(ended).max_by_key(|(_, is_failure)| *is_failure)
     }
 
+    /// Names a host with a node that needs turns and cannot have them.
+    pub(super) fn lacking_turns(&self) -> Option<&str> {
+        self.all.values().find(|it| it.report.lacks_turns).map(|it| it.name.as_str())
+    }
+
     /// Names a host that is not in this round.
     pub(super) fn outsider(&self, round: Round) -> Option<&str> {
         self.all.values().find(|it| it.report.round != Some(round)).map(|it| it.name.as_str())

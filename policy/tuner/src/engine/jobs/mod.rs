@@ -36,6 +36,8 @@ struct Job {
     /// Its nodes on this host.
     nodes: BTreeSet<GuestId>,
     members: Members,
+    /// One of those nodes needs turns and cannot have them.
+    lacks_turns: bool,
     /// The round that this host takes part in.
     part: Option<Part>,
     /// The last round that it has left or declined.
@@ -52,6 +54,12 @@ impl Job {
     /// Whether more than one node is known.
     fn has_several_nodes(&self) -> bool {
         self.nodes.len() + self.members.ids().len() > 1
+    }
+
+    /// Why no node of the job may take turns: they would slow it unless all that need them have them.
+    fn why_no_turns(&self) -> Option<String> {
+        let host = if self.lacks_turns { "this host" } else { self.members.lacking_turns()? };
+        Some(format!("a node on {host} waits for CPUs and may not take turns"))
     }
 
     fn end(&mut self, mut ending: Ending) {
@@ -87,6 +95,7 @@ impl Job {
             is_for: self.part.as_ref().is_some_and(|it| it.is_for),
             check: self.part.as_ref().and_then(|it| it.check).map(|it| it.start),
             ended: self.ended.clone(),
+            lacks_turns: self.lacks_turns,
         };
         (is_announced || !to.is_empty()).then_some(Letter { to, is_announced, report })
     }
@@ -128,6 +137,7 @@ impl Jobs {
         if self.all.is_empty() {
             return;
         }
+        self.note_lack_of_turns(local.core);
         self.drop_lone_changes(local);
         for key in self.all.keys().copied().collect::<Vec<_>>() {
             self.step_round(local, key);

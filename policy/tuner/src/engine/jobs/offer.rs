@@ -2,13 +2,13 @@
 
 use super::{Job, Jobs};
 use crate::engine::core::Core;
-use crate::family::gang::Gang;
+use crate::family::gang::{self, Gang};
 use crate::family::{Family as _, reach};
 use crate::knob::FamilyName;
 use crate::propose::{Proposal, Proposals, propose};
 use trimtab_base::job::JobKey;
 use trimtab_base::mode::Mode;
-use trimtab_base::units::GuestId;
+use trimtab_base::units::{GuestId, MonoNs};
 
 impl Jobs {
     /// The job that a change is for, if all its hosts have to decide it. That is so for the CPUs of its nodes; limits on a disk or a
@@ -34,6 +34,24 @@ impl Jobs {
         self.job_of(core, plan.family, &plan.recipe, plan.beneficiary).filter(|_| !plan.undoes)
     }
 
+    /// Finds the jobs with a node here that needs turns and cannot have them. The other hosts hear of a change at once.
+    pub(super) fn note_lack_of_turns(&mut self, core: &Core) {
+        let host = &core.host;
+        let may_act = host.config.mode == Mode::Enforce && !core.paused;
+        for job in self.all.values_mut() {
+            let mut nodes = job
+                .nodes
+                .iter()
+                .filter_map(|id| host.guests.get(id))
+                .filter(|it| it.is_node && !it.takes_turns);
+            let lacks = nodes
+                .any(|it| !(may_act && Gang.why_blocked(host, it).is_none()) && gang::needs_turns(host, it));
+            if std::mem::replace(&mut job.lacks_turns, lacks) != lacks {
+                job.report_at = MonoNs::default();
+            }
+        }
+    }
+
     /// Says so if turns would leave another job's node only the time between them, while nodes of that job run at other times elsewhere.
     pub(super) fn why_entangled(
         &self,
@@ -54,33 +72,22 @@ impl Jobs {
         ))
     }
 
-    /// Says so if one of the job's nodes here would need turns, and this host may not give it any.
-    fn why_left_out(&self, core: &Core, key: JobKey) -> Option<String> {
-        let nodes = self.all.get(&key)?.nodes.iter().filter_map(|id| core.host.guests.get(id));
-        nodes.filter(|it| it.finding.waits_for_cpus && it.is_always_busy()).find_map(|node| {
-            let why = match core.host.config.mode {
-                Mode::Enforce if core.paused => "tuning is paused".to_owned(),
-                Mode::Enforce => Gang.why_blocked(&core.host, node)?,
-                mode => format!("the mode is {mode}"),
-            };
-            Some(format!("{} waits for CPUs and cannot take turns: {why}", node.name))
-        })
-    }
-
     /// This host's change for the job: cores of its own if they can be had. An error if it needs one that rests after a failure, or
     /// turns that it may not take: turns on the other hosts alone would slow the job.
     pub(super) fn offer(&self, core: &Core, key: JobKey) -> Result<Option<Proposal>, String> {
-        let (host, left_out) = (&core.host, self.why_left_out(core, key));
+        let host = &core.host;
         if host.config.mode != Mode::Enforce || core.paused {
-            return left_out.map_or(Ok(None), Err);
+            return Ok(None);
         }
-        let Proposals { mut safe, rejected } = propose(host, core.families, &[]);
+        let Proposals { mut safe, mut rejected } = propose(host, core.families, &[]);
+        let is_turns = |it: &Proposal| core.families.recipe(&it.plan.recipe).on_all_nodes.is_some();
+        if self.all.get(&key).and_then(Job::why_no_turns).is_some() {
+            safe.retain(|it| !is_turns(it));
+            rejected.retain(|it| !is_turns(&it.proposal));
+        }
         let is_for_job = |it: &Proposal| self.job_of_proposal(core, it) == Some(key);
         safe.retain(is_for_job);
-        let is_turns = |it: &Proposal| core.families.recipe(&it.plan.recipe).on_all_nodes.is_some();
-        safe.retain(|it| left_out.is_none() || !is_turns(it));
         let barred = rejected.iter().find(|it| is_turns(&it.proposal) && is_for_job(&it.proposal));
-        let barred = left_out.or_else(|| barred.map(|it| format!("its change {}", it.why)));
         let rest =
             |it: &Proposal| core.chooser.knowledge.backoff_until(&it.profile, &it.plan.recipe, host.now);
         let rests_until = safe.iter().filter_map(rest).min();
@@ -98,7 +105,7 @@ impl Jobs {
                     None => Ok(Some(offer)),
                 }
             }
-            (None, None) => barred.map_or(Ok(None), Err),
+            (None, None) => barred.map_or(Ok(None), |it| Err(format!("its change {}", it.why))),
         }
     }
 }

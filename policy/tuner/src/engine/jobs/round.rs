@@ -19,6 +19,7 @@ use crate::host::Host;
 use crate::propose::Proposal;
 use std::collections::BTreeSet;
 use trimtab_base::job::{Ending, JobKey, Round};
+use trimtab_base::mode::Mode;
 use trimtab_base::units::{GuestId, HostId, MonoNs, UnixMs};
 
 /// A round is called only after the job's hosts have been the same for this long.
@@ -166,6 +167,12 @@ impl Jobs {
         if let Some(why) = self.why_entangled(core, job, proposal) {
             return Some(why);
         }
+        // Advice says what `enforce` would try.
+        let tries_turns = core.host.config.mode == Mode::Enforce
+            && core.families.recipe(&proposal.plan.recipe).on_all_nodes.is_some();
+        if let Some(why) = job.why_no_turns().filter(|_| tries_turns) {
+            return Some(format!("would slow job {} ({why})", job.name));
+        }
         let why = match &job.part {
             Some(part) if part.stage != Stage::Kept => "a change is being tried".to_owned(),
             Some(part) if part.decision.is_some() => "a change is in force".to_owned(),
@@ -236,12 +243,15 @@ impl Jobs {
             return Some(ending);
         }
         let mut nodes = job.nodes.iter().filter_map(|id| host.guests.get(id));
+        let has_turns = nodes.clone().any(|it| it.takes_turns);
         let drift_ms = part.at(host.wall.0).0.abs_diff(host.sampled_at.0) / 1_000_000;
         let is_undone =
             |id| local.trials.find(id).is_none_or(|it| it.verdict.is_in_force() && !stands(local.core, it));
         let why = if job.nodes != part.nodes || !job.members.ids().eq(part.hosts.iter().copied()) {
             "a node of the job has come, gone or moved".to_owned()
         } else if let Some(why) = nodes.find_map(|it| Some(format!("{}: {}", it.name, it.obstacle()?))) {
+            why
+        } else if let Some(why) = job.why_no_turns().filter(|_| has_turns) {
             why
         } else if drift_ms > CLOCK_SET_MS {
             "the clock has been set".to_owned()

@@ -292,6 +292,11 @@ fn may_tune(host: &Host, guest: &Guest) -> bool {
     (guest.is_node || has_its_quota(guest)) && Gang.why_blocked(host, guest).is_none()
 }
 
+/// Whether a node would have to take turns if the job's other nodes did.
+pub(crate) fn needs_turns(host: &Host, node: &Guest) -> bool {
+    node.finding.waits_for_cpus && node.is_always_busy() && Turns::of(host, Vec::new()).is_crowded(node)
+}
+
 /// The working gangs whose quota is held.
 fn in_turns(host: &Host) -> Vec<&Guest> {
     let works = |guest: &&Guest| guest.finding.role.is_active() && guest.is_node == guest.takes_turns;

@@ -69,6 +69,30 @@ fn a_limit_does_not_follow_bursts_of_other_processes() {
 }
 
 #[test]
+fn a_refit_does_not_cause_the_next() {
+    let (mut w, job, _) = beside(Load::Burner, 2, GuestMeta::default());
+    let process = w.guest("process", Load::Idle, 1, 1024);
+    hosts::deny_perf(&mut w);
+    w.sensing = |_, sample| sample.guests.retain(|_, guest| guest.name != "process");
+    w.seconds(90);
+    let quota = |w: &World| w.host.guests[&job].knobs[&QUOTA].clone();
+    // After one burst of other processes, libvirt works for three seconds whenever it has set a quota.
+    let (mut quotas, mut busy_s, mut refits) = (vec![quota(&w)], 6_u32, 0);
+    for _ in 0..300 {
+        w.host.set_load(process, if busy_s > 0 { Load::Burner } else { Load::Idle });
+        w.tick();
+        busy_s = busy_s.saturating_sub(1);
+        let last = quotas[quotas.len() - 1].clone();
+        if quota(&w) != last {
+            refits += u32::from(![&last, &quota(&w)].contains(&&KnobValue::Number(NO_LIMIT)));
+            busy_s = busy_s.max(3);
+            quotas.push(quota(&w));
+        }
+    }
+    assert!(is_limited(&w, job) && (1..=2).contains(&refits), "{refits}: {quotas:?}\n{}", w.story());
+}
+
+#[test]
 fn a_burst_of_other_processes_does_not_end_a_trial() {
     let (mut w, job, _) = beside(Load::Burner, 2, job());
     let process = w.guest("process", Load::Idle, 2, 1024);

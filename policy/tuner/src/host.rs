@@ -317,6 +317,8 @@ pub struct Host {
     pub score: Score,
     /// [`Self::capacity`] over a longer time, in which bursts of other processes count little, and Trimtab's own trials not at all.
     pub usual_capacity: Option<f64>,
+    /// The part of that which idle guests have used, in CPUs.
+    pub usual_idle_run: f64,
     /// Key of the workload profile.
     pub profile: String,
 }

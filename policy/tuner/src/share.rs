@@ -95,10 +95,24 @@ fn constraints(claims: &[Claim]) -> Vec<CpuSet> {
     sets.into_iter().collect()
 }
 
-/// The CPUs that the active guests can have. An idle guest takes its little whenever it wakes, and dozens of them take whole CPUs.
-pub(crate) fn shared_capacity(host: &Host) -> f64 {
+/// The CPUs that idle guests use. Each takes its little whenever it wakes, and dozens of them take whole CPUs.
+pub(crate) fn idle_run(host: &Host) -> f64 {
     let idle = host.present().filter(|it| it.finding.role == GuestRole::Idle && !it.is_transient);
-    (host.capacity() - idle.map(|it| it.finding.features.run).sum::<f64>()).max(0.1 * host.capacity())
+    idle.map(|it| it.finding.features.run).sum()
+}
+
+fn without(capacity: f64, idle_run: f64) -> f64 {
+    (capacity - idle_run).max(0.1 * capacity)
+}
+
+/// The CPUs that the active guests can have.
+pub(crate) fn shared_capacity(host: &Host) -> f64 {
+    without(host.capacity(), idle_run(host))
+}
+
+/// The same over a longer time, in which bursts count little.
+pub(crate) fn usual_shared_capacity(host: &Host) -> Option<f64> {
+    Some(without(host.usual_capacity?, host.usual_idle_run))
 }
 
 /// Each active guest's weighted max-min fair share of those CPUs.

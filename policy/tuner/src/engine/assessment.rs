@@ -8,6 +8,7 @@ use crate::knob::Knob;
 use crate::objective::score;
 use crate::rates::{RateTracker, Rates};
 use crate::sample::{Sample, ThreadRole};
+use crate::share::idle_run;
 use crate::trial::mean;
 use serde::{Deserialize, Serialize};
 use std::cell::{OnceCell, RefCell};
@@ -21,6 +22,8 @@ const BUSY_SMOOTHING: f64 = 0.3;
 const USUAL_MS: u64 = 30_000;
 /// The most CPUs that the daemon and libvirt are taken to spend on a trial. On an emulated KVM host they took a third of one.
 const TRIAL_CPUS: f64 = 0.5;
+/// The work of setting a quota shows in the samples for this long after libvirt has answered.
+const AFTERMATH_MS: u64 = 3_000;
 /// Other processes have a burst while they leave the guests less than this part of the recent capacity.
 const BURST: f64 = 0.85;
 /// The ticks needed to assess a guest, since a single one may be an outlier.
@@ -41,6 +44,10 @@ pub(super) struct Assessment {
     capacity: VecDeque<(MonoNs, f64, f64)>,
     /// The capacity that each recent tick would have had without trials and checks.
     usual: VecDeque<(MonoNs, f64)>,
+    /// Until when the samples show the work of setting the last quota.
+    busy_until: MonoNs,
+    /// The CPUs that idle guests have used in each recent tick.
+    idle_run: VecDeque<(MonoNs, f64)>,
     /// The power of CPUs and memory in each tick, where it is known.
     watts: VecDeque<(MonoNs, f64)>,
     /// When the workload profile last changed.
@@ -53,6 +60,11 @@ impl Assessment {
     /// Time of the last sample.
     pub(super) fn last(&self) -> Option<MonoNs> {
         self.tracker.last().map(|sample| sample.at)
+    }
+
+    /// Takes note that libvirt has just set a guest's quota.
+    pub(super) fn note_quota_set(&mut self, now: MonoNs) {
+        self.busy_until = now.after_ms(AFTERMATH_MS);
     }
 
     /// Drops a guest's history after its process has ended.
@@ -131,6 +143,7 @@ impl Assessment {
                 .and_modify(|guest| (guest.original_weight, guest.limited) = (weight, limited));
         }
         self.update_usual_capacity(host, is_trying);
+        self.update_usual_idle_run(host);
         self.assess_host(host);
         begin_probes(host);
         rates
@@ -155,19 +168,27 @@ impl Assessment {
         }
     }
 
-    /// What a trial costs ends with it. A quota that followed this cost would be too low afterwards, and climb back in costly steps.
+    /// What a trial or a refit costs ends with it. A quota that followed this cost would be too low afterwards, and each step back
+    /// would cause the next.
     fn update_usual_capacity(&mut self, host: &mut Host, is_trying: bool) {
         let all = host.topology.cpus.len();
         if self.cpus.0 != all {
             self.cpus = (all, host.now);
         }
         if let Some(&(at, cpus, _)) = self.capacity.back().filter(|(at, ..)| Some(*at) == self.last()) {
-            let before = host.usual_capacity.filter(|_| is_trying);
+            let before = host.usual_capacity.filter(|_| is_trying || host.now <= self.busy_until);
             self.usual.push_back((at, before.map_or(cpus, |usual| usual.max(cpus).min(cpus + TRIAL_CPUS))));
         }
         let since = self.recent_since(host);
         self.usual.retain(|(at, _)| *at > since);
         host.usual_capacity = Some(mean(self.usual.iter().map(|(_, cpus)| *cpus)).unwrap_or(all as f64));
+    }
+
+    fn update_usual_idle_run(&mut self, host: &mut Host) {
+        let since = self.recent_since(host);
+        self.idle_run.retain(|(at, _)| *at > since);
+        self.idle_run.push_back((host.now, idle_run(host)));
+        host.usual_idle_run = mean(self.idle_run.iter().map(|(_, cpus)| *cpus)).unwrap_or_default();
     }
 
     fn recent_since(&self, host: &Host) -> MonoNs {

@@ -51,7 +51,7 @@ pub use command::{Answer, Command, CommandError};
 use self::core::Core;
 use crate::config::PolicyConfig;
 use crate::decision::{Decision, DecisionId, Effect, Lesson, Outcome, Turn, Verdict};
-use crate::family::{Families, Family};
+use crate::family::{Families, Family, gang};
 use crate::host::Host;
 use crate::identify::habits::Habits;
 use crate::knowledge::Knowledge;
@@ -291,6 +291,9 @@ impl Engine {
         let fits =
             self.core.host.guests.get(&turn.guest).is_some_and(|guest| guest.knobs.is_fitted(&turn.steps));
         let done = self.core.ledger.turned(&mut self.core.host, turn, saved, outcomes);
+        if turn.steps.iter().any(|step| step.knob == gang::QUOTA) && !done.turned.is_empty() {
+            self.core.assessment.note_quota_set(now);
+        }
         if !done.turned.is_empty() && !fits {
             let only = self
                 .probations

@@ -7,7 +7,7 @@ use crate::family::{reach, step};
 use crate::host::{Guest, Host};
 use crate::identify::GuestRole;
 use crate::knob::KnobValue;
-use crate::share::{fair_shares, share_out, shared_capacity};
+use crate::share::{fair_shares, share_out, shared_capacity, usual_shared_capacity};
 use crate::spin::Coupling;
 use std::collections::BTreeMap;
 use trimtab_base::units::GuestId;
@@ -238,8 +238,9 @@ impl<'h> Turns<'h> {
 
     fn limit(&self, guest: &Guest, fraction: f64) -> Option<Step> {
         let (host, fair) = (self.host, *self.fair.get(&guest.id)?);
-        // A refit keeps libvirt busy, so a quota that followed every burst of other processes would chase its own.
-        let usual = host.usual_capacity.map_or(fair, |usual| fair * usual / host.capacity().max(1e-9));
+        // A refit keeps libvirt busy, so a quota that followed every burst of other processes or idle guests would chase its own.
+        let usual =
+            usual_shared_capacity(host).map_or(fair, |usual| fair * usual / shared_capacity(host).max(1e-9));
         let tolerance = if guest.coupling() == Coupling::Unknown && !guest.is_node {
             REFIT_TOLERANCE_UNKNOWN
         } else {

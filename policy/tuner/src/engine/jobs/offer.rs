@@ -2,8 +2,7 @@
 
 use super::{Job, Jobs};
 use crate::engine::core::Core;
-use crate::family::gang::{self, Gang};
-use crate::family::{Family as _, reach};
+use crate::family::{gang, reach};
 use crate::knob::FamilyName;
 use crate::propose::{Proposal, Proposals, propose};
 use trimtab_base::job::JobKey;
@@ -44,8 +43,8 @@ impl Jobs {
                 .iter()
                 .filter_map(|id| host.guests.get(id))
                 .filter(|it| it.is_node && !it.takes_turns);
-            let lacks = nodes
-                .any(|it| !(may_act && Gang.why_blocked(host, it).is_none()) && gang::needs_turns(host, it));
+            let lacks =
+                nodes.any(|it| (!may_act || gang::is_barred(host, it)) && gang::needs_turns(host, it));
             if std::mem::replace(&mut job.lacks_turns, lacks) != lacks {
                 job.report_at = MonoNs::default();
             }

@@ -75,17 +75,7 @@ impl Family for Gang {
     /// Also requires that the guest's shares can be raised and that the admin has set no quota. A quota alone would only slow it.
     fn why_blocked(&self, host: &Host, guest: &Guest) -> Option<String> {
         let why = host.why_blocked(guest, SPEC.name).or_else(|| host.why_blocked(guest, priority::SPEC.name));
-        why.or_else(|| match guest.knobs.original(QUOTA).and_then(KnobValue::number) {
-            Some(NO_LIMIT) => {
-                (!has_shares(host, guest)).then(|| "its CPU shares cannot be changed".to_owned())
-            }
-            Some(most) => {
-                let most = most as f64 / PERIOD_US as f64;
-                Some(format!("it is limited to {most:.2} CPUs by its admin"))
-            }
-            None => Some("its vCPUs are limited by its admin, or it has no control group".to_owned()),
-        })
-        .or_else(|| self.why_unsuitable(host, guest))
+        why.or_else(|| why_knobs_are_unusable(host, guest)).or_else(|| self.why_unsuitable(host, guest))
     }
 
     fn why_unsuitable(&self, _host: &Host, guest: &Guest) -> Option<String> {
@@ -290,6 +280,24 @@ fn is_held(guest: &Guest) -> bool {
 
 fn may_tune(host: &Host, guest: &Guest) -> bool {
     (guest.is_node || has_its_quota(guest)) && Gang.why_blocked(host, guest).is_none()
+}
+
+fn why_knobs_are_unusable(host: &Host, guest: &Guest) -> Option<String> {
+    match guest.knobs.original(QUOTA).and_then(KnobValue::number) {
+        Some(NO_LIMIT) => (!has_shares(host, guest)).then(|| "its CPU shares cannot be changed".to_owned()),
+        Some(most) => {
+            let most = most as f64 / PERIOD_US as f64;
+            Some(format!("it is limited to {most:.2} CPUs by its admin"))
+        }
+        None => Some("its vCPUs are limited by its admin, or it has no control group".to_owned()),
+    }
+}
+
+/// Whether something keeps the guest from turns that does not pass within seconds, as a pending write or a late answer does.
+pub(crate) fn is_barred(host: &Host, guest: &Guest) -> bool {
+    [SPEC.name, priority::SPEC.name].into_iter().any(|family| host.why_forbidden(guest, family).is_some())
+        || why_knobs_are_unusable(host, guest).is_some()
+        || Gang.why_unsuitable(host, guest).is_some()
 }
 
 /// Whether a node would have to take turns if the job's other nodes did.

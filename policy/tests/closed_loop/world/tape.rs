@@ -31,6 +31,7 @@ impl Tape {
     pub(super) fn observe(&mut self, engine: &mut Engine, sample: Sample) -> Tick {
         let (tick, entries) = self.recorder.observe(engine, sample);
         self.play(entries);
+        assert_eq!(self.replay.host().usual_capacity, engine.host().usual_capacity, "in tick {}", self.ticks);
         tick
     }
 

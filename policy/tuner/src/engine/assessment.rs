@@ -45,7 +45,7 @@ pub(super) struct Assessment {
     /// The capacity that each recent tick would have had without trials and checks.
     usual: VecDeque<(MonoNs, f64)>,
     /// Until when the samples show the work of setting the last quota.
-    busy_until: MonoNs,
+    pub(super) busy_until: MonoNs,
     /// The CPUs that idle guests have used in each recent tick.
     idle_run: VecDeque<(MonoNs, f64)>,
     /// The power of CPUs and memory in each tick, where it is known.

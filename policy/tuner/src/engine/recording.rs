@@ -79,6 +79,8 @@ pub struct Control {
     pub(super) now: MonoNs,
     /// Whether a trial or a check was open, or knobs were being turned.
     pub(super) is_trying: bool,
+    /// Until when the samples show the work of setting the last quota.
+    pub(super) busy_until: MonoNs,
     pub(super) service_cpus: CpuSet,
     pub(super) guests: BTreeMap<GuestId, GuestControl>,
 }
@@ -210,6 +212,7 @@ fn control(engine: &Engine) -> Control {
     Control {
         now: host.now,
         is_trying: engine.is_trying(),
+        busy_until: engine.core.assessment.busy_until,
         service_cpus: host.service_cpus.clone(),
         guests: host.guests.values().map(|guest| (guest.id, of(guest))).collect(),
     }

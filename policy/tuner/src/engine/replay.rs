@@ -95,6 +95,7 @@ impl Replay {
     }
 
     fn impose(&mut self, control: Control) {
+        self.engine.core.assessment.busy_until = control.busy_until;
         let host = &mut self.engine.core.host;
         (host.now, host.service_cpus) = (host.now.max(control.now), control.service_cpus);
         for (id, recorded) in control.guests {

@@ -29,6 +29,11 @@ impl Context<'_> {
         self.contact.node.as_ref()
     }
 
+    /// Whether the admin or failing hardware needs this host empty.
+    pub(super) fn has_to_be_emptied(&self) -> bool {
+        self.is_evacuating && !self.only_saves_power
+    }
+
     /// The limits of the moves that this host plans now.
     pub(super) fn limits(&self) -> Limits {
         let limits = self.options.settings.limits();

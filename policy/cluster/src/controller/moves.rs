@@ -172,7 +172,7 @@ impl Moves {
             side,
             own,
             limits,
-            has_to_leave: cx.is_evacuating && !cx.only_saves_power,
+            has_to_leave: cx.has_to_be_emptied(),
             begun,
             paused_at: None,
             is_paused_for_copy: false,

@@ -125,11 +125,11 @@ impl Scheduler {
         if self.moves.has(guest) || self.moves.back_offs.why_held_back(cx.facts.now, guest).is_some() {
             return None;
         }
+        // A move yields to the jobs on both hosts, unless it has a network of its own or the host has to be emptied.
+        let yields = cx.options.settings.migrate_uri.is_empty() && !cx.has_to_be_emptied();
         let (settings, limits, node) = (&cx.options.settings, cx.limits(), cx.contact.node.as_mut()?);
         let (to, needs) = node.needs(cx.facts.now, it)?;
         let mark = Mark { id: node.next_move_id(), to, autostart: false };
-        // A move yields to the jobs on both hosts, unless it has a network of its own or the host has to be emptied.
-        let yields = settings.migrate_uri.is_empty() && (!cx.is_evacuating || cx.only_saves_power);
         let ends = [node.summary(), node.summary_of(to)?].into_iter().filter(|_| yields);
         let mut limits = limits.of_move(cx.is_evacuating, needs.guest.disks_mib > 0);
         let beside_jobs = ends.filter_map(|it| it.copy_mib_per_s).map(|rate| u32::from(rate.max(1)));

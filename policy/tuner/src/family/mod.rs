@@ -140,6 +140,11 @@ impl Families {
             .unwrap_or(Recipe::new(""))
     }
 
+    /// Whether a recipe slows a job unless all its crowded nodes have it, as turns do.
+    pub(crate) fn needs_all_nodes(self, recipe: &str) -> bool {
+        self.recipe(recipe).on_all_nodes.is_some()
+    }
+
     /// Whether the decision's values follow the load, and so may differ from its recorded steps.
     pub(crate) fn is_fitted(self, decision: &Decision) -> bool {
         self.recipe(&decision.recipe).is_fitted

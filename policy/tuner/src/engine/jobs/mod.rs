@@ -159,7 +159,7 @@ impl Jobs {
         for job in self.all.values().filter(|job| job.has_several_nodes()) {
             let decision = job.part.as_ref().and_then(|part| trials.find(part.decision?));
             let turns = decision
-                .filter(|it| local.core.families.recipe(&it.recipe).on_all_nodes.is_some())
+                .filter(|it| local.core.families.needs_all_nodes(&it.recipe))
                 .map_or(&[][..], |it| &it.changes);
             for id in &job.nodes {
                 let Some(guest) = host.guests.get_mut(id) else { continue };

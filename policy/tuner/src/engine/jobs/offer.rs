@@ -62,8 +62,7 @@ impl Jobs {
         let spins_near = |id: &GuestId| near.contains(id) && core.host.guests[id].is_always_busy();
         let reaches_further =
             |other: &Job| other.members.ids().any(|id| job.members.ids().all(|it| it != id));
-        let mut others =
-            self.all.values().filter(|_| core.families.recipe(&plan.recipe).on_all_nodes.is_some());
+        let mut others = self.all.values().filter(|_| core.families.needs_all_nodes(&plan.recipe));
         let other = others.find(|it| reaches_further(it) && it.nodes.iter().any(spins_near))?;
         Some(format!(
             "would stall job {}, which shares a cache with it here and runs on other hosts, too",
@@ -79,7 +78,7 @@ impl Jobs {
             return Ok(None);
         }
         let Proposals { mut safe, mut rejected } = propose(host, core.families, &[]);
-        let is_turns = |it: &Proposal| core.families.recipe(&it.plan.recipe).on_all_nodes.is_some();
+        let is_turns = |it: &Proposal| core.families.needs_all_nodes(&it.plan.recipe);
         if self.all.get(&key).and_then(Job::why_no_turns).is_some() {
             safe.retain(|it| !is_turns(it));
             rejected.retain(|it| !is_turns(&it.proposal));

@@ -168,8 +168,8 @@ impl Jobs {
             return Some(why);
         }
         // Advice says what `enforce` would try.
-        let tries_turns = core.host.config.mode == Mode::Enforce
-            && core.families.recipe(&proposal.plan.recipe).on_all_nodes.is_some();
+        let tries_turns =
+            core.host.config.mode == Mode::Enforce && core.families.needs_all_nodes(&proposal.plan.recipe);
         if let Some(why) = job.why_no_turns().filter(|_| tries_turns) {
             return Some(format!("would slow job {} ({why})", job.name));
         }
@@ -350,7 +350,7 @@ impl Jobs {
             return false;
         };
         nodes.iter().filter_map(|id| core.host.guests.get(id)).any(|it| it.finding.waits_for_cpus)
-            && matches!(self.offer(core, key), Ok(Some(offer)) if core.families.recipe(&offer.plan.recipe).on_all_nodes.is_some())
+            && matches!(self.offer(core, key), Ok(Some(offer)) if core.families.needs_all_nodes(&offer.plan.recipe))
     }
 
     fn begin_round(&mut self, local: &mut Local<'_>, key: JobKey) {

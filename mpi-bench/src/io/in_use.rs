@@ -1,7 +1,8 @@
 //! Refuses to destroy a file or disk that another program uses, such as the disk of a running guest.
 //!
 //! qemu does not open its disks exclusively, but holds read locks on some of their bytes. The locks on a device belong to its
-//! node, and libvirt gives qemu a /dev of its own, so for devices the open files of other processes are searched too.
+//! node, and libvirt gives qemu a /dev of its own, so for devices the open files of other processes are searched too. So they are
+//! for a file whose file system has no locks, where qemu runs with `locking=off`.
 
 use std::fs::{self, File};
 use std::io;
@@ -21,25 +22,50 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// It is in use on this node, or that cannot be found out.
 pub(crate) fn refuse(path: &Path) -> Result<()> {
     let Ok(there) = path.metadata() else { return Ok(()) };
-    let is_disk = there.file_type().is_block_device();
-    if !is_disk && !there.is_file() {
+    if !there.file_type().is_block_device() && !there.is_file() {
         return Ok(());
     }
-    let in_use = |why: &str| Error::Environment(format!("cannot write over {}: {why}", path.display()));
-    if File::open(path).and_then(|file| is_locked(&file)).map_err(Error::io("check who uses", path))? {
-        return Err(in_use("it is in use and locked by another program, such as a running guest"));
-    }
-    let is_this_disk = |open: &fs::Metadata| {
-        open.file_type().is_block_device() && overlap(Path::new("/sys/dev/block"), open.rdev(), there.rdev())
-    };
-    if is_disk && !holders(&is_this_disk).is_empty() {
-        std::thread::sleep(PATIENCE);
-        if let Some(pid) = holders(&is_this_disk).first() {
-            let name = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
-            return Err(in_use(&format!("it is in use by process {pid} ({})", name.trim())));
+    let locks = File::open(path).and_then(|file| locks(&file));
+    let user =
+        locks.and_then(|locks| user(path, &there, locks)).map_err(Error::io("check who uses", path))?;
+    user.map_or(Ok(()), |why| Err(Error::Environment(format!("cannot write over {}: {why}", path.display()))))
+}
+
+/// What a file's locks say.
+#[derive(Clone, Copy, Debug)]
+enum Locks {
+    Held,
+    Free,
+    /// Its file system has none.
+    Unsupported,
+}
+
+/// Says who uses the file or disk, if anybody does.
+fn user(path: &Path, there: &fs::Metadata, locks: Locks) -> io::Result<Option<String>> {
+    let is_disk = there.file_type().is_block_device();
+    let names = match locks {
+        Locks::Held => {
+            return Ok(Some(
+                "it is in use and locked by another program, such as a running guest".to_owned(),
+            ));
         }
+        _ if is_disk => PathBuf::from("/dev"),
+        Locks::Free => return Ok(None),
+        Locks::Unsupported => path.canonicalize()?,
+    };
+    let is_this = |open: &fs::Metadata| {
+        !is_disk
+            || open.file_type().is_block_device()
+                && overlap(Path::new("/sys/dev/block"), open.rdev(), there.rdev())
+    };
+    if holders(&names, &is_this).is_empty() {
+        return Ok(None);
     }
-    Ok(())
+    std::thread::sleep(PATIENCE);
+    Ok(holders(&names, &is_this).first().map(|pid| {
+        let name = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
+        format!("it is in use by process {pid} ({})", name.trim())
+    }))
 }
 
 /// A lock on `len` bytes from `start`; 0 bytes reach to the end of the file.
@@ -48,17 +74,20 @@ fn lock(kind: libc::c_int, start: libc::off_t, len: libc::off_t) -> libc::flock 
     libc::flock { l_type, l_whence, l_start: start, l_len: len, l_pid: 0 }
 }
 
-/// Whether any byte is locked. Any failure is an error, such as ENOLCK while the lock server of NFS is away (fcntl(2)), unless it
+/// Asks whether any byte is locked. Any failure is an error, such as ENOLCK while the lock server of NFS is away (fcntl(2)), unless it
 /// says that the file system has no locks at all.
-fn is_locked(file: &File) -> io::Result<bool> {
+fn locks(file: &File) -> io::Result<Locks> {
     let mut found = lock(libc::F_WRLCK, 0, 0);
     // SAFETY: the descriptor is open, and `found` is a valid `flock` that outlives the call.
     let status = unsafe { libc::fcntl(file.as_raw_fd(), libc::F_OFD_GETLK, &raw mut found) };
     if status == 0 {
-        return Ok(libc::c_int::from(found.l_type) != libc::F_UNLCK);
+        return Ok(if libc::c_int::from(found.l_type) == libc::F_UNLCK { Locks::Free } else { Locks::Held });
     }
     let error = io::Error::last_os_error();
-    if matches!(error.raw_os_error(), Some(libc::ENOSYS | libc::EOPNOTSUPP)) { Ok(false) } else { Err(error) }
+    match error.raw_os_error() {
+        Some(libc::ENOSYS | libc::EOPNOTSUPP) => Ok(Locks::Unsupported),
+        _ => Err(error),
+    }
 }
 
 /// Whether two block devices are the same, or a disk and its partition, whose directory in sysfs is inside the disk's.
@@ -69,26 +98,26 @@ fn overlap(sysfs: &Path, one: u64, other: u64) -> bool {
     one == other || dir(one).zip(dir(other)).is_some_and(|(a, b)| a.starts_with(&b) || b.starts_with(&a))
 }
 
-/// The processes that have such a device open, as far as we may see. Those of this program are left out, because the other
-/// ranks check their targets at the same time.
-fn holders(is_wanted: &dyn Fn(&fs::Metadata) -> bool) -> Vec<u32> {
+/// The processes that have a wanted file open at or below `names`, as far as we may see. Those of this program are left out, because
+/// the other ranks check their targets at the same time.
+fn holders(names: &Path, is_wanted: &dyn Fn(&fs::Metadata) -> bool) -> Vec<u32> {
     let entries = |dir: PathBuf| fs::read_dir(dir).into_iter().flatten().flatten();
     let program = fs::read_link("/proc/self/exe").ok();
     // The name comes first, because asking for a file on a dead network file system would hang.
-    let is_device = |fd: PathBuf| {
-        fd.read_link().is_ok_and(|name| name.starts_with("/dev"))
+    let is_match = |fd: PathBuf| {
+        fd.read_link().is_ok_and(|name| name.starts_with(names))
             && fd.metadata().is_ok_and(|open| is_wanted(&open))
     };
     entries(PathBuf::from("/proc"))
         .filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok())
         .filter(|pid| fs::read_link(format!("/proc/{pid}/exe")).ok() != program)
-        .filter(|pid| entries(PathBuf::from(format!("/proc/{pid}/fd"))).any(|fd| is_device(fd.path())))
+        .filter(|pid| entries(PathBuf::from(format!("/proc/{pid}/fd"))).any(|fd| is_match(fd.path())))
         .collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use std::io::Read as _;
+    use std::io::{Read as _, Write as _};
     use std::os::unix::fs::OpenOptionsExt as _;
     use std::process::{Command, Stdio};
 
@@ -111,7 +140,24 @@ mod tests {
         let image = tempfile::NamedTempFile::new().expect("a file");
         // The kernel answers no query about locks on a descriptor that only names a file.
         let name = File::options().read(true).custom_flags(libc::O_PATH).open(image.path()).expect("opened");
-        assert!(is_locked(&name).is_err());
+        assert!(locks(&name).is_err());
+    }
+
+    #[test]
+    fn without_locks_a_file_that_another_program_has_open_is_refused() {
+        let [image, unused] = [(); 2].map(|()| tempfile::NamedTempFile::new().expect("a file"));
+        let output = image.reopen().expect("opened");
+        let mut cat = Command::new("cat");
+        let mut other =
+            cat.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(output).spawn().expect("starts");
+        other.stdin.as_mut().expect("a pipe").write_all(&[0]).expect("written");
+        other.stdout.as_mut().expect("a pipe").read_exact(&mut [0]).expect("it is cat by now");
+        let of =
+            |file: &Path| user(file, &file.metadata().expect("there"), Locks::Unsupported).expect("checked");
+        let said = [of(image.path()), of(unused.path())];
+        drop(other.stdin.take());
+        other.wait().expect("ends");
+        assert_eq!(said, [Some(format!("it is in use by process {} (cat)", other.id())), None]);
     }
 
     #[test]
@@ -121,7 +167,7 @@ mod tests {
         let input = device.try_clone().expect("a copy");
         let mut other = Command::new("cat").stdin(input).stdout(Stdio::piped()).spawn().expect("starts");
         other.stdout.as_mut().expect("a pipe").read_exact(&mut [0]).expect("it is cat by now");
-        let found = holders(&|open: &fs::Metadata| open.rdev() == number);
+        let found = holders(Path::new("/dev"), &|open: &fs::Metadata| open.rdev() == number);
         other.kill().expect("killed");
         other.wait().expect("ends");
         assert!(found.contains(&other.id()) && !found.contains(&std::process::id()), "{found:?}");

@@ -32,12 +32,19 @@ impl Engine {
         let ids: Vec<GuestId> = self.core.host.present().map(|guest| guest.id).collect();
         let is_lone = self.core.host.present().filter(|guest| guest.finding.role.is_active()).count() == 1;
         for id in ids {
-            let (Some(guest), Some(rates)) = (self.core.host.guests.get_mut(&id), rates.guests.get(&id))
-            else {
+            let guests = &mut self.core.host.guests;
+            let (Some(guest), Some(rates)) = (guests.get(&id), rates.guests.get(&id)) else {
                 continue;
             };
             let (faults, swapped) = guest.memory_use.paging_rates();
             let window = Window::of(&guest.finding, rates, faults, swapped);
+            if let Some(evicted) = window.and_then(|window| self.habits.evicted_by(&window.shape)) {
+                for guest in guests.values_mut() {
+                    guest.uncontended_bps.remove(&evicted);
+                    guest.usual_pace.remove(&evicted);
+                }
+            }
+            let Some(guest) = guests.get_mut(&id) else { continue };
             let anomaly = window.and_then(|window| self.habits.update(&window));
             guest.current_habit.update(window.and_then(|window| self.habits.nearest(&window.shape)), now);
             let rate = guest.finding.features.disk_bps.filter(|bps| *bps > 0.0);

@@ -167,14 +167,21 @@ impl Habits {
         anomaly
     }
 
-    fn add(&mut self, centre: Shape) -> usize {
-        if self.0.len() >= HABITS_MAX {
-            let least = self.0.iter().enumerate().min_by(|a, b| a.1.windows.total_cmp(&b.1.windows));
-            if let Some((least, _)) = least {
-                self.0.remove(least);
-            }
+    /// The index of the habit that a window of this shape would evict. The new habit takes it over, and all others keep theirs.
+    pub(crate) fn evicted_by(&self, shape: &Shape) -> Option<usize> {
+        if self.0.len() < HABITS_MAX || self.nearest(shape).is_some() {
+            return None;
         }
-        self.0.push(Habit { centre, windows: 0.0, usual: [(0.0, 0.0); 5] });
+        self.0.iter().enumerate().min_by(|a, b| a.1.windows.total_cmp(&b.1.windows)).map(|(n, _)| n)
+    }
+
+    fn add(&mut self, centre: Shape) -> usize {
+        let habit = Habit { centre, windows: 0.0, usual: [(0.0, 0.0); 5] };
+        if let Some(at) = self.evicted_by(&centre) {
+            self.0[at] = habit;
+            return at;
+        }
+        self.0.push(habit);
         self.0.len() - 1
     }
 }
@@ -229,6 +236,22 @@ mod tests {
         assert!((0..600).all(|_| habits.update(&window(0.0, 0.5)).is_some()));
         let text = serde_json::to_string(&habits).unwrap();
         assert_eq!(serde_json::from_str::<Habits>(&text).unwrap(), habits);
+    }
+
+    #[test]
+    fn an_eviction_leaves_the_other_habits_their_indices() {
+        let mut habits = Habits::default();
+        let kinds = Vec::from_iter((0..HABITS_MAX).map(|n| window(2.0 * n as f64, 0.0)));
+        for kind in kinds.iter().chain(&kinds[..3]).chain(&kinds[4..]) {
+            habits.update(kind);
+        }
+        let new = window(-2.0, 0.0);
+        assert_eq!((habits.evicted_by(&new.shape), habits.evicted_by(&kinds[3].shape)), (Some(3), None));
+        habits.update(&new);
+        assert_eq!(habits.nearest(&new.shape), Some(3));
+        for (n, kind) in kinds.iter().enumerate() {
+            assert_eq!(habits.nearest(&kind.shape), (n != 3).then_some(n));
+        }
     }
 
     proptest! {

@@ -11,6 +11,7 @@ mod balance;
 mod checkpoints;
 mod endings;
 mod fault;
+mod filter;
 mod invariants;
 mod libvirt;
 mod machine;

@@ -88,6 +88,8 @@ pub(crate) struct Question {
 #[derive(Default)]
 pub(crate) struct Host {
     pub is_off: bool,
+    /// The others' trimtabd has found it dead, and no longer lists it.
+    pub is_unlisted: bool,
     /// The number of the trimtab-vcd that runs.
     pub life: Option<u64>,
     /// The tasks of trimtab-vcd, and those of libvirt.

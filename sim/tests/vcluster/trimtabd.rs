@@ -72,8 +72,8 @@ impl Trimtabd for Process {
 
     async fn members(&self) -> Option<Members> {
         let mut state = self.step()?;
-        let peers =
-            (0..state.hosts.len()).filter(|at| *at != self.host).map(|at| peer(&mut state, at)).collect();
+        let listed = (0..state.hosts.len()).filter(|at| *at != self.host && !state.hosts[*at].is_unlisted);
+        let peers = Vec::from_iter(listed).into_iter().map(|at| peer(&mut state, at)).collect();
         Some(Members { address: address(self.host), peers })
     }
 

@@ -142,12 +142,12 @@ async fn prepare(
 }
 
 /// Settles what the nodes' filters let through. That includes other hosts, since a cluster may be handed to them. One that is rebooting
-/// or asleep is taken to have the address that it had last, or else that of its trimtabd.
+/// or asleep is taken to have the address that it had last, or else that of its trimtabd. With neither, it is shut out.
 async fn plan_filter(own: &Coordinator, handle: &Handle) {
     let peers = &own.hosts.peers;
-    let site = peers.site(&own.config).await.unwrap_or_else(|_| peers.names());
+    let alive = peers.site(&own.config).await.unwrap_or_else(|_| peers.names());
     let (mut found, mut is_tagged) = (BTreeMap::new(), own.config.hosts.len() > MAX_SUBNETS);
-    for (host, contact) in site.iter().zip(join_all(site.iter().map(|host| peers.contact(host))).await) {
+    for (host, contact) in alive.iter().zip(join_all(alive.iter().map(|host| peers.contact(host))).await) {
         let Ok(contact) = contact else {
             is_tagged &= !handle.read(|cluster| cluster.is_on(host));
             continue;
@@ -161,11 +161,14 @@ async fn plan_filter(own: &Coordinator, handle: &Handle) {
     let known = own.saved.logins(found).await;
     let address = |host: &String| known.get(host).copied().or_else(|| peers.address(host));
     let home = own.hosts.own.contact().address;
-    let all: Vec<Ipv4Addr> = site.iter().filter_map(address).chain(home).collect();
+    let absent = || own.config.hosts.iter().filter(|host| *host != own.name() && !alive.contains(host));
+    let site = || alive.iter().chain(absent());
+    let all: Vec<Ipv4Addr> = site().filter_map(address).chain(home).collect();
     let mut logins = choose_logins(&all);
     logins.extend(home.filter(|it| !logins.contains(it)));
-    let chosen = site.iter().filter(|host| address(host).is_some_and(|it| logins.contains(&it))).cloned();
-    let reached_from = chosen.chain([own.name().to_owned()]).filter(|_| logins.len() < all.len()).collect();
+    let shuts_out = logins.len() < all.len() || absent().any(|host| address(host).is_none());
+    let chosen = site().filter(|host| address(host).is_some_and(|it| logins.contains(&it))).cloned();
+    let reached_from = chosen.chain([own.name().to_owned()]).filter(|_| shuts_out).collect();
     handle.change(|it| (it.logins, it.reached_from, it.is_tagged) = (logins, reached_from, is_tagged));
 }
 

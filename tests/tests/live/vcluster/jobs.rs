@@ -269,6 +269,23 @@ fn lost_node(desk: &Desk, process: &str, nodes: [u32; 2]) {
     desk.site.clean(SOON).unwrap();
 }
 
+/// `attach --out` makes the copies once the keeper has died, as it does when the login host reboots.
+#[test]
+fn live_an_attached_job_is_copied_after_its_keeper_has_died() {
+    let desk = Desk::new(live!(site(Nodes::Containers)));
+    let (start, vc) =
+        ("(run orphan --detach --in job --out out -- sh job)", desk.site.services[0].inner(&[]));
+    let attach = desk.spawn("alice", &format!("{start}; exec {vc} attach orphan --out out"));
+    desk.until_running("orphan");
+    desk.signal_process("trimtab-vc", "keep\0orphan\0", Signal::KILL);
+    desk.site.vc(0, &["ssh", "orphan", "--", "sh", "-c", "echo new > /tmp/job/late"]).unwrap();
+    desk.until(&format!("{}/late", desk.partial("orphan-1").unwrap()), "new");
+    desk.signal_process("trimtab-vc", "attach\0orphan\0", Signal::INT);
+    desk.ends(attach, 130, &[]);
+    desk.has_all("orphan");
+    desk.site.down().unwrap();
+}
+
 /// One job is followed, the other is not.
 fn time_limit(desk: &Desk, limit_s: u32) {
     let options = format!("--for {limit_s}s --grace 8s --in job --out out");

@@ -34,6 +34,8 @@ const NOTICE_NODE: Duration = Duration::from_secs(3);
 const NOTICE_HOST: Duration = Duration::from_secs(45);
 /// How often trimtab-vcd is told how far the output has been shown.
 const REPORT_INTERVAL: Duration = Duration::from_millis(300);
+/// How often an attached program looks whether the keeper still copies the job's files.
+const KEEPER_CHECK: Duration = Duration::from_secs(5);
 
 /// A job on a cluster.
 #[derive(Clone, Copy)]
@@ -168,7 +170,7 @@ impl Job<'_> {
             why = client.wait_for_end(self.name()) => Err(why),
             end = self.follow_to_end(shown) => end,
             Err(why) = self.pass_input(), if takes_input => Err(why),
-            never = self.copy_files(), if role != Role::Attached => never,
+            never = self.copy_files(role) => never,
         };
         let is_cut_short = matches!(end, Err(_) | Ok(End::Exit(Exit { is_late: true, .. })));
         let unread = Ok(128 + Signal::PIPE.as_raw() as u8);
@@ -334,10 +336,19 @@ impl Job<'_> {
         self.stage().await >= Some(Stage::Ending)
     }
 
-    /// Keeps the copies of the job's files up to date, for ever.
-    async fn copy_files<T>(self) -> T {
+    /// Keeps the copies of the job's files up to date, for ever. An attached program leaves that to the job's keeper while it lives.
+    async fn copy_files<T>(self, role: Role) -> T {
         let Some(dir) = self.out else { return pending().await };
-        let mut copies = Copies::new(Results { nodes: self.nodes, dir });
+        let results = Results { nodes: self.nodes, dir };
+        if role == Role::Attached {
+            sleep(KEEPER_CHECK).await;
+            while results.are_copied() {
+                sleep(KEEPER_CHECK).await;
+            }
+            // The final fetch says if that cannot be.
+            drop(results.prepare());
+        }
+        let mut copies = Copies::new(results);
         loop {
             copies.rest().await;
             if self.is_ready().await {

@@ -64,6 +64,16 @@ impl Results<'_> {
         Ok(self.nodes.record.nodes.iter().map(|node| self.partial(node)).try_for_each(make)?)
     }
 
+    /// The directory on which each process that makes copies holds a shared lock.
+    fn lock(self) -> Option<fs::File> {
+        fs::File::open(self.partial(self.nodes.record.nodes.first()?)).ok()
+    }
+
+    /// Whether some process makes copies. Without locks none is seen, which does no harm: each file is replaced as a whole.
+    pub(super) fn are_copied(self) -> bool {
+        self.lock().is_some_and(|dir| matches!(dir.try_lock(), Err(fs::TryLockError::WouldBlock)))
+    }
+
     /// Whether the files of some node have yet to be fetched.
     pub(super) fn is_pending(self) -> bool {
         self.nodes.record.nodes.iter().any(|node| self.is_pending_on(node))
@@ -242,11 +252,14 @@ pub(super) struct Copies<'a> {
     /// What has been copied from each node.
     copied: Vec<Listing>,
     pause: Duration,
+    _lock: Option<fs::File>,
 }
 
 impl<'a> Copies<'a> {
     pub(super) fn new(results: Results<'a>) -> Self {
-        Self { results, copied: vec![Listing::new(); results.nodes.record.nodes.len()], pause: FIRST_PAUSE }
+        let copied = vec![Listing::new(); results.nodes.record.nodes.len()];
+        let lock = results.lock().filter(|dir| dir.try_lock_shared().is_ok());
+        Self { results, copied, pause: FIRST_PAUSE, _lock: lock }
     }
 
     /// Waits until the next copy is due.

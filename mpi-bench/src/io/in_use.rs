@@ -43,26 +43,36 @@ enum Locks {
 /// Says who uses the file or disk, if anybody does.
 fn user(path: &Path, there: &fs::Metadata, locks: Locks) -> io::Result<Option<String>> {
     let is_disk = there.file_type().is_block_device();
-    let names = match locks {
+    let real = match locks {
         Locks::Held => {
             return Ok(Some(
                 "it is in use and locked by another program, such as a running guest".to_owned(),
             ));
         }
-        _ if is_disk => PathBuf::from("/dev"),
-        Locks::Free => return Ok(None),
-        Locks::Unsupported => path.canonicalize()?,
+        Locks::Free if !is_disk => return Ok(None),
+        Locks::Free | Locks::Unsupported => path.canonicalize()?,
+    };
+    // Through a bind mount a file has another directory, and through a hard link any name.
+    let may_be = |name: &Path| {
+        if is_disk {
+            name.starts_with("/dev")
+        } else {
+            there.nlink() > 1 || name.file_name() == real.file_name()
+        }
     };
     let is_this = |open: &fs::Metadata| {
-        !is_disk
-            || open.file_type().is_block_device()
+        if is_disk {
+            open.file_type().is_block_device()
                 && overlap(Path::new("/sys/dev/block"), open.rdev(), there.rdev())
+        } else {
+            (open.dev(), open.ino()) == (there.dev(), there.ino())
+        }
     };
-    if holders(&names, &is_this).is_empty() {
+    if holders(&may_be, &is_this).is_empty() {
         return Ok(None);
     }
     std::thread::sleep(PATIENCE);
-    Ok(holders(&names, &is_this).first().map(|pid| {
+    Ok(holders(&may_be, &is_this).first().map(|pid| {
         let name = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
         format!("it is in use by process {pid} ({})", name.trim())
     }))
@@ -98,15 +108,14 @@ fn overlap(sysfs: &Path, one: u64, other: u64) -> bool {
     one == other || dir(one).zip(dir(other)).is_some_and(|(a, b)| a.starts_with(&b) || b.starts_with(&a))
 }
 
-/// The processes that have a wanted file open at or below `names`, as far as we may see. Those of this program are left out, because
+/// The processes that have a wanted file open, as far as we may see. Those of this program are left out, because
 /// the other ranks check their targets at the same time.
-fn holders(names: &Path, is_wanted: &dyn Fn(&fs::Metadata) -> bool) -> Vec<u32> {
+fn holders(may_be: &dyn Fn(&Path) -> bool, is_wanted: &dyn Fn(&fs::Metadata) -> bool) -> Vec<u32> {
     let entries = |dir: PathBuf| fs::read_dir(dir).into_iter().flatten().flatten();
     let program = fs::read_link("/proc/self/exe").ok();
     // The name comes first, because asking for a file on a dead network file system would hang.
     let is_match = |fd: PathBuf| {
-        fd.read_link().is_ok_and(|name| name.starts_with(names))
-            && fd.metadata().is_ok_and(|open| is_wanted(&open))
+        fd.read_link().is_ok_and(|name| may_be(&name)) && fd.metadata().is_ok_and(|open| is_wanted(&open))
     };
     entries(PathBuf::from("/proc"))
         .filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok())
@@ -154,10 +163,14 @@ mod tests {
         other.stdout.as_mut().expect("a pipe").read_exact(&mut [0]).expect("it is cat by now");
         let of =
             |file: &Path| user(file, &file.metadata().expect("there"), Locks::Unsupported).expect("checked");
-        let said = [of(image.path()), of(unused.path())];
+        let (by_name, link) = (of(image.path()), image.path().with_extension("link"));
+        fs::hard_link(image.path(), &link).expect("linked");
+        let said = [by_name, of(&link), of(unused.path())];
+        fs::remove_file(&link).expect("removed");
         drop(other.stdin.take());
         other.wait().expect("ends");
-        assert_eq!(said, [Some(format!("it is in use by process {} (cat)", other.id())), None]);
+        let used = Some(format!("it is in use by process {} (cat)", other.id()));
+        assert_eq!(said, [used.clone(), used, None]);
     }
 
     #[test]
@@ -167,7 +180,7 @@ mod tests {
         let input = device.try_clone().expect("a copy");
         let mut other = Command::new("cat").stdin(input).stdout(Stdio::piped()).spawn().expect("starts");
         other.stdout.as_mut().expect("a pipe").read_exact(&mut [0]).expect("it is cat by now");
-        let found = holders(Path::new("/dev"), &|open: &fs::Metadata| open.rdev() == number);
+        let found = holders(&|name| name.starts_with("/dev"), &|open: &fs::Metadata| open.rdev() == number);
         other.kill().expect("killed");
         other.wait().expect("ends");
         assert!(found.contains(&other.id()) && !found.contains(&std::process::id()), "{found:?}");

@@ -48,7 +48,7 @@ enum Event {
     Deadline(u64),
     Stats(Result<Vec<GuestStats>, LibvirtError>),
     Guests(Result<Vec<GuestRef>, LibvirtError>),
-    Knobs(GuestId, Result<BTreeMap<Knob, KnobValue>, LibvirtError>),
+    Knobs(GuestId, Duration, Result<BTreeMap<Knob, KnobValue>, LibvirtError>),
     Metadata(GuestId, Box<Result<GuestMetadata, LibvirtError>>),
     Job(GuestId, Result<bool, LibvirtError>),
     Polling(GuestId, Result<Option<u64>, LibvirtError>),
@@ -164,7 +164,10 @@ pub async fn run<H: Hypervisor>(mut control: ControlLoop, mut parts: Parts<H>) -
                 }
                 control.on_guests(answer)
             }
-            Event::Knobs(id, answer) => control.on_knobs(id, answer),
+            Event::Knobs(id, took, answer) => {
+                control.note_readback_time(took);
+                control.on_knobs(id, answer)
+            }
             Event::Metadata(id, answer) => control.on_metadata(now, wall, id, *answer),
             Event::Job(id, answer) => control.on_job(id, &answer),
             Event::Polling(id, answer) => control.on_polling(now, id, &answer),
@@ -283,9 +286,11 @@ fn start<H: Hypervisor>(work: Work, parts: &mut Parts<H>, events: &mpsc::Unbound
     match work {
         Work::ListGuests => spawn(events, async move { Event::Guests(h.guests().await) }),
         Work::BulkStats => spawn(events, async move { Event::Stats(h.bulk_stats().await) }),
-        Work::QueryGuest(id, _, GuestQuery::Knobs) => {
-            spawn(events, async move { Event::Knobs(id, h.knobs(id).await) });
-        }
+        Work::QueryGuest(id, _, GuestQuery::Knobs) => spawn(events, async move {
+            let begin = Instant::now();
+            let answer = h.knobs(id).await;
+            Event::Knobs(id, begin.elapsed(), answer)
+        }),
         Work::QueryGuest(id, name, GuestQuery::Metadata) => {
             let actuator = parts.actuator.clone();
             spawn(events, async move { Event::Metadata(id, Box::new(actuator.carried(id, &name).await)) });

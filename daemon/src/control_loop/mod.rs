@@ -42,6 +42,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::watch;
 use trimtab_policy::cluster::controller::{Call, Event, Ticket};
 use trimtab_policy::cluster::link::LinkCommand;
@@ -155,6 +156,8 @@ pub struct ControlLoop {
     /// When the bulk statistics were last requested, and the earliest time for the next request.
     stats_requested: MonoNs,
     stats_due: MonoNs,
+    /// The moving mean of the time that reading a guest's knobs takes.
+    readback_time: Duration,
     list_in_flight: bool,
     list_wanted: bool,
     libvirt: LibvirtState,
@@ -207,6 +210,7 @@ impl ControlLoop {
             stats_in_flight: false,
             stats_requested: MonoNs(0),
             stats_due: MonoNs(0),
+            readback_time: Duration::ZERO,
             list_in_flight: false,
             list_wanted: true,
             libvirt: LibvirtState::Connecting,

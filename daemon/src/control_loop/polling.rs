@@ -6,6 +6,7 @@ use crate::libvirt::{GuestRef, GuestStats, LibvirtError, manager_by_agent};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 use trimtab_policy::cluster::controller::Event;
 use trimtab_policy::cluster::state::LibvirtState;
 use trimtab_policy::knob::{Knob, KnobValue};
@@ -18,6 +19,9 @@ const RESYNC_MS: u64 = 30_000;
 const READBACK_MS: u64 = 30_000;
 /// Time between reads of a guest whose knobs Trimtab has changed: an admin's override must be noticed soon, even if its event is lost.
 const READBACK_TURNED_MS: u64 = 5_000;
+/// If a read takes longer than this, those further reads are left out, because their CPU time would come from the guests. A write still
+/// checks the knob first, so an override that is noticed late is not overwritten.
+const SLOW_READBACK: Duration = Duration::from_millis(READBACK_TURNED_MS / 20);
 /// Time between checks for an active libvirt job, retries of unread metadata and readings of halt polling.
 const JOB_MS: u64 = 5_000;
 /// Maximum number of guests per second for each periodic query, which stretches the periods above 50 guests. Assumes that libvirt handles
@@ -84,6 +88,11 @@ impl ControlLoop {
         }
         self.send_queries(&mut work);
         work
+    }
+
+    /// Takes note of the time that reading one guest's knobs has taken. A single late answer counts little.
+    pub(crate) fn note_readback_time(&mut self, took: Duration) {
+        self.readback_time = (3 * self.readback_time + took.min(3 * SLOW_READBACK)) / 4;
     }
 
     /// Applies the knob values read from one guest.
@@ -223,7 +232,8 @@ impl ControlLoop {
         for (slot, (&id, guest)) in self.guests.iter_mut().enumerate() {
             guest.is_incoming = self.cluster.expects(&guest.next.name);
             let phase = self.tick + slot as u64;
-            let may_be_turned = phase.is_multiple_of(every(READBACK_TURNED_MS));
+            let may_be_turned =
+                self.readback_time < SLOW_READBACK && phase.is_multiple_of(every(READBACK_TURNED_MS));
             let known = self.engine.host().guests.get(&id).filter(|_| may_be_turned);
             let turned = known.is_some_and(|known| known.knobs.holds_any());
             let knobs = (turned || phase.is_multiple_of(every(READBACK_MS))).then_some(GuestQuery::Knobs);

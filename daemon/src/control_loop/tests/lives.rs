@@ -18,7 +18,7 @@ impl Qemu {
             if crate::libvirt::qemu_pid(dir, "a").is_some() {
                 return qemu;
             }
-            std::thread::sleep(std::time::Duration::from_millis(10));
+            std::thread::sleep(Duration::from_millis(10));
         }
         panic!("{command:?} is not there");
     }

@@ -135,3 +135,20 @@ fn who_waits_for_an_answer_of_libvirt_is_told_so_after_ten_seconds() {
     let text = unfinished(&mut answer);
     assert!(text.starts_with("2 of 2 knobs") && text.contains("vcpu1.affinity of b (under way"), "{text}");
 }
+
+#[test]
+fn a_slow_libvirt_is_asked_less_often_for_the_knobs_that_are_held() {
+    let mut two = Pinned::new(1);
+    two.rig.control.options.max_queries = 100;
+    let mut reads_in_a_minute = |took_ms: u64| {
+        (0..10).for_each(|_| two.rig.control.note_readback_time(Duration::from_millis(took_ms)));
+        let is_read = |_: &u32| {
+            let mut work =
+                two.rig.control.on_knobs(A, Ok([(vcpu(0), KnobValue::Cpus(CpuSet::one(0)))].into()));
+            work.extend(two.rig.tick());
+            has(&work, |it| matches!(it, Work::QueryGuest(A, _, GuestQuery::Knobs)))
+        };
+        (0..60).filter(is_read).count()
+    };
+    assert_eq!([20, 500, 20].map(&mut reads_in_a_minute), [12, 2, 12]);
+}

@@ -77,7 +77,7 @@ fn a_refit_does_not_cause_the_next() {
     w.seconds(90);
     let quota = |w: &World| w.host.guests[&job].knobs[&QUOTA].clone();
     // After one burst of other processes, libvirt works for three seconds whenever it has set a quota.
-    let (mut quotas, mut busy_s, mut refits) = (vec![quota(&w)], 6_u32, 0);
+    let (mut quotas, mut busy_s, mut refits) = (vec![quota(&w)], 12_u32, 0);
     for _ in 0..300 {
         w.host.set_load(process, if busy_s > 0 { Load::Burner } else { Load::Idle });
         w.tick();
@@ -90,6 +90,25 @@ fn a_refit_does_not_cause_the_next() {
         }
     }
     assert!(is_limited(&w, job) && (1..=2).contains(&refits), "{refits}: {quotas:?}\n{}", w.story());
+}
+
+#[test]
+fn a_quota_without_a_verdict_does_not_follow_occasional_bursts() {
+    let (mut w, job, _) = beside(Load::Burner, 2, GuestMeta::default());
+    let process = w.guest("process", Load::Idle, 2, 1024);
+    hosts::deny_perf(&mut w);
+    w.sensing = |_, sample| sample.guests.retain(|_, guest| guest.name != "process");
+    let mut quotas = Vec::new();
+    for second in 0..720 {
+        w.host.set_load(process, if second % 60 >= 56 { Load::Burner } else { Load::Idle });
+        w.tick();
+        if second >= 180 && is_limited(&w, job) {
+            quotas.push(w.host.guests[&job].knobs[&QUOTA].clone());
+        }
+    }
+    assert!(quotas.len() > 400, "{}", w.story());
+    quotas.dedup();
+    assert!(quotas.len() <= 5, "{quotas:?}\n{}", w.story());
 }
 
 #[test]

@@ -101,7 +101,8 @@ pub(crate) fn idle_run(host: &Host) -> f64 {
     idle.map(|it| it.finding.features.run).sum()
 }
 
-fn without(capacity: f64, idle_run: f64) -> f64 {
+/// What idle guests leave of a capacity.
+pub(crate) fn without(capacity: f64, idle_run: f64) -> f64 {
     (capacity - idle_run).max(0.1 * capacity)
 }
 

@@ -8,7 +8,7 @@ use crate::knob::Knob;
 use crate::objective::score;
 use crate::rates::{RateTracker, Rates};
 use crate::sample::{Sample, ThreadRole};
-use crate::share::idle_run;
+use crate::share::{idle_run, without};
 use crate::trial::mean;
 use serde::{Deserialize, Serialize};
 use std::cell::{OnceCell, RefCell};
@@ -20,6 +20,8 @@ use trimtab_base::units::{GuestId, MonoNs};
 const BUSY_SMOOTHING: f64 = 0.3;
 /// The time over which the usual capacity is averaged.
 const USUAL_MS: u64 = 30_000;
+/// The same for the lasting capacity. A burst of two CPU seconds moves that of two CPUs by less than 1 %.
+const LASTING_MS: u64 = 120_000;
 /// The most CPUs that the daemon and libvirt are taken to spend on a trial. On an emulated KVM host they took a third of one.
 const TRIAL_CPUS: f64 = 0.5;
 /// The work of setting a quota shows in the samples for this long after libvirt has answered.
@@ -54,6 +56,10 @@ pub(super) struct Assessment {
     pub(super) profile_since: MonoNs,
     /// The number of usable CPUs, and since when it is so.
     cpus: (usize, MonoNs),
+}
+
+fn mean_since(ticks: &VecDeque<(MonoNs, f64)>, since: MonoNs) -> Option<f64> {
+    mean(ticks.iter().filter(|(at, _)| *at > since).map(|(_, cpus)| *cpus))
 }
 
 impl Assessment {
@@ -179,25 +185,28 @@ impl Assessment {
             let before = host.usual_capacity.filter(|_| is_trying || host.now <= self.busy_until);
             self.usual.push_back((at, before.map_or(cpus, |usual| usual.max(cpus).min(cpus + TRIAL_CPUS))));
         }
-        let since = self.recent_since(host);
+        let since = self.since(host, LASTING_MS);
         self.usual.retain(|(at, _)| *at > since);
-        host.usual_capacity = Some(mean(self.usual.iter().map(|(_, cpus)| *cpus)).unwrap_or(all as f64));
+        host.usual_capacity = Some(mean_since(&self.usual, self.since(host, USUAL_MS)).unwrap_or(all as f64));
     }
 
+    /// Comes after the capacity, and subtracts what idle guests use from its lasting mean.
     fn update_usual_idle_run(&mut self, host: &mut Host) {
-        let since = self.recent_since(host);
+        let since = self.since(host, LASTING_MS);
         self.idle_run.retain(|(at, _)| *at > since);
         self.idle_run.push_back((host.now, idle_run(host)));
-        host.usual_idle_run = mean(self.idle_run.iter().map(|(_, cpus)| *cpus)).unwrap_or_default();
+        host.usual_idle_run = mean_since(&self.idle_run, self.since(host, USUAL_MS)).unwrap_or_default();
+        let idle_run = mean_since(&self.idle_run, since).unwrap_or_default();
+        host.lasting_shared_capacity = mean_since(&self.usual, since).map(|cpus| without(cpus, idle_run));
     }
 
-    fn recent_since(&self, host: &Host) -> MonoNs {
-        host.now.before_ms(USUAL_MS).max(self.cpus.1)
+    fn since(&self, host: &Host, ms: u64) -> MonoNs {
+        host.now.before_ms(ms).max(self.cpus.1)
     }
 
     /// The usual capacity, less what trials have cost.
     pub(super) fn recent_capacity(&self, host: &Host) -> f64 {
-        self.capacity_since(host, self.recent_since(host))
+        self.capacity_since(host, self.since(host, USUAL_MS))
     }
 
     /// Mean capacity since `start`, the number of CPUs if unknown.

@@ -239,16 +239,20 @@ impl<'h> Turns<'h> {
     fn limit(&self, guest: &Guest, fraction: f64) -> Option<Step> {
         let (host, fair) = (self.host, *self.fair.get(&guest.id)?);
         // A refit keeps libvirt busy, so a quota that followed every burst of other processes or idle guests would chase its own.
-        let usual =
-            usual_shared_capacity(host).map_or(fair, |usual| fair * usual / shared_capacity(host).max(1e-9));
+        let quota_at = |capacity: Option<f64>| {
+            quota_for(fraction * capacity.map_or(fair, |cpus| fair * cpus / shared_capacity(host).max(1e-9)))
+        };
         let tolerance = if guest.coupling() == Coupling::Unknown && !guest.is_node {
             REFIT_TOLERANCE_UNKNOWN
         } else {
             REFIT_TOLERANCE
         };
-        let quota = quota_for(fraction * usual);
-        let off = quota as f64 / guest.knobs.number(QUOTA).unwrap_or(NO_LIMIT) as f64 - 1.0;
-        let fits = is_held(guest) && off.abs() <= tolerance;
+        let [quota, lasting] = [usual_shared_capacity(host), host.lasting_shared_capacity].map(quota_at);
+        let off =
+            |quota: i64| (quota as f64 / guest.knobs.number(QUOTA).unwrap_or(NO_LIMIT) as f64 - 1.0).abs();
+        // A single burst can exceed the small tolerance, so that applies only to a difference that lasts.
+        let fits =
+            is_held(guest) && off(quota) <= REFIT_TOLERANCE && off(quota).min(off(lasting)) <= tolerance;
         step(guest, QUOTA, KnobValue::Number(quota)).filter(|_| !fits)
     }
 

@@ -19,8 +19,8 @@ const RESYNC_MS: u64 = 30_000;
 const READBACK_MS: u64 = 30_000;
 /// Time between reads of a guest whose knobs Trimtab has changed: an admin's override must be noticed soon, even if its event is lost.
 const READBACK_TURNED_MS: u64 = 5_000;
-/// If a read takes longer than this, those further reads are left out, because their CPU time would come from the guests. A write still
-/// checks the knob first, so an override that is noticed late is not overwritten.
+/// While reads take longer than this, a guest with changed knobs is read only as often as the others, because the reads take CPU time
+/// from the guests. A write still checks the knob first, so an override that is noticed late is not overwritten.
 const SLOW_READBACK: Duration = Duration::from_millis(READBACK_TURNED_MS / 20);
 /// Time between checks for an active libvirt job, retries of unread metadata and readings of halt polling.
 const JOB_MS: u64 = 5_000;

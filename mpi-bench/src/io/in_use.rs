@@ -1,8 +1,8 @@
 //! Refuses to destroy a file or disk that another program uses, such as the disk of a running guest.
 //!
 //! qemu does not open its disks exclusively, but holds read locks on some of their bytes. The locks on a device belong to its
-//! node, and libvirt gives qemu a /dev of its own, so for devices the open files of other processes are searched too. So they are
-//! for a file whose file system has no locks, where qemu runs with `locking=off`.
+//! node, and libvirt gives qemu a /dev of its own, so for devices the open files of other processes are searched too. The same
+//! search is made for a file on a file system without locks.
 
 use std::fs::{self, File};
 use std::io;

@@ -319,7 +319,7 @@ pub struct Host {
     pub usual_capacity: Option<f64>,
     /// The part of that which idle guests have used, in CPUs.
     pub usual_idle_run: f64,
-    /// What they have left to the active guests over minutes, in CPUs.
+    /// The CPUs that host processes and idle guests have left to the active guests, averaged over two minutes.
     pub lasting_shared_capacity: Option<f64>,
     /// Key of the workload profile.
     pub profile: String,

@@ -20,7 +20,7 @@ use trimtab_base::units::{GuestId, MonoNs};
 const BUSY_SMOOTHING: f64 = 0.3;
 /// The time over which the usual capacity is averaged.
 const USUAL_MS: u64 = 30_000;
-/// The same for the lasting capacity. A burst of two CPU seconds moves that of two CPUs by less than 1 %.
+/// The time over which the lasting capacity is averaged. On two CPUs, a burst of two CPU seconds lowers that mean by less than 1 %.
 const LASTING_MS: u64 = 120_000;
 /// The most CPUs that the daemon and libvirt are taken to spend on a trial. On an emulated KVM host they took a third of one.
 const TRIAL_CPUS: f64 = 0.5;

@@ -1,8 +1,7 @@
 //! Refuses to destroy a file or disk that another program uses, such as the disk of a running guest.
 //!
 //! qemu does not open its disks exclusively, but holds read locks on some of their bytes. The locks on a device belong to its
-//! node, and libvirt gives qemu a /dev of its own, so for devices the open files of other processes are searched too. The same
-//! search is made for a file on a file system without locks.
+//! node, and libvirt gives qemu a /dev of its own, so for devices the open files of other processes are searched too.
 
 use std::fs::{self, File};
 use std::io;
@@ -26,9 +25,9 @@ pub(crate) fn refuse(path: &Path) -> Result<()> {
         return Ok(());
     }
     let locks = File::open(path).and_then(|file| locks(&file));
-    let user =
-        locks.and_then(|locks| user(path, &there, locks)).map_err(Error::io("check who uses", path))?;
-    user.map_or(Ok(()), |why| Err(Error::Environment(format!("cannot write over {}: {why}", path.display()))))
+    let objection = objection(&there, locks.map_err(Error::io("check who uses", path))?);
+    let refusal = |why| Error::Environment(format!("cannot write over {}: {why}", path.display()));
+    objection.map(refusal).map_or(Ok(()), Err)
 }
 
 /// What a file's locks say.
@@ -40,42 +39,34 @@ enum Locks {
     Unsupported,
 }
 
-/// Says who uses the file or disk, if anybody does.
-fn user(path: &Path, there: &fs::Metadata, locks: Locks) -> io::Result<Option<String>> {
-    let is_disk = there.file_type().is_block_device();
-    let real = match locks {
-        Locks::Held => {
-            return Ok(Some(
-                "it is in use and locked by another program, such as a running guest".to_owned(),
-            ));
-        }
-        Locks::Free if !is_disk => return Ok(None),
-        Locks::Free | Locks::Unsupported => path.canonicalize()?,
-    };
-    // Through a bind mount a file has another directory, and through a hard link any name.
-    let may_be = |name: &Path| {
-        if is_disk {
-            name.starts_with("/dev")
-        } else {
-            there.nlink() > 1 || name.file_name() == real.file_name()
-        }
-    };
+/// Says why the file or disk must be left alone, if it must.
+fn objection(there: &fs::Metadata, locks: Locks) -> Option<String> {
+    match locks {
+        Locks::Held => Some("it is in use and locked by another program, such as a running guest".to_owned()),
+        _ if there.file_type().is_block_device() => user_of_disk(there.rdev()),
+        Locks::Free => None,
+        // A search of open files would miss other nodes, and the programs of other users.
+        Locks::Unsupported => Some(
+            "its file system has no locks, so there is no telling whether a guest uses it. \
+             Choose another name, or delete the file yourself"
+                .to_owned(),
+        ),
+    }
+}
+
+/// Names a process that has the disk open, or a part of it, or the disk that it is a part of.
+fn user_of_disk(disk: u64) -> Option<String> {
     let is_this = |open: &fs::Metadata| {
-        if is_disk {
-            open.file_type().is_block_device()
-                && overlap(Path::new("/sys/dev/block"), open.rdev(), there.rdev())
-        } else {
-            (open.dev(), open.ino()) == (there.dev(), there.ino())
-        }
+        open.file_type().is_block_device() && overlap(Path::new("/sys/dev/block"), open.rdev(), disk)
     };
-    if holders(&may_be, &is_this).is_empty() {
-        return Ok(None);
+    if holders(&is_this).is_empty() {
+        return None;
     }
     std::thread::sleep(PATIENCE);
-    Ok(holders(&may_be, &is_this).first().map(|pid| {
+    holders(&is_this).first().map(|pid| {
         let name = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
         format!("it is in use by process {pid} ({})", name.trim())
-    }))
+    })
 }
 
 /// A lock on `len` bytes from `start`; 0 bytes reach to the end of the file.
@@ -108,14 +99,15 @@ fn overlap(sysfs: &Path, one: u64, other: u64) -> bool {
     one == other || dir(one).zip(dir(other)).is_some_and(|(a, b)| a.starts_with(&b) || b.starts_with(&a))
 }
 
-/// The processes that have a wanted file open, as far as we may see. Those of this program are left out, because
+/// The processes that have a wanted device open, as far as we may see. Those of this program are left out, because
 /// the other ranks check their targets at the same time.
-fn holders(may_be: &dyn Fn(&Path) -> bool, is_wanted: &dyn Fn(&fs::Metadata) -> bool) -> Vec<u32> {
+fn holders(is_wanted: &dyn Fn(&fs::Metadata) -> bool) -> Vec<u32> {
     let entries = |dir: PathBuf| fs::read_dir(dir).into_iter().flatten().flatten();
     let program = fs::read_link("/proc/self/exe").ok();
     // The name comes first, because asking for a file on a dead network file system would hang.
     let is_match = |fd: PathBuf| {
-        fd.read_link().is_ok_and(|name| may_be(&name)) && fd.metadata().is_ok_and(|open| is_wanted(&open))
+        fd.read_link().is_ok_and(|name| name.starts_with("/dev"))
+            && fd.metadata().is_ok_and(|open| is_wanted(&open))
     };
     entries(PathBuf::from("/proc"))
         .filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok())
@@ -126,7 +118,7 @@ fn holders(may_be: &dyn Fn(&Path) -> bool, is_wanted: &dyn Fn(&fs::Metadata) -> 
 
 #[cfg(test)]
 mod tests {
-    use std::io::{Read as _, Write as _};
+    use std::io::Read as _;
     use std::os::unix::fs::OpenOptionsExt as _;
     use std::process::{Command, Stdio};
 
@@ -153,24 +145,10 @@ mod tests {
     }
 
     #[test]
-    fn without_locks_a_file_that_another_program_has_open_is_refused() {
-        let [image, unused] = [(); 2].map(|()| tempfile::NamedTempFile::new().expect("a file"));
-        let output = image.reopen().expect("opened");
-        let mut cat = Command::new("cat");
-        let mut other =
-            cat.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(output).spawn().expect("starts");
-        other.stdin.as_mut().expect("a pipe").write_all(&[0]).expect("written");
-        other.stdout.as_mut().expect("a pipe").read_exact(&mut [0]).expect("it is cat by now");
-        let of =
-            |file: &Path| user(file, &file.metadata().expect("there"), Locks::Unsupported).expect("checked");
-        let (by_name, link) = (of(image.path()), image.path().with_extension("link"));
-        fs::hard_link(image.path(), &link).expect("linked");
-        let said = [by_name, of(&link), of(unused.path())];
-        fs::remove_file(&link).expect("removed");
-        drop(other.stdin.take());
-        other.wait().expect("ends");
-        let used = Some(format!("it is in use by process {} (cat)", other.id()));
-        assert_eq!(said, [used.clone(), used, None]);
+    fn without_locks_every_existing_file_is_refused() {
+        let there = tempfile::tempfile().and_then(|file| file.metadata()).expect("a file");
+        let said = objection(&there, Locks::Unsupported).expect("refused");
+        assert!(said.contains("has no locks") && said.contains("delete the file yourself"), "{said}");
     }
 
     #[test]
@@ -180,7 +158,7 @@ mod tests {
         let input = device.try_clone().expect("a copy");
         let mut other = Command::new("cat").stdin(input).stdout(Stdio::piped()).spawn().expect("starts");
         other.stdout.as_mut().expect("a pipe").read_exact(&mut [0]).expect("it is cat by now");
-        let found = holders(&|name| name.starts_with("/dev"), &|open: &fs::Metadata| open.rdev() == number);
+        let found = holders(&|open: &fs::Metadata| open.rdev() == number);
         other.kill().expect("killed");
         other.wait().expect("ends");
         assert!(found.contains(&other.id()) && !found.contains(&std::process::id()), "{found:?}");

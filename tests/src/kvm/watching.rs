@@ -11,8 +11,8 @@ use trimtab_stats::sample::mean;
 /// The daemon's window, and a little more: after this, an earlier load no longer counts.
 const FORGOTTEN_S: u64 = 8;
 /// The fields of `status` that are measurements.
-const MEASURED: [&str; 7] =
-    ["counters", "cpu_loads", "host_busy", "host_pressure", "last_tick", "objective", "ticks"];
+const MEASURED: [&str; 8] =
+    ["counters", "cpu_loads", "gains", "host_busy", "host_pressure", "last_tick", "objective", "ticks"];
 const HALT_POLL_NS: &str = "/sys/module/kvm/parameters/halt_poll_ns";
 
 fn is_called_busy(tick: &Tick) -> bool {

@@ -185,7 +185,6 @@ fn loaded_the_service_sees_tunes_and_feeds_prometheus() {
     with_package(|machine, _| {
         work::brings_its_own_libvirt_dbus(machine);
         work::sees_and_tunes(machine);
-        work::feeds_prometheus(machine);
     });
 }
 

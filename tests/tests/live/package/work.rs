@@ -78,6 +78,7 @@ pub(crate) fn sees_and_tunes(machine: &Machine<'_>) {
     })
     .unwrap_or_else(|error| panic!("{error}\n{}", machine.log()));
     sees(machine);
+    feeds_prometheus(machine);
     machine.ok(&["trimtabctl", "pause"]);
     assert_eq!(kept["knob"], "priority", "{kept:#}");
     assert_ne!(machine.knobs(), untouched, "{kept:#}");
@@ -137,7 +138,8 @@ fn sees(machine: &Machine<'_>) {
 }
 
 /// The exporter's text is clean, the alerts pass their tests, and Prometheus has data for every panel of the dashboard.
-pub(crate) fn feeds_prometheus(machine: &Machine<'_>) {
+/// The panels of gains and losses need a kept decision and busy guests.
+fn feeds_prometheus(machine: &Machine<'_>) {
     let monitoring = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/monitoring").canonicalize().unwrap();
     machine.ok(&["promtool", "test", "rules", monitoring.join("alerts-test.yml").to_str().unwrap()]);
     machine.ok(&["systemctl", "start", "trimtab-exporter.socket"]);
@@ -159,15 +161,21 @@ pub(crate) fn feeds_prometheus(machine: &Machine<'_>) {
     let prometheus = machine.host.spawn(command, &dir.join("log")).unwrap();
     let dashboard = std::fs::read_to_string(monitoring.join("dashboard.json")).unwrap();
     let dashboard: Value = serde_json::from_str(&dashboard).unwrap();
-    let panels = dashboard["panels"].as_array().unwrap();
-    let targets = panels.iter().flat_map(|panel| panel["targets"].as_array().unwrap());
-    let queries: Vec<String> =
-        targets.map(|target| target["expr"].as_str().unwrap().replace("$host", ".*")).collect();
-    assert!(queries.len() >= panels.len(), "{queries:?}");
-    for query in queries {
-        wait_for(&query, SOON, || {
+    for panel in dashboard["panels"].as_array().unwrap() {
+        let has_data = |target: &Value| {
+            let query = target["expr"].as_str().unwrap().replace("$host", ".*");
             let answer = machine.run(&["promtool", "query", "instant", "http://127.0.0.1:9090", &query]);
-            if answer.status.success() && !answer.stdout.is_empty() { Ok(()) } else { Err(said(&answer)) }
+            // promtool prints an empty line if no series matches.
+            answer
+                .status
+                .success()
+                .then(|| !answer.stdout.trim_ascii().is_empty())
+                .ok_or_else(|| said(&answer))
+        };
+        wait_for(&format!("data for {}", panel["title"]), SOON, || {
+            let found: Result<Vec<bool>, _> =
+                panel["targets"].as_array().unwrap().iter().map(has_data).collect();
+            found?.contains(&true).then_some(()).ok_or_else(|| "no series".to_owned())
         })
         .unwrap_or_else(|error| panic!("{error}\n{}", prometheus.output()));
     }

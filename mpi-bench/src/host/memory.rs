@@ -1,5 +1,7 @@
-//! Finds out how much memory a process can still use, given free memory, `ulimit`, and its v1 or v2 cgroups with all
-//! their ancestors (Slurm, systemd, containers). Reclaimable page cache counts as free.
+//! Finds out how much memory a process can still use, given free memory, `ulimit`, its NUMA nodes, and its v1 or v2 cgroups
+//! with all their ancestors (Slurm, systemd, containers). Reclaimable page cache counts as free.
+
+mod numa;
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -19,7 +21,7 @@ pub struct Limit {
     free: u64,
 }
 
-/// The ID of the machine-wide limit; no file has this device and inode.
+/// The ID of the machine-wide limit, which those of NUMA nodes follow. No file has this device.
 const MACHINE: (u64, u64) = (0, 0);
 
 /// All limits of this process.
@@ -36,6 +38,7 @@ pub fn limits() -> Result<Vec<Limit>> {
     })?;
     let mut limits = vec![Limit { id: Some(MACHINE), free: available << 10 }];
     limits.extend(cgroups(Path::new("/")));
+    limits.extend(numa::limit(Path::new("/")));
     limits.extend(own_limits());
     Ok(limits)
 }

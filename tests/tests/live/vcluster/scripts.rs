@@ -55,6 +55,17 @@ fn heavy_a_script_and_its_directory_outlive_parking_and_a_restart() {
     site.clean(SOON).unwrap();
 }
 
+/// A child that ends while the script's exec waits for NFS makes that exec fail.
+#[test]
+fn live_a_script_begins_without_a_child_while_its_input_is_open() {
+    let site = live!(Site::of(1).vcd(Nodes::Containers, ""));
+    let run = site.services[0].inner(&["run -n1 --script -- sh -c"]);
+    let script = r#"for f in /proc/[0-9]*/stat; do read -r _ name _ parent _ < $f; [ "$parent" != $$ ] || echo $name; done; cat; exit 3"#;
+    let line = format!("(sleep 10; echo input) | {run} '{script}'; echo $?");
+    assert_eq!(site.host(0).exec(&["sh", "-c", &line]).unwrap().trim(), "input\n3");
+    site.down().unwrap();
+}
+
 #[test]
 fn live_a_script_gets_the_signal_before_its_time_limit() {
     let site = live!(Site::of(1).vcd(Nodes::Containers, "grace_s = 60"));

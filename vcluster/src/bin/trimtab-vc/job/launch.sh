@@ -1,5 +1,5 @@
 # shellcheck shell=dash disable=SC1090,SC1091,SC2154,SC2030,SC2031 # launch.rs writes the files that this reads, and plan.sh sets job_*
-# launch.sh DIR: runs on the first node, and becomes the job's mpirun or its script. Its variables must not collide with the job's.
+# launch.sh DIR: runs on the first node, and becomes the job's mpirun or runs its script. Its variables must not collide with the job's.
 job_files=${0%/*}; . "$job_files/plan.sh"; cd "$1" || exit
 fail() { echo "trimtab-vc: $*" >&2; exit 125; }
 needs_profile() { [ -e "$job_profile" ] || fail "this image is too old for $1; the admin has to build it again"; }
@@ -29,9 +29,11 @@ if "$job_is_script"; then
   # Its daemons stay attached to their agents, which see how they end. It would wait for some to detach after starting 128.
   export PRTE_MCA_plm_ssh_num_concurrent=65536
   export PRTE_MCA_plm_ssh_agent="/usr/bin/busybox sh $job_files/job.sh agent $PRTE_MCA_plm_ssh_agent"
-  # Opening /dev/stdin would block on a named pipe whose writer has gone.
-  # shellcheck disable=SC3001 # busybox has it
-  exec setsid /usr/bin/busybox sh "$job_files/job.sh" script < <(exec cat 2> /dev/null)
+  # Opening /dev/stdin would block on a named pipe whose writer has gone, so `cat` fills an unnamed one. It must not be the script's
+  # child: its SIGCHLD would make the script's exec fail while that waits for the NFS server (nfs4_delay_interruptible).
+  exec 3<&0
+  (exec cat <&3 2> /dev/null &) | setsid /usr/bin/busybox sh "$job_files/job.sh" script 3<&-
+  exit
 fi
 export HYDRA_BINDING="${HYDRA_BINDING:-core}"
 

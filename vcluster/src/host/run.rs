@@ -150,9 +150,6 @@ impl Host {
         if allocation.slurm_s.is_some() {
             return vec![Ipv4Net::default()];
         }
-        // libvirt needs at least one subnet, so a tagged cluster lists one node.
-        let mut nodes = boot_config.hosts.addresses();
-        nodes.truncate(if boot_config.is_tagged { 1 } else { usize::MAX });
         let mut hosts = boot_config.logins.clone();
         if hosts.is_empty() {
             // An older coordinator, which is among the sources.
@@ -162,6 +159,11 @@ impl Host {
             }));
         }
         hosts.extend(self.contact().address);
+        let mut nodes = boot_config.hosts.addresses();
+        if boot_config.is_tagged {
+            // The tag stands for the nodes, but libvirt needs at least one subnet.
+            nodes.truncate(usize::from(hosts.is_empty()));
+        }
         self.network.reach(&nodes, &hosts)
     }
 

@@ -19,7 +19,7 @@ print((time.thread_time() - begun) * 50)";
 fn costs(host: &Host, hosts: u32) -> [f64; 2] {
     let scattered = |first: u32| (0..hosts).map(|n| Ipv4Addr::from_bits(first + 4 * n)).collect::<Vec<_>>();
     let (all, nodes) = (scattered(0x0a4e_0001), scattered(0x0a4f_0001));
-    let (filter, nodes) = if hosts > 2 { ("tagged", &nodes[..1]) } else { ("node", &nodes[..]) };
+    let (filter, nodes) = if hosts > 2 { ("tagged", &[][..]) } else { ("node", &nodes[..]) };
     // The coordinator and the node's own host need not be among the chosen.
     let logins = [&choose_logins(&all), &all[all.len() - 2..]].concat();
     let nets = Network::default().reach(nodes, &logins).into_iter();

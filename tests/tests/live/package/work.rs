@@ -89,6 +89,10 @@ pub(crate) fn sees_and_tunes(machine: &Machine<'_>) {
     machine.other.load("idle").unwrap();
 }
 
+fn limit_slice(machine: &Machine<'_>, quota: &str) {
+    machine.ok(&["systemctl", "set-property", "--runtime", "machine.slice", quota]);
+}
+
 /// A busy guest's bottleneck is `quota`, whether the limit is above its cgroup (systemd's slice) or below it (libvirt's).
 fn finds_cpu_limits_at_every_level(machine: &Machine<'_>) {
     let name = machine.other.name();
@@ -100,12 +104,11 @@ fn finds_cpu_limits_at_every_level(machine: &Machine<'_>) {
         })
         .unwrap();
     };
-    let limit_slice = |quota| machine.ok(&["systemctl", "set-property", "--runtime", "machine.slice", quota]);
     let limit_guest =
         |us: i32| machine.host.virsh(&[&format!("schedinfo {name} --live global_quota={us}")]).unwrap();
-    limit_slice("CPUQuota=20%");
+    limit_slice(machine, "CPUQuota=20%");
     wait_until_limited("the limit on machine.slice", true);
-    limit_slice("CPUQuota=");
+    limit_slice(machine, "CPUQuota=");
     wait_until_limited("no limit", false);
     limit_guest(20_000);
     wait_until_limited("libvirt's limit", true);
@@ -159,6 +162,8 @@ fn feeds_prometheus(machine: &Machine<'_>) {
         .arg(dir.join("data"));
     command.arg("--web.listen-address=127.0.0.1:9090");
     let prometheus = machine.host.spawn(command, &dir.join("log")).unwrap();
+    // A guest without a quota has no throttled time. The guests never reach this one.
+    limit_slice(machine, "CPUQuota=1000%");
     let dashboard = std::fs::read_to_string(monitoring.join("dashboard.json")).unwrap();
     let dashboard: Value = serde_json::from_str(&dashboard).unwrap();
     for panel in dashboard["panels"].as_array().unwrap() {
@@ -179,6 +184,7 @@ fn feeds_prometheus(machine: &Machine<'_>) {
         })
         .unwrap_or_else(|error| panic!("{error}\n{}", prometheus.output()));
     }
+    limit_slice(machine, "CPUQuota=");
     drop(prometheus);
     machine.ok(&["systemctl", "stop", "trimtab-exporter.socket"]);
 }

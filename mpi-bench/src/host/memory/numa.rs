@@ -7,6 +7,8 @@ use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 
 use super::{Limit, MACHINE};
+// The kernel writes lists of nodes as it does lists of CPUs.
+use crate::placement::cpus as list;
 
 /// The lines of a node's meminfo that count as free.
 const FREE: [&str; 4] = ["MemFree:", "Active(file):", "Inactive(file):", "SReclaimable:"];
@@ -18,7 +20,7 @@ pub(super) fn limit(root: &Path) -> Option<Limit> {
     let cpuset = read("proc/self/status").and_then(|status| list(after(&status, "Mems_allowed_list:")?));
     let nodes = [cpuset, bound(root)].into_iter().flatten().fold(all.clone(), |left, nodes| &left & &nodes);
     let first = nodes.first().filter(|_| nodes != all)?;
-    let free_kib = |node: &u16| -> Option<u64> {
+    let free_kib = |node: &u32| -> Option<u64> {
         let meminfo = read(&format!("sys/devices/system/node/node{node}/meminfo"))?;
         FREE.iter().map(|key| after(&meminfo, key)?.parse::<u64>().ok()).sum()
     };
@@ -31,7 +33,7 @@ pub(super) fn limit(root: &Path) -> Option<Limit> {
 ///
 /// The first mapping, the program's own file, has the policy of the process. The kernel's `mpol_to_str` writes it as
 /// `bind:0-1` or, with flags, as `bind=static:0-1`.
-fn bound(root: &Path) -> Option<BTreeSet<u16>> {
+fn bound(root: &Path) -> Option<BTreeSet<u32>> {
     let maps = File::open(root.join("proc/self/numa_maps")).ok()?;
     let line = BufReader::new(maps).split(b'\n').next()?.ok()?;
     let line = String::from_utf8_lossy(&line);
@@ -41,16 +43,6 @@ fn bound(root: &Path) -> Option<BTreeSet<u16>> {
 /// The word that follows the word `key`.
 fn after<'a>(text: &'a str, key: &str) -> Option<&'a str> {
     text.split_whitespace().skip_while(|word| *word != key).nth(1)
-}
-
-/// A list such as `0-1,4`.
-fn list(text: &str) -> Option<BTreeSet<u16>> {
-    let mut nodes = BTreeSet::new();
-    for range in text.trim().split(',') {
-        let (first, last) = range.split_once('-').unwrap_or((range, range));
-        nodes.extend(first.parse::<u16>().ok()?..=last.parse().ok()?);
-    }
-    Some(nodes)
 }
 
 #[cfg(test)]

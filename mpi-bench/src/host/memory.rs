@@ -15,14 +15,20 @@ use crate::error::{Error, Result};
 /// A limit on the memory of one or more processes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Limit {
-    /// Device and inode of the cgroup, whose path differs between containers. `None` for a per-process limit.
-    id: Option<(u64, u64)>,
+    /// Where the memory comes from. Processes share a limit if they have a pool in common; a per-process limit has none.
+    pools: Vec<Pool>,
     /// Bytes left until the limit is reached.
     free: u64,
 }
 
-/// The ID of the machine-wide limit, which those of NUMA nodes follow. No file has this device.
-const MACHINE: (u64, u64) = (0, 0);
+/// Memory that several processes can draw on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+enum Pool {
+    Machine,
+    NumaNode(u32),
+    /// A cgroup is known by its device and inode, because its path differs between containers.
+    Cgroup(u64, u64),
+}
 
 /// All limits of this process.
 ///
@@ -36,7 +42,7 @@ pub fn limits() -> Result<Vec<Limit>> {
         line: 1,
         why: "no MemAvailable line".to_owned(),
     })?;
-    let mut limits = vec![Limit { id: Some(MACHINE), free: available << 10 }];
+    let mut limits = vec![Limit { pools: vec![Pool::Machine], free: available << 10 }];
     limits.extend(cgroups(Path::new("/")));
     limits.extend(numa::limit(Path::new("/")));
     limits.extend(own_limits());
@@ -47,9 +53,9 @@ pub fn limits() -> Result<Vec<Limit>> {
 #[must_use]
 pub fn share(mine: &[Limit], all: &[Vec<Limit>]) -> u64 {
     let share = |limit: &Limit| {
-        let has = |other: &&Vec<Limit>| other.iter().any(|o| o.id == limit.id);
-        let processes = limit.id.map_or(1, |_| all.iter().filter(has).count().max(1));
-        limit.free / processes as u64
+        let overlaps = |other: &Limit| other.pools.iter().any(|pool| limit.pools.contains(pool));
+        let processes = all.iter().filter(|limits| limits.iter().any(overlaps)).count();
+        limit.free / processes.max(1) as u64
     };
     mine.iter().map(share).min().unwrap_or(0)
 }
@@ -66,7 +72,7 @@ fn own_limits() -> Vec<Limit> {
     let used =
         |at| Some(statm.split_whitespace().nth(at)?.parse::<u64>().ok()? * rustix::param::page_size() as u64);
     let limit = |(resource, at)| {
-        Some(Limit { id: None, free: getrlimit(resource).current?.saturating_sub(used(at)?) })
+        Some(Limit { pools: vec![], free: getrlimit(resource).current?.saturating_sub(used(at)?) })
     };
     [(Resource::As, 0), (Resource::Data, 5)].into_iter().filter_map(limit).collect()
 }
@@ -103,7 +109,7 @@ impl Version {
         let reclaimable: u64 = self.reclaimable.iter().filter_map(|key| number(&stat, key)).sum();
         let used = bytes(self.used)?.saturating_sub(reclaimable);
         let there = cgroup.metadata().ok()?;
-        Some(Limit { id: Some((there.dev(), there.ino())), free: limit.saturating_sub(used) })
+        Some(Limit { pools: vec![Pool::Cgroup(there.dev(), there.ino())], free: limit.saturating_sub(used) })
     }
 }
 
@@ -225,11 +231,11 @@ mod tests {
 
     #[test]
     fn who_shares_a_limit_shares_what_it_leaves() {
-        let limit = |id: u64, free| Limit { id: Some((1, id)), free };
+        let limit = |id: u64, free| Limit { pools: vec![Pool::Cgroup(1, id)], free };
         // Two ranks in separate containers, on a machine without enough memory for both.
         let ranks = [vec![limit(0, 300), limit(1, 100)], vec![limit(0, 300), limit(2, 200)]];
         assert_eq!(ranks.each_ref().map(|mine| share(mine, &ranks)), [100, 150]);
-        let own = |free| vec![limit(0, 300), Limit { id: None, free }];
+        let own = |free| vec![limit(0, 300), Limit { pools: vec![], free }];
         assert_eq!(share(&own(70), &[own(70), own(80)]), 70);
     }
 

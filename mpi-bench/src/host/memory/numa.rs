@@ -6,27 +6,29 @@ use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 
-use super::{Limit, MACHINE};
+use super::{Limit, Pool};
 // The kernel writes lists of nodes as it does lists of CPUs.
 use crate::placement::cpus as list;
 
 /// The lines of a node's meminfo that count as free.
 const FREE: [&str; 4] = ["MemFree:", "Active(file):", "Inactive(file):", "SReclaimable:"];
 
-/// `None` if the process may use every node, or if the kernel does not say. `root` contains /proc and /sys.
+/// `None` if the kernel does not say. `root` contains /proc and /sys.
 pub(super) fn limit(root: &Path) -> Option<Limit> {
     let read = |name: &str| fs::read_to_string(root.join(name)).ok();
     let all = list(&read("sys/devices/system/node/has_memory")?)?;
     let cpuset = read("proc/self/status").and_then(|status| list(after(&status, "Mems_allowed_list:")?));
     let nodes = [cpuset, bound(root)].into_iter().flatten().fold(all.clone(), |left, nodes| &left & &nodes);
-    let first = nodes.first().filter(|_| nodes != all)?;
+    let pools = nodes.iter().copied().map(Pool::NumaNode).collect();
+    if nodes == all || nodes.is_empty() {
+        // The machine's limit is enough for this process, but it may fill the nodes to which others are confined.
+        return Some(Limit { pools, free: u64::MAX });
+    }
     let free_kib = |node: &u32| -> Option<u64> {
         let meminfo = read(&format!("sys/devices/system/node/node{node}/meminfo"))?;
         FREE.iter().map(|key| after(&meminfo, key)?.parse::<u64>().ok()).sum()
     };
-    let free = nodes.iter().map(free_kib).sum::<Option<u64>>()? << 10;
-    // Processes share the limit if their nodes begin with the same one.
-    Some(Limit { id: Some((MACHINE.0, MACHINE.1 + 1 + u64::from(*first))), free })
+    Some(Limit { pools, free: nodes.iter().map(free_kib).sum::<Option<u64>>()? << 10 })
 }
 
 /// The nodes of the policy `bind`, which is the only one that does not fall back to others (`set_mempolicy(2)`).
@@ -84,13 +86,19 @@ mod tests {
             ("1-3", "default", Some(500)),
             ("1-2", "bind=static:0-1", Some(200)),
         ] {
-            assert_eq!(limit_of(cpuset, policy).map(|limit| limit.free >> 20), mib, "{policy} in {cpuset}");
+            let free = limit_of(cpuset, policy).expect("a limit").free;
+            assert_eq!(free, mib.map_or(u64::MAX, |mib: u64| mib << 20), "{policy} in {cpuset}");
         }
     }
 
     #[test]
-    fn ranks_on_one_node_share_it() {
-        let ranks = ["bind:0", "bind:0", "bind:1"].map(|policy| Vec::from_iter(limit_of("0-2", policy)));
-        assert_eq!(ranks.each_ref().map(|mine| share(mine, &ranks) >> 20), [50, 50, 200]);
+    fn ranks_share_their_nodes_with_all_that_may_use_one_of_them() {
+        let mib = |policies: [&str; 3]| {
+            let ranks = policies.map(|policy| Vec::from_iter(limit_of("0-2", policy)));
+            ranks.each_ref().map(|mine| share(mine, &ranks) >> 20)
+        };
+        assert_eq!(mib(["bind:0", "bind:0", "bind:1"]), [50, 50, 200]);
+        assert_eq!(mib(["bind:0-1", "bind:1-2", "bind:2"]), [150, 166, 150]);
+        assert_eq!(mib(["bind:0", "bind:1", "default"])[..2], [50, 100]);
     }
 }

@@ -68,6 +68,26 @@ fn nobody_is_limited_where_cpus_and_not_the_disk_are_short() {
 }
 
 #[test]
+fn nobody_stays_limited_on_a_disk_that_has_become_faster_than_the_cpus() {
+    let mut w = World::new(2, Priorities::CgroupV1, Mode::Enforce, 1);
+    w.host.shared_disk = Some(40e6);
+    let ids: [_; 3] = std::array::from_fn(|i| w.guest(["a", "b", "c"][i], Load::Writer, 1, WEIGHTS[i]));
+    w.seconds(60);
+    assert!((1..40_000_000).contains(&limit(&w, ids[2])), "{}", w.story());
+    w.host.shared_disk = Some(2e9);
+    w.seconds(15);
+    let limited = |w: &World| ids.iter().any(|&id| (1..2_000_000_000).contains(&limit(w, id)));
+    assert!(!limited(&w), "{}", w.story());
+    let mut limited_s = 0;
+    for _ in 0..900 {
+        w.seconds(1);
+        limited_s += u32::from(limited(&w));
+    }
+    assert!(limited_s <= 90, "limited for {limited_s} s\n{}", w.story());
+    w.assert_clean();
+}
+
+#[test]
 fn what_one_leaves_the_others_get_until_it_comes_back() {
     let (mut w, ids) = writers(WEIGHTS);
     w.seconds(60);

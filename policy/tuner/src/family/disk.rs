@@ -74,6 +74,8 @@ const HEADROOM: f64 = 1.05;
 /// If every guest reaches this fraction of its limit, the device has spare capacity and the limits grow by `GROWTH`.
 const AT_LIMIT: f64 = 0.97;
 const GROWTH: f64 = 1.25;
+/// A device that delivers this many times what it last did without limits may no longer be the bottleneck.
+const MUCH_FASTER: f64 = 1.5;
 /// A guest below this fraction of its limit is slow for reasons of its own. Just after the limits have grown, the
 /// heaviest guest may briefly get only 0.63.
 const MIN_LIMIT_USE: f64 = 0.6;
@@ -387,8 +389,10 @@ fn limit_steps(users: &[DiskUser<'_>]) -> Vec<Step> {
     // The limits must not follow a total downwards that they have caused themselves.
     let unlimited =
         users.iter().filter_map(|user| user.guest.disks.unlimited_bps).fold(0.0, |most, it| it.1.max(most));
-    let mut spare =
-        MIN_THROUGHPUT_FITTED * unlimited - users.iter().map(|user| user.rate).sum::<f64>() + delivered;
+    let total: f64 = users.iter().map(|user| user.rate).sum();
+    // What limits cost on such a device is unknown until the next check has measured it without them.
+    let is_much_faster = users.iter().any(is_held) && unlimited > 0.0 && total > MUCH_FASTER * unlimited;
+    let mut spare = MIN_THROUGHPUT_FITTED * unlimited - total + delivered;
     let (level, mut able) = ((delivered * above).max(spare) / weights.max(1.0), weights);
     let is_unable = |user: &DiskUser<'_>| user.limit_use().is_some_and(|used| used < SHARE_USED);
     for user in wanting.iter().filter(|user| is_unable(user)) {
@@ -396,7 +400,7 @@ fn limit_steps(users: &[DiskUser<'_>]) -> Vec<Step> {
     }
     let limit = |user: &DiskUser<'_>| {
         let level = if is_unable(user) { level } else { level.max(spare / able.max(1.0)) };
-        if user.wants_more && wanting.len() > 1 {
+        if user.wants_more && wanting.len() > 1 && !is_much_faster {
             ((level * weight(user)) as i64).max(1)
         } else {
             UNREACHABLE_LIMIT

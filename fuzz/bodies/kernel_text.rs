@@ -4,6 +4,7 @@ use trimtabd::sensors::parse;
 use trimtabd::sensors::perf::CpuModel;
 
 pub(crate) fn run(bytes: &[u8]) {
+    parse::sched(bytes);
     parse::sched_stat(bytes);
     parse::stat(bytes);
     parse::io(bytes);

@@ -152,7 +152,7 @@ struct Context {
     /// The kernel accounts block I/O delays.
     has_delay_accounting: bool,
     /// Context switches and migrations are due for this guest at this tick.
-    with_software_events: bool,
+    with_sched: bool,
 }
 
 #[derive(Debug)]
@@ -211,7 +211,7 @@ impl Sensors {
             stat_ticks: config.stat_ticks.max(1),
             has_sched_stat: has_sched_stat(&config.proc_root),
             has_delay_accounting: has_delay_accounting(&config.proc_root),
-            with_software_events: false,
+            with_sched: false,
         };
         let hierarchies = Hierarchies::find(&config.cgroup_root);
         Ok(Self {
@@ -363,7 +363,7 @@ impl Sensors {
         if !self.guests.contains_key(&pid) {
             self.open_guest(pid).ok()?;
         }
-        self.context.with_software_events = self.phase(pid) % self.ticks(EXPENSIVE_MS) < 2;
+        self.context.with_sched = self.phase(pid) % self.ticks(EXPENSIVE_MS) < 2;
         let guest = self.guests.get_mut(&pid)?;
         guest.sampled_at = self.context.tick;
         let threads =

@@ -10,12 +10,12 @@ use trimtab_policy::sample::{PerfEvents, ThreadRole, ThreadSample};
 
 /// `stat` files stay open while less than this fraction of the descriptor budget is used. `schedstat` may use all of it.
 const STAT_SHARE: f64 = 0.7;
-/// The fraction of the budget up to which `io` files stay open; few guests need them.
-const IO_SHARE: f64 = 0.5;
+/// The fraction of the budget up to which `io` and `sched` files stay open; they are seldom read.
+const SELDOM_SHARE: f64 = 0.5;
 
 /// Ticks between checks whether a vCPU that makes no progress is sleeping or starved.
 const STARVED_TICKS: u64 = 3;
-/// The fraction of the budget up to which perf events are opened, two to six per thread.
+/// The fraction of the budget up to which perf events are opened, up to four for a vCPU.
 const PERF_SHARE: f64 = 0.9;
 
 /// The perf events of a thread.
@@ -23,8 +23,8 @@ const PERF_SHARE: f64 = 0.9;
 enum PerfState {
     /// The thread is short-lived.
     Never,
-    /// To be opened at the next sample.
-    Pending,
+    /// It has none now.
+    Closed,
     /// What came of opening these events.
     Opened(Request, Option<Box<ThreadPerf>>),
 }
@@ -39,6 +39,7 @@ pub(super) struct Thread {
     sched_stat: Option<OwnedFd>,
     stat: Option<OwnedFd>,
     io: Option<OwnedFd>,
+    sched: Option<OwnedFd>,
     /// Run time and slices at the last sample.
     progress: Progress,
     /// Its time in guest mode, once it has any: then it is a vCPU of KVM.
@@ -62,6 +63,7 @@ impl Thread {
             sched_stat: None,
             stat: None,
             io: None,
+            sched: None,
             progress: (None, None),
             guest_ns: None,
             starved: false,
@@ -72,10 +74,10 @@ impl Thread {
         }
     }
 
-    /// Enables perf events. Meant for long-lived threads: vCPUs, IOThreads, the main thread and vhost workers.
+    /// Enables perf events and the counts from `sched`. Meant for long-lived threads: vCPUs, IOThreads, the main thread and vhost workers.
     pub(super) fn count_events(&mut self) {
         if matches!(self.perf_state, PerfState::Never) {
-            self.perf_state = PerfState::Pending;
+            self.perf_state = PerfState::Closed;
         }
     }
 
@@ -83,7 +85,7 @@ impl Thread {
     pub(super) fn descriptors(&self) -> usize {
         let events =
             if let PerfState::Opened(_, Some(perf)) = &self.perf_state { perf.descriptors() } else { 0 };
-        [&self.sched_stat, &self.stat, &self.io].into_iter().flatten().count() + events
+        [&self.sched_stat, &self.stat, &self.io, &self.sched].into_iter().flatten().count() + events
     }
 
     /// Whether its files are reopened for each read because the descriptor budget is exhausted.
@@ -147,10 +149,25 @@ impl Thread {
         }
         (sample.last_cpu, sample.blkio_ns, sample.guest_ns) = (self.last_cpu, self.blkio_ns, self.guest_ns);
         let parse_io = |text: &[u8]| Some(parse::io(text));
-        if with_io && let Some(io) = files.read::<512, _>(&mut self.io, "io", IO_SHARE, parse_io)? {
+        if with_io && let Some(io) = files.read::<512, _>(&mut self.io, "io", SELDOM_SHARE, parse_io)? {
             (sample.read_bytes, sample.write_bytes) = (io.read_bytes, io.write_bytes);
         }
-        sample.perf = self.events(progress, context, perf, budget);
+        if matches!(self.perf_state, PerfState::Never) {
+            return Some(sample);
+        }
+        let parse_sched = |text: &[u8]| Some(parse::sched(text));
+        let sched = if context.with_sched {
+            // Some kernels lack the file, so its absence does not mean that the thread has exited.
+            files.read::<4096, _>(&mut self.sched, "sched", SELDOM_SHARE, parse_sched).flatten()
+        } else {
+            None
+        };
+        sample.perf = self.hardware_events(progress, perf, budget);
+        if let Some(sched) = sched {
+            let counts = sample.perf.get_or_insert_default();
+            counts.context_switches = sched.switches.map(|count| count as f64);
+            counts.cpu_migrations = sched.migrations.map(|count| count as f64);
+        }
         Some(sample)
     }
 
@@ -171,25 +188,23 @@ impl Thread {
         }
     }
 
-    fn events(
+    /// Reads the counters of a vCPU. Nobody would use those of other threads.
+    fn hardware_events(
         &mut self,
         progress: Progress,
-        context: &Context,
         perf: &mut PerfSensor,
         budget: &mut Budget,
     ) -> Option<PerfEvents> {
-        let wanted = perf.request(self.guest_ns.is_some(), self.last_cpu);
-        let wanted = if self.role.is_service() { wanted.without_hardware() } else { wanted };
-        match self.perf_state {
-            PerfState::Never => return None,
-            PerfState::Opened(request, _) if request == wanted => {}
-            PerfState::Pending | PerfState::Opened(..) => {
+        match perf.request(self.guest_ns.is_some(), self.last_cpu).filter(|_| !self.role.is_service()) {
+            None => self.perf_state = PerfState::Closed,
+            Some(wanted) if matches!(self.perf_state, PerfState::Opened(was, _) if was == wanted) => {}
+            Some(wanted) => {
                 let opened = perf.open(self.tid, wanted, budget, PERF_SHARE);
                 self.perf_state = PerfState::Opened(wanted, opened.map(Box::new));
             }
         }
         let PerfState::Opened(_, Some(events)) = &mut self.perf_state else { return None };
-        events.read(progress, context.with_software_events)
+        Some(events.read(progress))
     }
 
     /// Whether `stat` has to be read at this tick (see guest.rs for the reasons).

@@ -17,7 +17,7 @@ pub(crate) fn all(guest: &Guest) -> io::Result<()> {
     let mut sensor = PerfSensor::probe(Path::new("/proc"), Path::new("/sys"), true);
     the_advice_lifts_debians_denial(&mut sensor)?;
     the_counts_are_true(&mut sensor, guest)?;
-    a_mediated_pmu_is_left_alone(&mut sensor, guest)
+    a_mediated_pmu_is_left_alone(&mut sensor)
 }
 
 fn the_advice_lifts_debians_denial(sensor: &mut PerfSensor) -> io::Result<()> {
@@ -30,7 +30,7 @@ fn the_advice_lifts_debians_denial(sensor: &mut PerfSensor) -> io::Result<()> {
 }
 
 fn the_counts_are_true(sensor: &mut PerfSensor, guest: &Guest) -> io::Result<()> {
-    let (vcpu, outside) = (sensor.request(true, None), sensor.request(false, None));
+    let (vcpu, outside) = (request(sensor, true), request(sensor, false));
     let in_guest = f64::from(TURNS * TURN);
     for (name, request, groups, instructions, tolerance) in [
         ("in the guest", vcpu, 1, in_guest, 0.001),
@@ -49,18 +49,17 @@ fn the_counts_are_true(sensor: &mut PerfSensor, guest: &Guest) -> io::Result<()>
             assert_eq!((counts.llc_misses, counts.l2_misses), (None, None));
         }
     }
-    assert_eq!(open(sensor, outside.without_hardware()).descriptors(), 2, "a service thread");
+    assert_eq!(open(sensor, outside).descriptors(), 2, "one for each event that counts");
     Ok(())
 }
 
 /// This kernel has no mediated PMU, so only the reaction to the parameter is real.
-fn a_mediated_pmu_is_left_alone(sensor: &mut PerfSensor, guest: &Guest) -> io::Result<()> {
+fn a_mediated_pmu_is_left_alone(sensor: &mut PerfSensor) -> io::Result<()> {
     let parameters = Path::new("/sys/module/kvm_amd/parameters");
     let set = |value| fs::write(parameters.join("enable_mediated_pmu"), value);
     fs::create_dir_all(parameters)?;
     set("Y\n")?;
-    let counts = count(sensor, sensor.request(true, None), 1, guest)?[0];
-    assert!(counts.instructions.is_none() && counts.context_switches.is_some(), "{counts:?}");
+    assert!(sensor.open(1, request(sensor, true), &mut Budget::new(usize::MAX), 1.0).is_none());
     set("N\n")?;
     assert_eq!(status(sensor), HARDWARE);
     set("Y\n")?;
@@ -72,6 +71,10 @@ fn status(sensor: &mut PerfSensor) -> String {
     sensor.refresh(Path::new("/proc"), true);
     println!("perf: {}", sensor.text());
     sensor.text()
+}
+
+fn request(sensor: &PerfSensor, is_kvm_vcpu: bool) -> Request {
+    sensor.request(is_kvm_vcpu, None).expect("there is a PMU")
 }
 
 fn open(sensor: &mut PerfSensor, request: Request) -> ThreadPerf {
@@ -89,5 +92,5 @@ fn count(
     for _ in 0..TURNS {
         guest.take_turn()?;
     }
-    Ok(all.iter_mut().map(|events| events.read((None, None), true).expect("counts")).collect())
+    Ok(all.iter_mut().map(|events| events.read((None, None))).collect())
 }

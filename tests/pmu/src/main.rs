@@ -19,8 +19,6 @@ mod sample {
         pub(crate) cycles: Option<f64>,
         pub(crate) llc_misses: Option<f64>,
         pub(crate) l2_misses: Option<f64>,
-        pub(crate) context_switches: Option<f64>,
-        pub(crate) cpu_migrations: Option<f64>,
     }
 }
 

@@ -53,6 +53,24 @@ pub fn stat(text: &[u8]) -> Option<Stat> {
     Some(Stat { runnable, utime_ticks, stime_ticks, processor, blkio_ticks, guest_ticks })
 }
 
+/// The scheduler's counts from `sched`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Sched {
+    /// `se.nr_migrations`.
+    pub migrations: Option<u64>,
+    /// `nr_switches`.
+    pub switches: Option<u64>,
+}
+
+/// Parses `sched`, whose lines are a name, a colon and a value (`proc_sched_show_task` in Linux's kernel/sched/debug.c). Before 6.15, the
+/// file needs `CONFIG_SCHED_DEBUG`.
+pub fn sched(text: &[u8]) -> Sched {
+    let value = |name: &[u8]| {
+        lines(text).find_map(|line| whole_number(line.strip_prefix(name)?.trim_ascii().strip_prefix(b":")?))
+    };
+    Sched { migrations: value(b"se.nr_migrations"), switches: value(b"nr_switches") }
+}
+
 /// Storage traffic from `io`, bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Io {

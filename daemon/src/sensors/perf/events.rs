@@ -1,4 +1,4 @@
-//! The perf events that are opened for each thread, in groups.
+//! The hardware events that are opened for each vCPU, in groups.
 
 use super::scale::Scaler;
 use perf_event::events::{Cache, CacheId, CacheOp, CacheResult, Hardware, Raw, Software};
@@ -7,15 +7,13 @@ use std::io;
 use std::path::Path;
 use trimtab_policy::sample::PerfEvents;
 
-/// The events that need no PMU.
-pub(super) const SOFTWARE: [Event; 2] = [Event::ContextSwitches, Event::CpuMigrations];
 /// Largest group: instructions, cycles, LLC misses, L2 misses.
 const MAX_EVENTS: usize = 4;
 
 /// Last-level-cache read misses.
 const LLC_MISSES: Cache = Cache { which: CacheId::LL, operation: CacheOp::READ, result: CacheResult::MISS };
 
-/// A perf event that Trimtab counts.
+/// A hardware event that Trimtab counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Event {
     Instructions,
@@ -25,8 +23,6 @@ pub(super) enum Event {
     RawLlcMisses(u64),
     /// With the raw event code of this CPU model.
     L2Misses(u64),
-    ContextSwitches,
-    CpuMigrations,
 }
 
 impl Event {
@@ -36,24 +32,20 @@ impl Event {
             Self::Cycles => "cycles",
             Self::LlcMisses | Self::RawLlcMisses(_) => "LLC misses",
             Self::L2Misses(_) => "L2 misses",
-            Self::ContextSwitches => "context switches",
-            Self::CpuMigrations => "migrations",
         }
     }
 
-    /// A disabled counter of this event in user and kernel mode. A hardware event counts in guest mode if `guest_only`, and otherwise
-    /// outside it, where it cannot get in the way of a mediated PMU.
+    /// A disabled counter of this event in user and kernel mode. It counts in guest mode if `guest_only`, and otherwise outside it,
+    /// where it cannot get in the way of a mediated PMU.
     pub(super) fn builder(self, tid: i32, guest_only: bool) -> Builder<'static> {
         let mut builder = match self {
             Self::Instructions => Builder::new(Hardware::INSTRUCTIONS),
             Self::Cycles => Builder::new(Hardware::CPU_CYCLES),
             Self::LlcMisses => Builder::new(LLC_MISSES),
             Self::RawLlcMisses(code) | Self::L2Misses(code) => Builder::new(Raw::new(code)),
-            Self::ContextSwitches => Builder::new(Software::CONTEXT_SWITCHES),
-            Self::CpuMigrations => Builder::new(Software::CPU_MIGRATIONS),
         };
         builder.exclude_kernel(false).exclude_hv(false).exclude_host(guest_only).observe_pid(tid);
-        builder.exclude_guest(!guest_only && !SOFTWARE.contains(&self));
+        builder.exclude_guest(!guest_only);
         builder
     }
 
@@ -63,10 +55,13 @@ impl Event {
             Self::Cycles => &mut counts.cycles,
             Self::LlcMisses | Self::RawLlcMisses(_) => &mut counts.llc_misses,
             Self::L2Misses(_) => &mut counts.l2_misses,
-            Self::ContextSwitches => &mut counts.context_switches,
-            Self::CpuMigrations => &mut counts.cpu_migrations,
         }
     }
+}
+
+/// Tries a software event, in user and kernel mode, on the calling thread.
+pub(super) fn probe_software() -> io::Result<()> {
+    Builder::new(Software::DUMMY).exclude_kernel(false).exclude_hv(false).build().map(drop)
 }
 
 /// Counters that are scheduled and read together.
@@ -80,7 +75,7 @@ pub(super) struct Group {
 }
 
 impl Group {
-    /// Opens the events on thread `tid` (0 for the caller) and starts them together. `guest_only` is for hardware events.
+    /// Opens the events on thread `tid` (0 for the caller) and starts them together.
     pub(super) fn open(tid: i32, events: &[Event], guest_only: bool) -> io::Result<Self> {
         let (first, rest) = events.split_first().ok_or(io::ErrorKind::InvalidInput)?;
         let times = ReadFormat::TOTAL_TIME_ENABLED | ReadFormat::TOTAL_TIME_RUNNING;

@@ -1,10 +1,9 @@
-//! Per-thread perf_event counters: hardware events if there is a PMU, otherwise only software events.
+//! Hardware counters of the vCPUs' threads, and the probe for which perf events the host allows.
 //!
 //! The level is probed at startup and when the host's settings change, and the reason for any fallback is kept for the status. It needs
 //! CAP_PERFMON or perf_event_paranoid <= 1. Under KVM a vCPU's hardware events count in guest mode only, since exits and halt polling are
-//! not the guest's work. Context switches and migrations form a separate group, so they stay exact under multiplexing; they are only read
-//! in two of every thirty ticks. A read interrupts the thread's CPU, so threads that have not run are skipped, and those on isolated CPUs
-//! are not counted at all.
+//! not the guest's work. A read interrupts the thread's CPU, so threads that have not run are skipped, and those on isolated CPUs are not
+//! counted at all. An event slows every context switch of its thread, so nothing that /proc has is counted here.
 //!
 //! tests/pmu compiles this module on its own, and needs a stand-in for whatever it uses from the rest of the daemon.
 
@@ -18,7 +17,7 @@ use super::files::Budget;
 pub use events::{CpuModel, l2_misses};
 pub use scale::Scaler;
 
-use events::{Group, SOFTWARE};
+use events::Group;
 use std::io;
 use std::path::{Path, PathBuf};
 use trimtab_policy::sample::PerfEvents;
@@ -32,27 +31,18 @@ const LOST: &str = "spinning cannot be told from work, and trials see no instruc
 /// Which perf events are available.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Level {
-    /// PMU counts and software counts.
+    /// The PMU's counters, and software events.
     Hardware,
-    /// Context switches and migrations only.
+    /// Only software events: the records of context switches, and samples by timer.
     Software,
     /// None; only schedstat is used.
     Off,
 }
 
-/// Which events a thread should have. They are opened anew when this changes.
+/// How a thread's hardware events should count. They are opened anew when this changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Request {
-    level: Level,
     guest_only: bool,
-}
-
-impl Request {
-    /// The same for a thread that is no vCPU, whose hardware counts nobody would use.
-    pub(super) fn without_hardware(self) -> Self {
-        let level = if self.level == Level::Off { Level::Off } else { Level::Software };
-        Self { level, guest_only: false }
-    }
 }
 
 /// The result of probing perf.
@@ -88,7 +78,7 @@ impl PerfSensor {
             (sensor.level, sensor.text) = probe_levels(
                 |level| match level {
                     Level::Hardware => pmu::events(&model, pmu::count).map(|found| sensor.hardware = found),
-                    Level::Software | Level::Off => Group::open(0, &SOFTWARE, false).map(drop),
+                    Level::Software | Level::Off => events::probe_software(),
                 },
                 sensor.paranoid,
             );
@@ -120,10 +110,9 @@ impl PerfSensor {
         if last_cpu.is_some_and(|cpu| self.isolated.contains(cpu)) { Level::Off } else { self.level }
     }
 
-    /// The events for a thread that last ran on this CPU.
-    pub(super) fn request(&self, is_kvm_vcpu: bool, last_cpu: Option<u32>) -> Request {
-        let level = self.level(last_cpu);
-        Request { level, guest_only: is_kvm_vcpu && level == Level::Hardware }
+    /// The hardware events for a vCPU that last ran on this CPU, if it may have any.
+    pub(super) fn request(&self, is_kvm_vcpu: bool, last_cpu: Option<u32>) -> Option<Request> {
+        (self.level(last_cpu) == Level::Hardware).then_some(Request { guest_only: is_kvm_vcpu })
     }
 
     /// The status text.
@@ -134,8 +123,7 @@ impl PerfSensor {
         }
     }
 
-    /// Opens a thread's events. `None` if the kernel refuses or more than `share` of the budget would be used. If only the hardware group
-    /// fails, the software group is still returned.
+    /// Opens a thread's events. `None` if the kernel refuses or more than `share` of the budget would be used.
     pub(super) fn open(
         &mut self,
         tid: i32,
@@ -143,20 +131,16 @@ impl PerfSensor {
         budget: &mut Budget,
         share: f64,
     ) -> Option<ThreadPerf> {
-        let Request { level, guest_only } = request;
+        let Request { guest_only } = request;
         if guest_only {
             // KVM may have been loaded since the last refresh. It cannot be loaded anew while this vCPU exists.
             self.yield_to_guests();
         }
-        let with_hardware = level == Level::Hardware && self.level == Level::Hardware;
-        let needed = SOFTWARE.len() + if with_hardware { self.hardware.len() } else { 0 };
-        if level == Level::Off || !budget.take(needed, share) {
+        if self.level != Level::Hardware || !budget.take(self.hardware.len(), share) {
             return None;
         }
-        let software = self.note(Group::open(tid, &SOFTWARE, false))?;
-        let hardware =
-            if with_hardware { self.note(Group::open(tid, &self.hardware, guest_only)) } else { None };
-        Some(ThreadPerf { software: CachedGroup::new(software), hardware: hardware.map(CachedGroup::new) })
+        let group = self.note(Group::open(tid, &self.hardware, guest_only))?;
+        Some(ThreadPerf { group, counts: PerfEvents::default(), at: (None, None) })
     }
 
     /// Counts a failure for the status, unless the thread has simply exited.
@@ -171,50 +155,20 @@ impl PerfSensor {
     }
 }
 
-/// The events of one thread.
-#[derive(Debug)]
-pub(super) struct ThreadPerf {
-    software: CachedGroup,
-    hardware: Option<CachedGroup>,
-}
-
-impl ThreadPerf {
-    /// Counts since opening. Those of a group that is not due, unreadable or was never scheduled are `None`.
-    pub(super) fn read(&mut self, progress: Progress, with_software: bool) -> Option<PerfEvents> {
-        let hardware = self.hardware.as_mut().map(|group| group.read(progress));
-        let software = with_software.then(|| self.software.read(progress));
-        match (hardware, software) {
-            (Some(hardware), Some(software)) => Some(PerfEvents {
-                context_switches: software.context_switches,
-                cpu_migrations: software.cpu_migrations,
-                ..hardware
-            }),
-            (one, other) => one.or(other),
-        }
-    }
-
-    /// Number of open file descriptors.
-    pub(super) fn descriptors(&self) -> usize {
-        self.software.group.len() + self.hardware.as_ref().map_or(0, |seen| seen.group.len())
-    }
-}
-
 /// A thread's run time and number of time slices. While neither changes, its counters cannot change either.
 pub(super) type Progress = (Option<u64>, Option<u64>);
 
-/// A group and its last reading.
+/// The events of one thread, and their last reading.
 #[derive(Debug)]
-struct CachedGroup {
+pub(super) struct ThreadPerf {
     group: Group,
     counts: PerfEvents,
     at: Progress,
 }
 
-impl CachedGroup {
-    fn new(group: Group) -> Self {
-        Self { group, counts: PerfEvents::default(), at: (None, None) }
-    }
-    fn read(&mut self, progress: Progress) -> PerfEvents {
+impl ThreadPerf {
+    /// Counts since opening. They are `None` if the group is unreadable or was never scheduled.
+    pub(super) fn read(&mut self, progress: Progress) -> PerfEvents {
         let known = progress.0.is_some() && progress.1.is_some();
         if !known || self.at != progress {
             self.counts = PerfEvents::default();
@@ -222,6 +176,11 @@ impl CachedGroup {
             self.at = progress;
         }
         self.counts
+    }
+
+    /// Number of open file descriptors.
+    pub(super) fn descriptors(&self) -> usize {
+        self.group.len()
     }
 }
 

@@ -29,11 +29,10 @@ fn with_pmu(root: &Path) -> PerfSensor {
 #[test]
 fn a_vcpu_of_kvm_is_counted_in_guest_mode_unless_it_is_isolated() {
     let sensor = PerfSensor { isolated: "2-3".parse().unwrap(), ..with_pmu(Path::new("/")) };
-    assert_eq!(sensor.request(true, Some(1)), Request { level: Level::Hardware, guest_only: true });
-    assert_eq!(sensor.request(false, None), Request { level: Level::Hardware, guest_only: false });
-    assert_eq!(sensor.request(true, Some(2)).level, Level::Off);
-    assert_eq!(sensor.request(false, Some(1)).without_hardware().level, Level::Software);
-    assert_eq!(sensor.request(false, Some(2)).without_hardware().level, Level::Off);
+    assert_eq!(sensor.request(true, Some(1)), Some(Request { guest_only: true }));
+    assert_eq!(sensor.request(false, None), Some(Request { guest_only: false }));
+    assert_eq!(sensor.request(true, Some(2)), None);
+    assert_eq!(PerfSensor { level: Level::Software, ..sensor }.request(true, Some(1)), None);
 }
 
 #[test]
@@ -84,7 +83,7 @@ fn a_mediated_pmu_is_left_to_the_guests_even_if_kvm_is_loaded_late() {
         let parameters = root.path().join(format!("module/{module}/parameters"));
         fs::create_dir_all(&parameters).unwrap();
         fs::write(parameters.join("enable_mediated_pmu"), value).unwrap();
-        sensor.open(0, sensor.request(true, None), &mut Budget::new(0), 1.0);
+        sensor.open(0, sensor.request(true, None).unwrap(), &mut Budget::new(0), 1.0);
         assert_eq!(sensor.level(None), level, "{module}");
         assert_eq!(sensor.text().contains("enable_mediated_pmu"), level == Level::Software);
     }
@@ -95,7 +94,6 @@ fn only_the_hardware_events_of_kvm_vcpus_include_guest_mode() {
     let excludes = |event: Event, guest_only| event.builder(0, guest_only).attrs().exclude_guest() == 1;
     assert!(excludes(Event::Instructions, false));
     assert!(!excludes(Event::Instructions, true));
-    assert!(!excludes(Event::ContextSwitches, false));
 }
 
 #[test]

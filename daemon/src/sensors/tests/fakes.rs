@@ -63,6 +63,18 @@ fn counters_are_those_of_the_files() {
 }
 
 #[test]
+fn switches_and_migrations_need_no_perf_events_and_no_thread_is_lost_without_their_file() {
+    let host = guest();
+    host.put("proc/100/task/101/sched", "se.nr_migrations : 3\nnr_switches : 40\n");
+    let mut sensors = host.sensors();
+    let ticks: Vec<_> = (0..30).map(|_| tick(&mut sensors, 100)).collect();
+    assert!(ticks.iter().all(|threads| threads.len() == 3 && threads[0].perf.is_none()));
+    let counts = ticks.iter().filter_map(|threads| threads[1].perf);
+    let counts: Vec<_> = counts.map(|it| (it.context_switches, it.cpu_migrations)).collect();
+    assert_eq!(counts, [(Some(40.0), Some(3.0)); 2]);
+}
+
+#[test]
 fn block_delays_where_they_are_accounted() {
     let cases = [
         (Some("1\n"), "6.1.0-13-amd64\n", "ro\n", true),

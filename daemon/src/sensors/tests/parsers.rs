@@ -43,6 +43,14 @@ fn stat_counts_fields_from_the_last_parenthesis() {
 }
 
 #[test]
+fn sched_takes_whole_names_only() {
+    let text = b"CPU 0/KVM (77, #threads: 5)\n-------\nse.nr_migrations_cold   :     9\nse.nr_migrations   :   295\n\
+                 nr_voluntary_switches :  937\nnr_switches        :      1009\n";
+    assert_eq!(sched(text), Sched { migrations: Some(295), switches: Some(1009) });
+    assert_eq!(sched(b"nr_switches : -1\n"), Sched::default());
+}
+
+#[test]
 fn io_takes_storage_bytes_only() {
     let text =
         b"rchar: 1\nwchar: 2\nsyscr: 3\nsyscw: 4\nread_bytes: 5\nwrite_bytes: 6\ncancelled_write_bytes: 7\n";
@@ -151,6 +159,7 @@ fn the_machine_level_group_of_a_path() {
 
 /// All parsers on the same bytes.
 fn feed(bytes: &[u8]) {
+    sched(bytes);
     sched_stat(bytes);
     stat(bytes);
     io(bytes);

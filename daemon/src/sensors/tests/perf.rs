@@ -1,4 +1,4 @@
-//! perf: the order of probing, scaling, and software events on real threads.
+//! perf: the order of probing, scaling, and the counts of real threads.
 
 use super::skipped;
 use super::stand_in::StandIn;
@@ -100,7 +100,7 @@ proptest! {
     }
 }
 
-/// Software events need no PMU; without the permission it can only be seen that they are absent then, which is said.
+/// Context switches and migrations come from /proc, because a perf event slows each switch.
 #[test]
 fn events_of_real_threads() {
     let mut guest = StandIn::start();
@@ -116,20 +116,18 @@ fn events_of_real_threads() {
     };
     let perf_state =
         |seen: &(Option<PerfEvents>, _, _)| seen.0.is_some_and(|counts| counts.context_switches.is_some());
+    if !std::path::Path::new("/proc/self/sched").exists() {
+        return skipped("events_of_real_threads", "this kernel has no /proc/PID/sched");
+    }
     // Two successive ticks out of thirty; begin beside them.
     while perf_state(&sample(&mut sensors)) {}
     let ticks: Vec<_> = (0..60).map(|_| sample(&mut sensors)).collect();
-    if text.starts_with("off") {
-        assert!(ticks.iter().all(|seen| *seen == (None, None, None)));
-        skipped("events_of_real_threads", &format!("perf is {text}; that they are absent then was seen"));
-        return;
-    }
     assert_eq!(ticks.iter().filter(|seen| perf_state(seen)).count(), 4);
     assert_eq!(ticks.windows(2).filter(|pair| perf_state(&pair[0]) && perf_state(&pair[1])).count(), 2);
     let before = loop {
         let seen = sample(&mut sensors);
         if perf_state(&seen) {
-            break seen.0;
+            break seen;
         }
     };
     std::thread::sleep(std::time::Duration::from_millis(200));
@@ -137,11 +135,11 @@ fn events_of_real_threads() {
     assert_eq!(worker, None, "pool workers come and go");
     let switches = |counts: Option<PerfEvents>| counts.unwrap().context_switches.unwrap();
     // CPU 0/KVM sleeps 2 ms at a time.
-    let switched = switches(after) - switches(before);
+    let switched = switches(after) - switches(before.0);
     assert!((5.0..=400.0).contains(&switched), "{switched} context switches in 200 ms");
-    assert_eq!(switches(sleeper), 0.0, "opened while it slept");
+    assert_eq!(switches(sleeper), switches(before.1), "it slept");
     assert!(after.unwrap().cpu_migrations.is_some());
-    if text.starts_with("software") {
+    if !text.starts_with("hardware") {
         assert_eq!(after.unwrap().instructions, None, "absent, not 0");
     }
 }

@@ -88,6 +88,18 @@ fn nobody_stays_limited_on_a_disk_that_has_become_faster_than_the_cpus() {
 }
 
 #[test]
+fn a_disk_that_has_become_faster_and_is_still_full_is_shared_by_weight_again() {
+    let (mut w, ids) = writers(WEIGHTS);
+    w.seconds(60);
+    w.host.shared_disk = Some(70e6);
+    w.seconds(600);
+    let after = rates(&mut w, ids, 300);
+    assert!(parts(after, WEIGHTS).iter().all(|part| (part - 1.0).abs() < 0.15), "{after:?}\n{}", w.story());
+    assert!(after.iter().sum::<f64>() >= 63e6, "{after:?}\n{}", w.story());
+    w.assert_clean();
+}
+
+#[test]
 fn what_one_leaves_the_others_get_until_it_comes_back() {
     let (mut w, ids) = writers(WEIGHTS);
     w.seconds(60);

@@ -141,7 +141,7 @@ impl Connect {
         let console = UnixStream::connect(console).await.map_err(|error| bad(error.to_string()))?;
         let (stop, stopped) = oneshot::channel();
         self.0.nodes().insert(path.clone(), Node { name: name.clone(), xml: xml.clone(), stop });
-        let domain = Domain { all: self.0.clone(), path: path.clone() };
+        let domain = Domain { all: self.0.clone(), path: path.clone(), is_paused: false };
         server.at(path.as_str(), domain).await.map_err(|error| bad(error.to_string()))?;
         let (all, key, server) = (self.0.clone(), path.clone(), server.clone());
         tokio::spawn(async move {
@@ -164,6 +164,7 @@ impl Connect {
 struct Domain {
     all: Arc<Registry>,
     path: String,
+    is_paused: bool,
 }
 
 #[interface(name = "org.libvirt.Domain")]
@@ -176,12 +177,16 @@ impl Domain {
         Ok(())
     }
 
-    /// Only reports when it was called.
-    fn suspend(&self) {
-        println!("suspended {}", UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64());
+    /// Only reports the time. As in libvirt, pausing a paused domain does nothing.
+    fn suspend(&mut self) {
+        if !std::mem::replace(&mut self.is_paused, true) {
+            println!("suspended {}", UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64());
+        }
     }
 
-    fn resume(&self) {}
+    fn resume(&mut self) {
+        self.is_paused = false;
+    }
 
     #[zbus(name = "GetXMLDesc")]
     fn xml(&self, _flags: u32) -> String {

@@ -67,6 +67,9 @@ pub trait VCluster {
     /// Makes the caller the one whose presence keeps a cluster's job alive.
     fn attach(&self, name: &str) -> Result<(), Error>;
 
+    /// Keeps a cluster's job alive without an attached caller, and returns for how many seconds.
+    fn keep_alive(&self, name: &str) -> Result<u64, Error>;
+
     /// Returns this host's [`crate::data::Offer`].
     fn data_offer(&self) -> Result<String, Error>;
 

@@ -304,6 +304,20 @@ impl VCluster {
         Ok(self.service.attach(&cluster, header.sender().map(ToString::to_string)).await?)
     }
 
+    /// Declare that somebody still waits for a job, which then does not end for want of an attached caller for grace_s. Returns grace_s.
+    /// Errors: NotFound, Failed, NotAuthorized.
+    #[zbus(out_args("grace_s"))]
+    async fn keep_alive(
+        &self,
+        name: &str,
+        #[zbus(connection)] bus: &Connection,
+        #[zbus(header)] header: Header<'_>,
+    ) -> Result<u64, Error> {
+        let (cluster, _) = self.find_owned(name, bus, &header).await?;
+        self.service.call(&cluster, Call::KeepAlive).await?;
+        Ok(self.service.own.config.grace_s)
+    }
+
     /// Return how data sets are served on this host, as JSON: address, ports (the first and the last), and the admin's filters.
     #[zbus(out_args("offer"))]
     async fn data_offer(&self) -> Result<String, Error> {

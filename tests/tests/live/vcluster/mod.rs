@@ -1,6 +1,7 @@
 //! A job on nodes that exist only for it, on two real libvirt hosts: its output arrives, and nothing is left, however it ends.
 
 mod applications;
+mod attach;
 mod checkpoints;
 mod continued;
 mod crowded;

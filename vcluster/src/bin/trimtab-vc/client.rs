@@ -18,6 +18,8 @@ use zbus::proxy::CacheProperties;
 const RESTART_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often trimtab-vcd is told that a fetch goes on.
 const FETCH_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause after a `KeepAlive` that has failed, and the shortest one.
+const KEEP_ALIVE_RETRY: Duration = Duration::from_secs(2);
 
 /// A connection to trimtab-vcd. Clusters started without a lifetime end when it closes.
 pub(crate) struct Client {
@@ -165,6 +167,16 @@ impl Client {
             // Its coordinator is on another host and silent, but this host knows of us now.
             Ok(()) | Err(Error::Failed(_)) => Ok(()),
             Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Keeps a job alive for ever. [`Self::attach`] is not enough: it has to wait for the first node, and a restart of the service may
+    /// forget it.
+    pub(crate) async fn keep_alive<T>(&self, name: &str) -> T {
+        loop {
+            // The service may be away, or too old to know the call.
+            let grace = self.vcd.keep_alive(name).await.map(Duration::from_secs);
+            sleep(grace.map_or(KEEP_ALIVE_RETRY, |grace| KEEP_ALIVE_RETRY.max(grace / 4))).await;
         }
     }
 

@@ -90,6 +90,7 @@ impl Job<'_> {
                 biased;
                 restarts = client.restart_after(self.name(), Some(restarts)) => restarts,
                 verdict = self.conclude(signals, &mut shown, role, takes_input) => break verdict,
+                never = client.keep_alive(self.name()), if role != Role::Timed => never,
                 never = self.report(&counts) => never,
                 never = alarm::renew(client, nodes) => never,
                 never = data::attend(client, nodes.record, |text| output.note(text)) => never,

@@ -23,12 +23,12 @@
 //! Every element is optional. An invalid weight, job or `vcpus` is reported and replaced by its default. An invalid exclusion, an unknown
 //! element or malformed XML excludes the guest from tuning, because the admin may have meant to protect it.
 
-pub use trimtab_policy::job::MAX_JOB_CHARS;
+pub use trimtab_base::job::MAX_JOB_CHARS;
 
 use std::str::FromStr;
-use trimtab_policy::family::FAMILIES;
-use trimtab_policy::knob::FamilyName;
-use trimtab_policy::sample::GuestMeta;
+use trimtab_tuner::family::FAMILIES;
+use trimtab_tuner::knob::FamilyName;
+use trimtab_tuner::sample::GuestMeta;
 
 /// Namespace of the element.
 pub const NAMESPACE: &str = "urn:trimtab:guest:1";
@@ -210,8 +210,8 @@ impl Reader<'_> {
 mod tests {
     use super::*;
     use proptest::prelude::*;
-    use trimtab_policy::cluster::plan::Constraints;
-    use trimtab_policy::family::priority;
+    use trimtab_cluster::plan::Constraints;
+    use trimtab_tuner::family::priority;
 
     fn good(xml: &str) -> GuestMeta {
         let (meta, errors) = parse("g1", xml);

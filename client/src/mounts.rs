@@ -1,7 +1,7 @@
 //! The host's mounts and NFS exports, by which the daemon and `trimtabctl cluster check` tell local storage from a share.
 
 use std::path::Path;
-use trimtab_policy::cluster::safety;
+use trimtab_cluster::safety;
 
 /// The file system on which a path is, as the process `1` or `self` sees it. Its number is only the device's.
 pub fn mount_of(process: &str, path: &Path) -> Option<safety::Mount> {

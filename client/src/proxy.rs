@@ -2,10 +2,10 @@
 //!
 //! Names, errors and records are shared with the server, so the two cannot drift apart.
 
-pub use trimtab_policy::cluster::channel::leak;
-pub use trimtab_policy::cluster::link::PORT as CLUSTER_PORT;
-pub use trimtab_policy::cluster::migration::{MOVED, NO_CERTIFICATE, expand_uri, with_advice};
-pub use trimtab_policy::decision::BEFORE_THAT;
+pub use trimtab_cluster::channel::leak;
+pub use trimtab_cluster::link::PORT as CLUSTER_PORT;
+pub use trimtab_cluster::migration::{MOVED, NO_CERTIFICATE, expand_uri, with_advice};
+pub use trimtab_tuner::decision::BEFORE_THAT;
 
 use crate::records::{
     CpuLoadRecord, DecisionRecord, EvacuationRecord, LayoutRecord, LossRecord, MigrationRecord, NoteRecord,

@@ -6,10 +6,10 @@ use crate::config;
 use crate::local_time::utc_offset_s;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use trimtab_policy::knob::Name;
-use trimtab_policy::rules::{Condition, Moment, Rules, Watch};
-use trimtab_policy::units::{GuestId, MonoNs, UnixMs};
+use trimtab_base::units::{GuestId, MonoNs, UnixMs};
 use trimtab_store::{SampleRow, samples_since};
+use trimtab_tuner::knob::Name;
+use trimtab_tuner::rules::{Condition, Moment, Rules, Watch};
 
 /// A longer gap between samples means that the daemon was down, so no rule applied, unless the gap before was as long.
 const MAX_GAP_MS: i64 = 60_000;

@@ -3,7 +3,7 @@
 use clap::Parser;
 use std::path::PathBuf;
 use trimtab_client::bus::Bus;
-use trimtab_policy::decision::Mode;
+use trimtab_tuner::decision::Mode;
 
 /// Finds where guests of this host lose time, changes one setting, measures, and keeps or reverts the change.
 ///

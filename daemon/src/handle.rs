@@ -1,22 +1,22 @@
 //! The interface between the control loop and the D-Bus server: a snapshot to read and a queue for requests.
 
-pub use trimtab_policy::cluster::command::{ClusterCommand, KeyStep, PowerCommand};
-pub use trimtab_policy::cluster::view::{ClusterView, EvacuationView, MoveView, PeerView};
+pub use trimtab_cluster::command::{ClusterCommand, KeyStep, PowerCommand};
+pub use trimtab_cluster::view::{ClusterView, EvacuationView, MoveView, PeerView};
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
+use trimtab_base::units::{GuestId, UnixMs};
 use trimtab_client::figure::Reading;
 use trimtab_client::records::{GuestRecord, LayoutRecord, ManagerRecord, NoteRecord, SpeedRecord};
-use trimtab_policy::advice::Advice;
-use trimtab_policy::cluster::peer::HostId;
-use trimtab_policy::cluster::plan::{Guest, MovePlan};
-use trimtab_policy::cluster::wire::Message;
-use trimtab_policy::decision::{Decision, DecisionId, Mode};
-use trimtab_policy::metrics::Catalogue;
-use trimtab_policy::model::CpuUse;
-use trimtab_policy::rates::Rates;
-use trimtab_policy::units::{GuestId, UnixMs};
+use trimtab_cluster::peer::HostId;
+use trimtab_cluster::plan::{Guest, MovePlan};
+use trimtab_cluster::wire::Message;
+use trimtab_tuner::advice::Advice;
+use trimtab_tuner::decision::{Decision, DecisionId, Mode};
+use trimtab_tuner::metrics::Catalogue;
+use trimtab_tuner::model::CpuUse;
+use trimtab_tuner::rates::Rates;
 
 /// A snapshot of the control loop's state, replaced at every tick.
 #[derive(Clone, Debug, Default)]

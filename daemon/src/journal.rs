@@ -3,11 +3,11 @@
 
 use crate::handle::MoveView;
 use std::collections::BTreeMap;
-use trimtab_policy::decision::{Decision, Effect, Lesson};
-use trimtab_policy::gain::Gain;
-use trimtab_policy::identify::habits::Habits;
-use trimtab_policy::units::{GuestId, UnixMs};
+use trimtab_base::units::{GuestId, UnixMs};
 use trimtab_store::{DecisionRow, LessonRow, MoveRow, NoteRow, Store};
+use trimtab_tuner::decision::{Decision, Effect, Lesson};
+use trimtab_tuner::gain::Gain;
+use trimtab_tuner::identify::habits::Habits;
 
 /// The host's workload baselines are stored as a lesson with this recipe and an empty profile.
 const HABITS: &str = "habits";

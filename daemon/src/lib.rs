@@ -1,4 +1,4 @@
-//! The daemon's library: all of Trimtab's host I/O. Decisions are made in trimtab-policy; the journal is in trimtab-store.
+//! The daemon's library: all of Trimtab's host I/O. Decisions are made in policy/; the journal is in trimtab-store.
 //!
 //! docs/internals/ARCHITECTURE.md lists which module may use which.
 

@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use trimtab_policy::units::UnixMs;
+use trimtab_base::units::UnixMs;
 
 /// The local time zone's offset from UTC at `wall`, in seconds.
 pub(crate) fn utc_offset_s(wall: UnixMs) -> i32 {

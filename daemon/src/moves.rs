@@ -1,15 +1,15 @@
 //! Makes the calls to libvirt and to the host's files that the cluster's controller needs for moves, each in a task of its own.
 //!
-//! Which call comes next is decided in `trimtab_policy::cluster::controller`.
+//! Which call comes next is decided in `trimtab_cluster::controller`.
 
 mod event;
 mod target;
 
 pub use event::MoveEvent;
-pub use trimtab_policy::cluster::controller::{
+pub use trimtab_cluster::controller::{
     CALLED_OFF, Candidate, JOB_ACTIVE, MoveSpec, Outcome, PAUSED, Stop, Verdicts,
 };
-pub use trimtab_policy::cluster::state::Stage;
+pub use trimtab_cluster::state::Stage;
 
 use crate::inspection::domain::Domain;
 use crate::inspection::{Conditions, Inspector};
@@ -22,12 +22,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use target::Target;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
+use trimtab_base::units::GuestId;
 use trimtab_client::host::certificates;
-use trimtab_policy::cluster::controller::{Call, Done, Ticket};
-use trimtab_policy::cluster::promise::MoveId;
-use trimtab_policy::cluster::safety::Inventory;
-use trimtab_policy::rules::Rules;
-use trimtab_policy::units::GuestId;
+use trimtab_cluster::controller::{Call, Done, Ticket};
+use trimtab_cluster::promise::MoveId;
+use trimtab_cluster::safety::Inventory;
+use trimtab_tuner::rules::Rules;
 
 /// Starts calls, and reports their results as [`MoveEvent::Done`].
 pub struct Mover<H> {

@@ -18,11 +18,11 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use trimtab_client::bus::Bus;
 use trimtab_client::proxy::NAME;
-use trimtab_policy::decision::{Holdings, Step, Turn};
-use trimtab_policy::family::{Families, Undo};
-use trimtab_policy::knob::{Knob, KnobValue};
-use trimtab_policy::knobs::Knobs;
 use trimtab_store::Store;
+use trimtab_tuner::decision::{Holdings, Step, Turn};
+use trimtab_tuner::family::{Families, Undo};
+use trimtab_tuner::knob::{Knob, KnobValue};
+use trimtab_tuner::knobs::Knobs;
 
 /// Timeout for connecting to libvirt.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -151,11 +151,11 @@ mod tests {
     use super::*;
     use crate::libvirt::fake::FakeHypervisor;
     use crate::libvirt::held::to_xml;
-    use trimtab_policy::decision::HeldKnob;
-    use trimtab_policy::family::priority::SHARES;
-    use trimtab_policy::sample::CpuGroups;
-    use trimtab_policy::topology::CpuSet;
+    use trimtab_base::topology::CpuSet;
     use trimtab_store::OriginalRow;
+    use trimtab_tuner::decision::HeldKnob;
+    use trimtab_tuner::family::priority::SHARES;
+    use trimtab_tuner::sample::CpuGroups;
 
     #[tokio::test]
     async fn every_guest_gets_back_what_it_carries_but_one_that_hangs() {

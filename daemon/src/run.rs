@@ -27,10 +27,10 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::time::{Interval, MissedTickBehavior};
-use trimtab_policy::decision::{Decision, Effect, Turn};
-use trimtab_policy::knob::{Knob, KnobValue};
-use trimtab_policy::units::{GuestId, MonoNs, UnixMs};
+use trimtab_base::units::{GuestId, MonoNs, UnixMs};
 use trimtab_store::Store;
+use trimtab_tuner::decision::{Decision, Effect, Turn};
+use trimtab_tuner::knob::{Knob, KnobValue};
 
 /// How long a tick waits for libvirt's statistics, as a fraction of the interval.
 const DEADLINE: f64 = 0.4;

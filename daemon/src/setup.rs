@@ -27,10 +27,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use trimtab_client::bus::Bus;
-use trimtab_policy::decision::Decision;
-use trimtab_policy::engine::{Engine, Start};
-use trimtab_policy::family::{FAMILIES, Families};
 use trimtab_store::{DecisionFilter, Loaded, Options, Store};
+use trimtab_tuner::decision::Decision;
+use trimtab_tuner::engine::{Engine, Start};
+use trimtab_tuner::family::{FAMILIES, Families};
 
 /// Capacity of the API request queue.
 const REQUESTS: usize = 64;

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use std::io::ErrorKind;
 use std::path::Path;
 use trimtab_cli::file;
-use trimtab_policy::decision::Mode;
+use trimtab_tuner::decision::Mode;
 
 const FILE: &str = "stops.json";
 /// What a start with [`Stops::SAFE`] means for the admin.

@@ -22,12 +22,12 @@ mod rules;
 
 use proptest::prelude::*;
 use std::collections::BTreeMap;
-use trimtab_policy::cluster::peer::{HostId, Peer};
-use trimtab_policy::cluster::plan::{Constraints, Guest, Host};
-use trimtab_policy::cluster::promise::{Answer, MoveId, Needs, Question};
-use trimtab_policy::cluster::settle::{Instance, State};
-use trimtab_policy::cluster::wire::{Frame, Message};
-use trimtab_policy::units::GuestId;
+use trimtab_base::units::GuestId;
+use trimtab_cluster::peer::{HostId, Peer};
+use trimtab_cluster::plan::{Constraints, Guest, Host};
+use trimtab_cluster::promise::{Answer, MoveId, Needs, Question};
+use trimtab_cluster::settle::{Instance, State};
+use trimtab_cluster::wire::{Frame, Message};
 use zbus::Variant;
 use zbus::wire::serialized::Context;
 use zbus::wire::{LE, to_bytes};

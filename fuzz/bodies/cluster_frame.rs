@@ -1,12 +1,12 @@
 //! A decrypted cluster frame is rejected or round-trips, and no message makes the receiving host panic.
 
-use trimtab_policy::cluster::peer::{HostId, Peer};
-use trimtab_policy::cluster::peers::Peers;
-use trimtab_policy::cluster::plan::{self, Constraints, Guest, Host};
-use trimtab_policy::cluster::promise::Promises;
-use trimtab_policy::cluster::settle::Side;
-use trimtab_policy::cluster::wire::{Frame, Message};
-use trimtab_policy::units::MonoNs;
+use trimtab_base::units::MonoNs;
+use trimtab_cluster::peer::{HostId, Peer};
+use trimtab_cluster::peers::Peers;
+use trimtab_cluster::plan::{self, Constraints, Guest, Host};
+use trimtab_cluster::promise::Promises;
+use trimtab_cluster::settle::Side;
+use trimtab_cluster::wire::{Frame, Message};
 
 const MINUTE: MonoNs = MonoNs(60_000_000_000);
 

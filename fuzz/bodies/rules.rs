@@ -1,7 +1,7 @@
 //! A rules file yields valid rules that round-trip, or is rejected with an error that names the file.
 
 use std::path::Path;
-use trimtab_policy::rules::{Condition, Hours, Pattern};
+use trimtab_tuner::rules::{Condition, Hours, Pattern};
 use trimtabd::config;
 
 pub(crate) fn run(bytes: &[u8]) {

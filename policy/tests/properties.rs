@@ -4,23 +4,23 @@
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use trimtab_policy::config::{ArbiterConfig, PolicyConfig};
-use trimtab_policy::decision::{Effect, Holdings, Mode, Outcome};
-use trimtab_policy::engine::{Engine, Start};
-use trimtab_policy::family::placement::{EMULATOR, iothread, vcpu};
-use trimtab_policy::family::priority::{NICE, SHARES};
-use trimtab_policy::family::{Families, placement, priority};
-use trimtab_policy::host::{Guest, Host};
-use trimtab_policy::identify::features::{Features, RoleLoad};
-use trimtab_policy::identify::{Finding, GuestRole};
-use trimtab_policy::knob::{Knob, KnobValue};
-use trimtab_policy::knobs::Knobs;
-use trimtab_policy::knowledge::Knowledge;
-use trimtab_policy::objective::score;
-use trimtab_policy::propose::{Proposal, propose};
-use trimtab_policy::sample::*;
-use trimtab_policy::topology::{Cpu, CpuSet, Topology};
-use trimtab_policy::units::{GuestId, MonoNs, UnixMs};
+use trimtab_base::topology::{Cpu, CpuSet, Topology};
+use trimtab_base::units::{GuestId, MonoNs, UnixMs};
+use trimtab_tuner::config::{ArbiterConfig, PolicyConfig};
+use trimtab_tuner::decision::{Effect, Holdings, Mode, Outcome};
+use trimtab_tuner::engine::{Engine, Start};
+use trimtab_tuner::family::placement::{EMULATOR, iothread, vcpu};
+use trimtab_tuner::family::priority::{NICE, SHARES};
+use trimtab_tuner::family::{Families, placement, priority};
+use trimtab_tuner::host::{Guest, Host};
+use trimtab_tuner::identify::features::{Features, RoleLoad};
+use trimtab_tuner::identify::{Finding, GuestRole};
+use trimtab_tuner::knob::{Knob, KnobValue};
+use trimtab_tuner::knobs::Knobs;
+use trimtab_tuner::knowledge::Knowledge;
+use trimtab_tuner::objective::score;
+use trimtab_tuner::propose::{Proposal, propose};
+use trimtab_tuner::sample::*;
 
 fn proposals(host: &Host) -> Vec<Proposal> {
     propose(host, Families::default(), &[]).safe

@@ -2,8 +2,8 @@
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
-use trimtab_policy::cluster::controller::{Call, Event, Ticket};
-use trimtab_policy::units::{GuestId, MonoNs};
+use trimtab_base::units::{GuestId, MonoNs};
+use trimtab_cluster::controller::{Call, Event, Ticket};
 
 /// One run of one host's daemon. What is meant for it is lost once it has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

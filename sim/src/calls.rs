@@ -4,14 +4,14 @@ use crate::agenda::{Life, What};
 use crate::host::Host;
 use crate::state::Site;
 use crate::{invariants, libvirt, migration};
-use trimtab_policy::cluster::controller::{Call, Done, Event, Setback, Ticket};
-use trimtab_policy::cluster::domain::{self, Act, Activity, DomainStatus, Ending};
-use trimtab_policy::cluster::migration::{Disks, expand_uri};
-use trimtab_policy::cluster::peer::HostId;
-use trimtab_policy::cluster::safety::{
+use trimtab_base::units::GuestId;
+use trimtab_cluster::controller::{Call, Done, Event, Setback, Ticket};
+use trimtab_cluster::domain::{self, Act, Activity, DomainStatus, Ending};
+use trimtab_cluster::migration::{Disks, expand_uri};
+use trimtab_cluster::peer::HostId;
+use trimtab_cluster::safety::{
     self, DiskCopy, Findings, Inventory, Passage, Request, Response, Source, Twin,
 };
-use trimtab_policy::units::GuestId;
 
 /// How long a target works on a request before it says that it is pending.
 const PENDING_MS: u64 = 1_500;

@@ -1,12 +1,12 @@
 //! Guests, and their copies on hosts.
 
 use std::sync::Arc;
-use trimtab_policy::cluster::domain::Activity;
-use trimtab_policy::cluster::plan::Constraints;
-use trimtab_policy::cluster::settle::Mark;
-use trimtab_policy::cluster::summary::hash;
-use trimtab_policy::topology::DiskPlace;
-use trimtab_policy::units::GuestId;
+use trimtab_base::topology::DiskPlace;
+use trimtab_base::units::GuestId;
+use trimtab_cluster::domain::Activity;
+use trimtab_cluster::plan::Constraints;
+use trimtab_cluster::settle::Mark;
+use trimtab_cluster::summary::hash;
 
 /// What a guest is and does, wherever it runs.
 #[derive(Clone, Debug, PartialEq)]

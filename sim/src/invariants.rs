@@ -2,10 +2,10 @@
 
 use crate::guest::Domain;
 use crate::state::{Migration, Site};
-use trimtab_policy::cluster::channel::Channel;
-use trimtab_policy::cluster::controller::Controller;
-use trimtab_policy::cluster::domain::Activity;
-use trimtab_policy::units::{GuestId, MonoNs};
+use trimtab_base::units::{GuestId, MonoNs};
+use trimtab_cluster::channel::Channel;
+use trimtab_cluster::controller::Controller;
+use trimtab_cluster::domain::Activity;
 
 /// The time in which a daemon learns what has happened on its own host or on another.
 const NEWS_MS: u64 = 30_000;

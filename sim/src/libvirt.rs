@@ -6,11 +6,11 @@ use crate::invariants;
 use crate::state::{Site, life_of, next_number, trace};
 use rand::RngExt;
 use std::sync::Arc;
-use trimtab_policy::cluster::controller::Event;
-use trimtab_policy::cluster::domain::Activity;
-use trimtab_policy::cluster::settle::Mark;
-use trimtab_policy::cluster::state::LibvirtState;
-use trimtab_policy::units::GuestId;
+use trimtab_base::units::GuestId;
+use trimtab_cluster::controller::Event;
+use trimtab_cluster::domain::Activity;
+use trimtab_cluster::settle::Mark;
+use trimtab_cluster::state::LibvirtState;
 
 /// Sends an event to the host's daemon, which then lists the guests.
 pub(crate) fn announce(site: &mut Site, host: usize, event: Event) {

@@ -5,9 +5,9 @@ use crate::host::host_at;
 use crate::machine;
 use crate::state::{PeerRequest, Site, life_of, next_number};
 use core::net::SocketAddr;
-use trimtab_policy::cluster::controller::Event;
-use trimtab_policy::cluster::link::{LinkCommand, LinkEvent, Origin, Port, Report};
-use trimtab_policy::units::MonoNs;
+use trimtab_base::units::MonoNs;
+use trimtab_cluster::controller::Event;
+use trimtab_cluster::link::{LinkCommand, LinkEvent, Origin, Port, Report};
 
 /// Headers of Ethernet, IP and TCP that each frame costs besides its bytes, and nng's own.
 const HEADERS: u64 = 14 + 20 + 32 + 8;

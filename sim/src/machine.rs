@@ -3,8 +3,8 @@
 use crate::agenda::{Life, What};
 use crate::invariants;
 use crate::state::Site;
-use trimtab_policy::cluster::controller::Event;
-use trimtab_policy::cluster::machine::{Job, MachineEvent};
+use trimtab_cluster::controller::Event;
+use trimtab_cluster::machine::{Job, MachineEvent};
 
 pub(crate) fn work(site: &mut Site, life: Life, job: Job) {
     let host = &mut site.hosts[life.host];

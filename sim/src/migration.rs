@@ -6,11 +6,11 @@ use crate::precopy::Precopy;
 use crate::state::{Break, Migration, Phase, Site, next_number};
 use crate::{invariants, libvirt};
 use rand::RngExt;
-use trimtab_policy::cluster::channel::Channel;
-use trimtab_policy::cluster::controller::{Done, Event, Setback, Ticket};
-use trimtab_policy::cluster::domain::{self, Activity};
-use trimtab_policy::cluster::transfer::Progress;
-use trimtab_policy::units::GuestId;
+use trimtab_base::units::GuestId;
+use trimtab_cluster::channel::Channel;
+use trimtab_cluster::controller::{Done, Event, Setback, Ticket};
+use trimtab_cluster::domain::{self, Activity};
+use trimtab_cluster::transfer::Progress;
 
 /// libvirtd gives up a connection that has been silent for this long.
 const KEEPALIVE_MS: u64 = 30_000;

@@ -10,17 +10,17 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use trimtab_policy::cluster::command::ClusterCommand;
-use trimtab_policy::cluster::controller::{Client, Controller, Event, Request, Response, Settings};
-use trimtab_policy::cluster::domain::Activity;
-use trimtab_policy::cluster::link::LinkEvent;
-use trimtab_policy::cluster::machine::MachineEvent;
-use trimtab_policy::cluster::member::{Keys, Member};
-use trimtab_policy::cluster::peer::HostId;
-use trimtab_policy::cluster::state::LibvirtState;
-use trimtab_policy::cluster::summary::Admission;
-use trimtab_policy::cluster::view::ClusterView;
-use trimtab_policy::units::{GuestId, MonoNs, UnixMs};
+use trimtab_base::units::{GuestId, MonoNs, UnixMs};
+use trimtab_cluster::command::ClusterCommand;
+use trimtab_cluster::controller::{Client, Controller, Event, Request, Response, Settings};
+use trimtab_cluster::domain::Activity;
+use trimtab_cluster::link::LinkEvent;
+use trimtab_cluster::machine::MachineEvent;
+use trimtab_cluster::member::{Keys, Member};
+use trimtab_cluster::peer::HostId;
+use trimtab_cluster::state::LibvirtState;
+use trimtab_cluster::summary::Admission;
+use trimtab_cluster::view::ClusterView;
 
 /// The number of other hosts whose addresses a host knows at first.
 const KNOWN: usize = 10;

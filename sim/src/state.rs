@@ -7,9 +7,9 @@ use crate::precopy::Precopy;
 use crate::seeds::Trace;
 use rand::rngs::StdRng;
 use std::collections::{BTreeMap, BTreeSet};
-use trimtab_policy::cluster::channel::Channel;
-use trimtab_policy::cluster::controller::{Client, Response, Ticket};
-use trimtab_policy::units::{GuestId, MonoNs, UnixMs};
+use trimtab_base::units::{GuestId, MonoNs, UnixMs};
+use trimtab_cluster::channel::Channel;
+use trimtab_cluster::controller::{Client, Response, Ticket};
 
 /// What the wall clocks show when the simulation begins: a Monday, 00:00.
 const EPOCH_MS: i64 = 1_797_206_400_000;

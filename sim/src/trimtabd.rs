@@ -8,14 +8,14 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use trimtab_policy::cluster::controller::{
+use trimtab_base::units::{GuestId, MonoNs};
+use trimtab_cluster::controller::{
     ClusterOptions, Controller, Effect, Event, Facts, GuestFacts, GuestLoad, Interval, MachineStart,
     RESERVE_MIB, Response,
 };
-use trimtab_policy::cluster::domain::Activity;
-use trimtab_policy::cluster::link::{LinkEvent, Report};
-use trimtab_policy::cluster::state::LibvirtState;
-use trimtab_policy::units::{GuestId, MonoNs};
+use trimtab_cluster::domain::Activity;
+use trimtab_cluster::link::{LinkEvent, Report};
+use trimtab_cluster::state::LibvirtState;
 
 /// How long a daemon that is stopping waits for its moves.
 const STOP_MS: u64 = 10_000;

@@ -4,7 +4,7 @@ pub mod certificates;
 pub mod parse;
 pub mod topology;
 
-pub use trimtab_policy::cluster::safety::Cpu;
+pub use trimtab_cluster::safety::Cpu;
 
 use std::fs::File;
 use std::io::{self, Read as _};

@@ -2,7 +2,7 @@
 //!
 //! Malformed input yields `None` or a skipped line, never a panic; fuzz/ checks that.
 
-use trimtab_policy::topology::CpuSet;
+use trimtab_base::topology::CpuSet;
 
 /// Splits leading decimal digits off; `None` without any or if they overflow.
 #[inline]

@@ -6,7 +6,7 @@
 use super::parse::{self, cpu_list};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use trimtab_policy::topology::{Cpu, CpuSet, Node, Topology};
+use trimtab_base::topology::{Cpu, CpuSet, Node, Topology};
 
 /// The online CPUs, if sysfs lists them.
 pub fn online(sys_root: &Path) -> Option<CpuSet> {

@@ -2,9 +2,9 @@
 
 use super::round::share;
 use super::{ChangeRecord, DecisionRecord, GuestSpeedRecord, MigrationRecord, MoveRecord, PlanRecord};
-use trimtab_policy::cluster::plan::{Move, MovePlan};
-use trimtab_policy::cluster::view::MoveView;
-use trimtab_policy::decision::{Decision, GuestSpeed, Step};
+use trimtab_cluster::plan::{Move, MovePlan};
+use trimtab_cluster::view::MoveView;
+use trimtab_tuner::decision::{Decision, GuestSpeed, Step};
 
 impl From<&Step> for ChangeRecord {
     fn from(change: &Step) -> Self {

@@ -1,8 +1,8 @@
 //! What a guest gains by Trimtab, and what it loses to each resource.
 
 use super::define::{as_rfc3339, record};
-use trimtab_policy::gain::Gain;
-use trimtab_policy::identify::lost::Lost;
+use trimtab_tuner::gain::Gain;
+use trimtab_tuner::identify::lost::Lost;
 
 record! {
     /// A guest's work under Trimtab, relative to what it would have done untouched: 0.1 is 10 % more. Failed trials, and the time in

@@ -1,7 +1,7 @@
 //! What a guest loses, and what would cure it.
 
 use super::define::record;
-use trimtab_policy::advice::{Advice, Basis};
+use trimtab_tuner::advice::{Advice, Basis};
 
 record! {
     /// One loss.

@@ -3,12 +3,12 @@
 //! The fields stay text, so that a client can still show a state that only a newer daemon knows. Such a state reads as `None`,
 //! unless its enum has a variant for other texts.
 
-pub use trimtab_policy::cluster::state::{ClusterState, LibvirtState, MoveState, OffState};
-pub use trimtab_policy::cluster::summary::Admission;
-pub use trimtab_policy::decision::Verdict;
-pub use trimtab_policy::identify::Bottleneck;
-pub use trimtab_policy::mode::Mode;
-pub use trimtab_policy::sample::GuestState;
+pub use trimtab_base::mode::Mode;
+pub use trimtab_cluster::state::{ClusterState, LibvirtState, MoveState, OffState};
+pub use trimtab_cluster::summary::Admission;
+pub use trimtab_tuner::decision::Verdict;
+pub use trimtab_tuner::identify::Bottleneck;
+pub use trimtab_tuner::sample::GuestState;
 
 use super::{
     ClusterRecord, DecisionRecord, GuestRecord, ManagerRecord, MigrationRecord, OffRecord, PeerRecord,

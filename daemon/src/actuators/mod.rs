@@ -13,12 +13,12 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use trimtab_policy::decision::{Outcome, Step, Turn};
-use trimtab_policy::family::Families;
-use trimtab_policy::knob::{Knob, KnobValue};
-use trimtab_policy::sample::CpuGroups;
-use trimtab_policy::topology::CpuSet;
-use trimtab_policy::units::GuestId;
+use trimtab_base::topology::CpuSet;
+use trimtab_base::units::GuestId;
+use trimtab_tuner::decision::{Outcome, Step, Turn};
+use trimtab_tuner::family::Families;
+use trimtab_tuner::knob::{Knob, KnobValue};
+use trimtab_tuner::sample::CpuGroups;
 
 /// How often to ask a briefly busy guest again. Giving up at once would count against the plan.
 const BUSY_TRIES: usize = 5;

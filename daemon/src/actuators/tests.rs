@@ -2,10 +2,10 @@
 
 use super::*;
 use crate::libvirt::fake::FakeHypervisor;
-use trimtab_policy::decision::{HeldKnob, Holdings};
-use trimtab_policy::family::gang::{NO_LIMIT, QUOTA};
-use trimtab_policy::family::placement::{EMULATOR, iothread, vcpu};
-use trimtab_policy::family::priority::SHARES;
+use trimtab_tuner::decision::{HeldKnob, Holdings};
+use trimtab_tuner::family::gang::{NO_LIMIT, QUOTA};
+use trimtab_tuner::family::placement::{EMULATOR, iothread, vcpu};
+use trimtab_tuner::family::priority::SHARES;
 
 struct Bench {
     fake: FakeHypervisor,

@@ -1,8 +1,8 @@
 //! The command line of a qemu process. It can hold passwords, so the guest's name is the only text of it that is ever shown.
 
 use super::options::Options;
-use trimtab_policy::sample::Origin;
-use trimtab_policy::units::GuestId;
+use trimtab_base::units::GuestId;
+use trimtab_tuner::sample::Origin;
 
 /// Longer names are cut.
 const NAME_MAX: usize = 100;

@@ -4,7 +4,7 @@ use super::processes;
 use crate::libvirt::{metadata, virsh};
 use crate::records::LossRecord;
 use std::collections::{BTreeMap, BTreeSet};
-use trimtab_policy::sample::Definition;
+use trimtab_tuner::sample::Definition;
 
 const WITHHELD: &str = " There are no commands, because they could undo a change to its stored definition that waits for its next \
     start. Shut it down, start it, and ask again.";
@@ -67,7 +67,7 @@ fn agree(live: &Definition, stored: &Definition) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use trimtab_policy::advice::Advice;
+    use trimtab_tuner::advice::Advice;
 
     #[test]
     fn commands_that_could_not_be_checked_are_withheld() {

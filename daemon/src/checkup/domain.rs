@@ -2,7 +2,7 @@
 
 use super::command_line::CommandLine;
 use super::options::Options;
-use trimtab_policy::topology::CpuSet;
+use trimtab_base::topology::CpuSet;
 
 /// The beginnings of the names of the SCSI controllers that qemu emulates.
 const EMULATED_SCSI: [&str; 5] = ["lsi", "megasas", "mptsas", "am53c974", "dc390"];

@@ -6,12 +6,12 @@ use crate::records::{LayoutRecord, LossRecord};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
-use trimtab_policy::advice::{Advice, Basis, Tally};
-use trimtab_policy::engine::recording::{Entry, Found, RecordedTick};
-use trimtab_policy::engine::replay::Replay;
-use trimtab_policy::host::Guest;
-use trimtab_policy::identify::GuestRole;
-use trimtab_policy::units::{GuestId, MonoNs};
+use trimtab_base::units::{GuestId, MonoNs};
+use trimtab_tuner::advice::{Advice, Basis, Tally};
+use trimtab_tuner::engine::recording::{Entry, Found, RecordedTick};
+use trimtab_tuner::engine::replay::Replay;
+use trimtab_tuner::host::Guest;
+use trimtab_tuner::identify::GuestRole;
 
 /// The least time between two looks. The engine's findings are means over 5 s, so no moment is left out.
 const LOOK_MS: u64 = 3_500;

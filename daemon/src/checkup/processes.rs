@@ -3,7 +3,7 @@
 use super::command_line::CommandLine;
 use crate::sensors::parse;
 use std::collections::{BTreeMap, BTreeSet};
-use trimtab_policy::units::MonoNs;
+use trimtab_base::units::MonoNs;
 
 /// The time between two looks at all processes.
 const SCAN_MS: u64 = 3_000;

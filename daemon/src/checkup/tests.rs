@@ -4,7 +4,7 @@ use super::command_line::CommandLine;
 use super::domain;
 use crate::libvirt::metadata::of_domain;
 use proptest::prelude::*;
-use trimtab_policy::sample::{Definition, Origin};
+use trimtab_tuner::sample::{Definition, Origin};
 
 const PROXMOX: &str = "/usr/bin/kvm -id 7 -name db,debug-threads=on -smp 2,sockets=2,cores=2,maxcpus=4 -cpu host -m 2048 \
     -numa node,nodeid=0,cpus=0,cpus=2 -numa node,nodeid=1,cpus=1,cpus=3 -object iothread,id=io,poll-max-ns=0 \

@@ -11,10 +11,10 @@ use crate::sensors::{Sensors, SensorsConfig, SensorsError, cpu_groups, source};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
-use trimtab_policy::engine::recording::{Control, Entry, RecordedTick};
-use trimtab_policy::knob::{Knob, KnobValue};
-use trimtab_policy::sample::{GuestState, Sample, Wanted};
-use trimtab_policy::units::{GuestId, MonoNs, UnixMs};
+use trimtab_base::units::{GuestId, MonoNs, UnixMs};
+use trimtab_tuner::engine::recording::{Control, Entry, RecordedTick};
+use trimtab_tuner::knob::{Knob, KnobValue};
+use trimtab_tuner::sample::{GuestState, Sample, Wanted};
 
 /// The time between two samples.
 pub const INTERVAL: Duration = Duration::from_secs(2);

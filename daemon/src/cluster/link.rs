@@ -5,7 +5,7 @@
 //! ```
 //! Sending never blocks; frames are dropped when the queue is full.
 
-pub use trimtab_policy::cluster::link::LinkEvent;
+pub use trimtab_cluster::link::LinkEvent;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::mpsc;
-use trimtab_policy::cluster::link::{LinkCommand, Report, length, pack, unpack};
+use trimtab_cluster::link::{LinkCommand, Report, length, pack, unpack};
 
 /// Initial and maximum delay between connection attempts.
 const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));

@@ -4,7 +4,7 @@
 //! `cluster.toml` is specific to this host. Both are replaced atomically, and survive a power cut.
 
 pub use trimtab_client::host::random;
-pub use trimtab_policy::cluster::member::{Keys, Member, real_hostname};
+pub use trimtab_cluster::member::{Keys, Member, real_hostname};
 
 use super::addresses::nearest;
 use serde::{Deserialize, Serialize};
@@ -14,10 +14,10 @@ use std::fs;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
+use trimtab_base::units::UnixMs;
 use trimtab_cli::file::{read, read_to_string, remove};
-use trimtab_policy::cluster::peer::HostId;
-use trimtab_policy::cluster::summary::{Admission, hash};
-use trimtab_policy::units::UnixMs;
+use trimtab_cluster::peer::HostId;
+use trimtab_cluster::summary::{Admission, hash};
 
 const MEMBER: &str = "cluster.toml";
 const KEYS: &str = "cluster.key";

@@ -4,8 +4,8 @@
 //! restart.
 
 use super::{ClusterMode, Config};
-use trimtab_policy::config::{PolicyConfig, Raised};
-use trimtab_policy::decision::Mode;
+use trimtab_tuner::config::{PolicyConfig, Raised};
+use trimtab_tuner::decision::Mode;
 
 impl Config {
     /// `[policy]` as the engine gets it, and the times that were raised for that.

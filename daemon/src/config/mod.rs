@@ -17,15 +17,15 @@ mod tests;
 
 pub use error::{ConfigError, ConfigErrors};
 pub use sections::{Config, DbusSection, LibvirtSection, SensorsSection, StoreSection};
-pub use trimtab_policy::cluster::config::{ClusterMode, ClusterSection, HealthSection};
+pub use trimtab_cluster::config::{ClusterMode, ClusterSection, HealthSection};
 
 pub(crate) use layers::MAX_BYTES;
 
 use layers::{Fragment, Layers};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use trimtab_policy::config::Violation;
-use trimtab_policy::rules::Rules;
+use trimtab_tuner::config::Violation;
+use trimtab_tuner::rules::Rules;
 
 /// The system configuration directories, in ascending priority.
 const DIRECTORIES: [&str; 3] = ["/usr/lib/trimtab", "/etc/trimtab", "/run/trimtab"];

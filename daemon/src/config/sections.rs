@@ -5,13 +5,13 @@ use super::layers::Fragment;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::str::FromStr as _;
-use trimtab_policy::cluster::config::{ClusterSection, HealthSection};
-use trimtab_policy::config::{KeyDoc, PolicyConfig, Violation};
-use trimtab_policy::config_section;
-use trimtab_policy::power::PowerConfig;
-use trimtab_policy::rules::Rules;
-use trimtab_policy::section::check_absolute;
+use trimtab_base::config_section;
+use trimtab_base::section::check_absolute;
+use trimtab_cluster::config::{ClusterSection, HealthSection};
+use trimtab_cluster::power::PowerConfig;
 use trimtab_store::Options;
+use trimtab_tuner::config::{KeyDoc, PolicyConfig, Violation};
+use trimtab_tuner::rules::Rules;
 
 /// The complete configuration.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

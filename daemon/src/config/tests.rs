@@ -3,7 +3,7 @@
 use super::*;
 use proptest::prelude::*;
 use std::fs;
-use trimtab_policy::decision::Mode;
+use trimtab_tuner::decision::Mode;
 
 struct Dirs {
     _root: tempfile::TempDir,

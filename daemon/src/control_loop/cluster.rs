@@ -4,7 +4,7 @@ mod clients;
 mod facts;
 
 pub(super) use clients::{Clients, Waiting};
-pub use trimtab_policy::cluster::controller::{ClusterOptions, Controller as Cluster};
+pub use trimtab_cluster::controller::{ClusterOptions, Controller as Cluster};
 
 use super::guests::GuestQuery;
 use super::{ControlLoop, Work};
@@ -17,10 +17,10 @@ use crate::machine::saved::{Saved, SavedFile as _};
 use crate::moves::MoveEvent;
 use crate::sensors::{Energy, Hardware};
 use std::path::Path;
-use trimtab_policy::cluster::controller::{Effect, Event, Facts, Level, MachineStart, Request};
-use trimtab_policy::decision;
-use trimtab_policy::engine::Command;
-use trimtab_policy::units::{MonoNs, UnixMs};
+use trimtab_base::units::{MonoNs, UnixMs};
+use trimtab_cluster::controller::{Effect, Event, Facts, Level, MachineStart, Request};
+use trimtab_tuner::decision;
+use trimtab_tuner::engine::Command;
 
 impl ControlLoop {
     /// Adds this host's cluster state.

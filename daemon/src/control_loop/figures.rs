@@ -6,7 +6,7 @@ use crate::figures::{Directory, Moment, Scan};
 use crate::handle::{RequestError, SuppliedFigure};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use trimtab_policy::units::{MonoNs, UnixMs};
+use trimtab_base::units::{MonoNs, UnixMs};
 
 impl TrackedGuest {
     /// A user of trimtab-vc could otherwise name a node so that it gets the figure of another guest.

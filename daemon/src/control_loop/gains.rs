@@ -1,8 +1,8 @@
 //! Each guest's gain over all runs of the daemon and of the guest. The engine knows only the present run.
 
 use std::collections::BTreeMap;
-use trimtab_policy::gain::Gain;
-use trimtab_policy::units::GuestId;
+use trimtab_base::units::GuestId;
+use trimtab_tuner::gain::Gain;
 
 /// Guests that do not run keep their gain, up to this number. Those that were measured longest stay.
 const MAX_ABSENT: usize = 256;
@@ -88,7 +88,7 @@ impl Gains {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use trimtab_policy::units::UnixMs;
+    use trimtab_base::units::UnixMs;
 
     fn id(n: usize) -> GuestId {
         GuestId((n as u128).to_be_bytes())

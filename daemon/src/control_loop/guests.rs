@@ -7,9 +7,9 @@ use crate::libvirt::{GuestRef, GuestStats, LibvirtError, Metadata, trace_volumes
 use crate::sensors::GuestReading;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use trimtab_policy::knob::{Knob, KnobValue};
-use trimtab_policy::sample::{DiskPlace, GuestMeta, GuestSample, GuestState, PsiSet, ThreadSample};
-use trimtab_policy::units::{GuestId, MonoNs};
+use trimtab_base::units::{GuestId, MonoNs};
+use trimtab_tuner::knob::{Knob, KnobValue};
+use trimtab_tuner::sample::{DiskPlace, GuestMeta, GuestSample, GuestState, PsiSet, ThreadSample};
 
 /// A guest's libvirt metadata, with the parsed record of the knobs that Trimtab holds.
 pub type GuestMetadata = (Metadata, Saved);

@@ -3,8 +3,8 @@
 use super::{ControlLoop, Work};
 use crate::libvirt::LibvirtError;
 use std::collections::BTreeSet;
-use trimtab_policy::cluster::controller::Event;
-use trimtab_policy::units::{GuestId, MonoNs, UnixMs};
+use trimtab_base::units::{GuestId, MonoNs, UnixMs};
+use trimtab_cluster::controller::Event;
 
 /// The time between two looks at the periods of a guest that takes turns. They drift only if the clock is set.
 const ALIGN_MS: u64 = 10_000;

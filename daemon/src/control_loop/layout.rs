@@ -2,11 +2,11 @@
 
 use crate::records::{CoreRecord, LayoutRecord};
 use std::collections::BTreeMap;
-use trimtab_policy::engine::Engine;
-use trimtab_policy::family::layout::is_vcpu;
-use trimtab_policy::host::Guest;
-use trimtab_policy::locality::vcpu_cpus;
-use trimtab_policy::topology::CpuSet;
+use trimtab_base::topology::CpuSet;
+use trimtab_tuner::engine::Engine;
+use trimtab_tuner::family::layout::is_vcpu;
+use trimtab_tuner::host::Guest;
+use trimtab_tuner::locality::vcpu_cpus;
 
 pub(crate) fn record(engine: &Engine) -> LayoutRecord {
     let (host, layout) = (engine.host(), engine.layout());

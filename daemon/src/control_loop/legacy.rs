@@ -8,9 +8,9 @@ use crate::actuators::Turned;
 use crate::libvirt::held::Saved;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
-use trimtab_policy::decision::{Decision, Effect, HeldKnob, Holdings, Override, Turn};
-use trimtab_policy::units::{GuestId, UnixMs};
+use trimtab_base::units::{GuestId, UnixMs};
 use trimtab_store::{OriginalRow, OverrideRow};
+use trimtab_tuner::decision::{Decision, Effect, HeldKnob, Holdings, Override, Turn};
 
 /// The schema 4 records that are not yet in their guests' metadata.
 #[derive(Clone, Debug, Default)]
@@ -27,7 +27,7 @@ impl Legacy {
     pub fn new(originals: &[OriginalRow], overrides: &[OverrideRow], pending: &[Decision]) -> Self {
         let mut all: BTreeMap<GuestId, Holdings> = BTreeMap::new();
         for row in originals {
-            let on_trial = |step: &&trimtab_policy::decision::Step| {
+            let on_trial = |step: &&trimtab_tuner::decision::Step| {
                 (step.guest.to_string(), step.knob.to_string()) == (row.guest.clone(), row.knob.clone())
             };
             let tried = pending.iter().flat_map(|decision| &decision.changes).find(on_trial);

@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use trimtab_policy::cluster::controller::Event;
-use trimtab_policy::cluster::state::LibvirtState;
-use trimtab_policy::knob::{Knob, KnobValue};
-use trimtab_policy::rates::{GuestRates, RoleRates};
-use trimtab_policy::units::{GuestId, MonoNs, UnixMs};
+use trimtab_base::units::{GuestId, MonoNs, UnixMs};
+use trimtab_cluster::controller::Event;
+use trimtab_cluster::state::LibvirtState;
+use trimtab_tuner::knob::{Knob, KnobValue};
+use trimtab_tuner::rates::{GuestRates, RoleRates};
 
 /// Time between refreshes of the guest list, in case a lifecycle event was lost.
 const RESYNC_MS: u64 = 30_000;

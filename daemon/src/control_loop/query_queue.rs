@@ -5,7 +5,7 @@
 use super::Work;
 use super::guests::{GuestQuery, TrackedGuest};
 use std::collections::{BTreeMap, VecDeque};
-use trimtab_policy::units::GuestId;
+use trimtab_base::units::GuestId;
 
 /// Whether the guest stopped, restarted or was changed after the query was sent.
 type Stale = bool;

@@ -4,10 +4,10 @@ use crate::handle::{Chunk, Reply, RequestError};
 use crate::recording::{Header, frame, preamble};
 use std::sync::Arc;
 use tokio::sync::{Semaphore, mpsc};
-use trimtab_policy::decision::Effect;
-use trimtab_policy::engine::recording::{Entry, Recorder};
-use trimtab_policy::engine::{Engine, Tick};
-use trimtab_policy::sample::Sample;
+use trimtab_tuner::decision::Effect;
+use trimtab_tuner::engine::recording::{Entry, Recorder};
+use trimtab_tuner::engine::{Engine, Tick};
+use trimtab_tuner::sample::Sample;
 
 /// The most clients that record at once.
 const CLIENTS_MAX: usize = 4;
@@ -106,8 +106,8 @@ fn send(clients: &mut Vec<Client>, entries: &[Entry]) {
 mod tests {
     use super::*;
     use tokio::sync::oneshot;
-    use trimtab_policy::sample::GuestSample;
-    use trimtab_policy::units::{GuestId, MonoNs};
+    use trimtab_base::units::{GuestId, MonoNs};
+    use trimtab_tuner::sample::GuestSample;
 
     fn begin(recordings: &mut Recordings) -> Result<mpsc::UnboundedReceiver<Chunk>, RequestError> {
         let (reply, mut answer) = oneshot::channel();

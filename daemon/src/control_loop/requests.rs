@@ -6,11 +6,11 @@ use crate::config::Config;
 use crate::handle::{Filter, MoveView, Reply, Request, RequestError};
 use crate::recording::Header;
 use crate::records::{NoteRecord, SpeedRecord};
-use trimtab_policy::advice;
-use trimtab_policy::cluster::controller::{self, Event, Settings};
-use trimtab_policy::decision::{Decision, DecisionId};
-use trimtab_policy::engine::{Command, CommandError};
-use trimtab_policy::units::{GuestId, MonoNs, UnixMs};
+use trimtab_base::units::{GuestId, MonoNs, UnixMs};
+use trimtab_cluster::controller::{self, Event, Settings};
+use trimtab_tuner::advice;
+use trimtab_tuner::decision::{Decision, DecisionId};
+use trimtab_tuner::engine::{Command, CommandError};
 
 /// A query for the journal, with the channel for its reply.
 #[derive(Debug)]

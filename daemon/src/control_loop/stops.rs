@@ -3,9 +3,9 @@
 use super::{ControlLoop, Work};
 use crate::handle::Request;
 use crate::stops::{Pause, Stops};
-use trimtab_policy::decision::{Effect, Mode};
-use trimtab_policy::engine::Command;
-use trimtab_policy::units::{MonoNs, UnixMs};
+use trimtab_base::units::{MonoNs, UnixMs};
+use trimtab_tuner::decision::{Effect, Mode};
+use trimtab_tuner::engine::Command;
 
 /// The stops, and what they are measured against.
 #[derive(Debug, Default)]

@@ -13,13 +13,13 @@ use crate::handle::{Filter, Request, RequestError};
 use crate::libvirt::{GuestRef, GuestStats, LibvirtError};
 use crate::sensors::SensorsConfig;
 use tokio::sync::oneshot;
-use trimtab_policy::config::PolicyConfig;
-use trimtab_policy::decision::{Mode, Outcome, Step, Verdict};
-use trimtab_policy::engine::Start;
-use trimtab_policy::family::placement;
-use trimtab_policy::family::priority::SHARES;
-use trimtab_policy::knob::{Knob, KnobValue};
-use trimtab_policy::topology::CpuSet;
+use trimtab_base::topology::CpuSet;
+use trimtab_tuner::config::PolicyConfig;
+use trimtab_tuner::decision::{Mode, Outcome, Step, Verdict};
+use trimtab_tuner::engine::Start;
+use trimtab_tuner::family::placement;
+use trimtab_tuner::family::priority::SHARES;
+use trimtab_tuner::knob::{Knob, KnobValue};
 
 const A: GuestId = GuestId([1; 16]);
 

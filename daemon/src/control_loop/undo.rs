@@ -5,10 +5,10 @@
 use super::{ControlLoop, Work};
 use crate::handle::{Reply, RequestError};
 use std::collections::{BTreeMap, BTreeSet};
-use trimtab_policy::cluster::state::LibvirtState;
-use trimtab_policy::engine::Command;
-use trimtab_policy::knob::Knob;
-use trimtab_policy::units::{GuestId, MonoNs, UnixMs};
+use trimtab_base::units::{GuestId, MonoNs, UnixMs};
+use trimtab_cluster::state::LibvirtState;
+use trimtab_tuner::engine::Command;
+use trimtab_tuner::knob::Knob;
 
 /// A request stops waiting after this long without progress. A responsive guest is far quicker.
 const STALL_TIMEOUT_MS: u64 = 10_000;

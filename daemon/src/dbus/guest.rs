@@ -4,9 +4,9 @@ use super::Shared;
 use super::doc::{ExportedInterface, Values, to_values};
 use super::request::{QUICK, ask};
 use crate::handle::Request;
+use trimtab_base::units::GuestId;
 use trimtab_client::proxy::Error;
 use trimtab_client::records::{GuestRecord, Property};
-use trimtab_policy::units::GuestId;
 use zbus::message::Header;
 use zbus::{Connection, interface};
 

@@ -9,6 +9,7 @@ use super::{Shared, recording};
 use crate::handle::{Filter, Request, SuppliedFigure, View};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use trimtab_base::units::GuestId;
 use trimtab_client::auth::Action;
 use trimtab_client::figure::Reading;
 use trimtab_client::proxy::{Error, MAX_DECISIONS, MAX_POINTS};
@@ -17,9 +18,8 @@ use trimtab_client::records::{
     CpuLoadRecord, DecisionRecord, FigureRecord, GuestRecord, LayoutRecord, LossRecord, ManagerRecord,
     NoteRecord, Property, SpeedRecord,
 };
-use trimtab_policy::identify::Finding;
-use trimtab_policy::metrics::Metric;
-use trimtab_policy::units::GuestId;
+use trimtab_tuner::identify::Finding;
+use trimtab_tuner::metrics::Metric;
 use zbus::message::Header;
 use zbus::object_server::SignalEmitter;
 use zbus::{Connection, OwnedFd, OwnedObjectPath, OwnedVariant, interface};

@@ -14,7 +14,6 @@ mod guest;
 mod manager;
 mod orders;
 mod peer;
-pub mod proxy;
 mod publish;
 mod record;
 mod recording;

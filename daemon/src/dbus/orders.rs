@@ -11,10 +11,10 @@ use tokio::sync::oneshot;
 use trimtab_client::auth::Action;
 use trimtab_client::proxy::Error;
 use trimtab_client::records::PeerRecord;
-use trimtab_policy::cluster::peer::HostId;
-use trimtab_policy::cluster::plan::Guest;
-use trimtab_policy::cluster::promise::Answer;
-use trimtab_policy::cluster::wire::Message;
+use trimtab_cluster::peer::HostId;
+use trimtab_cluster::plan::Guest;
+use trimtab_cluster::promise::Answer;
+use trimtab_cluster::wire::Message;
 use zbus::message::Header;
 use zbus::{Connection, interface};
 

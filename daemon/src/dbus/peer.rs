@@ -6,10 +6,10 @@ use crate::handle::{Handle, PeerView};
 use trimtab_client::proxy::Error;
 use trimtab_client::records::PeerRecord;
 use trimtab_client::records::round::cpus;
-use trimtab_policy::cluster::peer::HostId;
-use trimtab_policy::cluster::summary::Summary;
-use trimtab_policy::cluster::version::Version;
-use trimtab_policy::cluster::wire::Message;
+use trimtab_cluster::peer::HostId;
+use trimtab_cluster::summary::Summary;
+use trimtab_cluster::version::Version;
+use trimtab_cluster::wire::Message;
 use zbus::interface;
 
 /// The D-Bus object of a peer.

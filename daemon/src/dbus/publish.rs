@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use trimtab_client::proxy::{CLUSTER_PATH, PATH};
 use trimtab_client::records::DecisionRecord;
-use trimtab_policy::decision::{Decision, DecisionId};
+use trimtab_tuner::decision::{Decision, DecisionId};
 use zbus::object_server::{Interface, SignalEmitter};
 use zbus::{Connection, Variant};
 

@@ -3,13 +3,13 @@
 use crate::handle::{Filter, View};
 use std::collections::HashMap;
 use std::sync::Arc;
+use trimtab_base::units::GuestId;
 use trimtab_client::proxy::{CLUSTER_PATH, Error, GUEST_PATH};
 use trimtab_client::records::round::{cpus, share};
 use trimtab_client::records::{CpuLoadRecord, DemandRecord, GuestRecord};
-use trimtab_policy::cluster::peer::HostId;
-use trimtab_policy::decision::{Decision, Mode};
-use trimtab_policy::model::CpuUse;
-use trimtab_policy::units::GuestId;
+use trimtab_cluster::peer::HostId;
+use trimtab_tuner::decision::{Decision, Mode};
+use trimtab_tuner::model::CpuUse;
 use zbus::OwnedVariant;
 
 /// Object path of a guest.

@@ -4,8 +4,8 @@ use crate::handle::{Handle, OrderRequest, Reply, Request, RequestError};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use trimtab_client::proxy::Error;
-use trimtab_policy::cluster::peer::HostId;
-use trimtab_policy::cluster::wire::Message;
+use trimtab_cluster::peer::HostId;
+use trimtab_cluster::wire::Message;
 
 /// Timeout for requests that are answered from memory or the journal.
 pub(super) const QUICK: Duration = Duration::from_secs(5);

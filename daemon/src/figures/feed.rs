@@ -3,10 +3,10 @@
 use super::files::File;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use trimtab_base::units::{MonoNs, UnixMs};
 use trimtab_client::figure::{MetricType, Problem, Reading};
 use trimtab_client::records::{FigureRecord, rfc3339};
-use trimtab_policy::figure::{Figure, FigureKind};
-use trimtab_policy::units::{MonoNs, UnixMs};
+use trimtab_tuner::figure::{Figure, FigureKind};
 
 /// A value has to come at least this often.
 const EVERY_MS: i64 = 5_000;

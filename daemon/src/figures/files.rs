@@ -7,8 +7,8 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
+use trimtab_base::units::{GuestId, UnixMs};
 use trimtab_client::figure::{Problem, Reading};
-use trimtab_policy::units::{GuestId, UnixMs};
 
 const MAX_FILES: usize = 1024;
 const MAX_FILE_BYTES: u64 = 1 << 20;

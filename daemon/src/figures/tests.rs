@@ -2,9 +2,9 @@
 
 use super::{Feed, Moment, Scan};
 use std::sync::Arc;
+use trimtab_base::units::{MonoNs, UnixMs};
 use trimtab_client::figure::{Reading, Selector};
-use trimtab_policy::figure::{Figure, FigureKind};
-use trimtab_policy::units::{MonoNs, UnixMs};
+use trimtab_tuner::figure::{Figure, FigureKind};
 
 /// The wall clock is 1,000 s ahead of the monotonic one.
 fn at(second: u64) -> Moment {

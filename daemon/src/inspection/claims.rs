@@ -3,8 +3,8 @@
 use super::{Inspector, Result, explain};
 use crate::libvirt::lookups::{Listed, Lookups};
 use std::collections::{BTreeMap, BTreeSet};
-use trimtab_policy::cluster::safety::{Role, Source, Stamp};
-use trimtab_policy::units::GuestId;
+use trimtab_base::units::GuestId;
+use trimtab_cluster::safety::{Role, Source, Stamp};
 
 /// The paths that definitions and images name.
 #[derive(Debug, Default)]

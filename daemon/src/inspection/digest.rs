@@ -8,7 +8,7 @@ use std::io::{self, BufReader};
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
-use trimtab_policy::cluster::safety::Stamp;
+use trimtab_cluster::safety::Stamp;
 
 /// Larger images are not read. The largest installation media have half of that.
 const MAX_BYTES: u64 = 32 << 30;

@@ -5,7 +5,7 @@ use roxmltree::Node;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::Path;
-use trimtab_policy::cluster::safety::Listener;
+use trimtab_cluster::safety::Listener;
 
 /// `TCP_LISTEN` in /proc/net/tcp.
 const LISTENING: &str = "0A";

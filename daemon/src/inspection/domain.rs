@@ -9,9 +9,7 @@ use crate::libvirt::{child, metadata};
 use roxmltree::{Document, Node};
 use std::collections::BTreeSet;
 use trimtab_client::metadata::NAMED_BY_USER;
-use trimtab_policy::cluster::safety::{
-    Disk, Inventory, Layer, Medium, Need, Presence, Role, Sight, Source, Tie,
-};
+use trimtab_cluster::safety::{Disk, Inventory, Layer, Medium, Need, Presence, Role, Sight, Source, Tie};
 
 /// Where libvirt keeps the state of emulated TPMs (`swtpmStorageDir` in src/qemu/qemu_conf.c).
 const TPM_DIR: &str = "/var/lib/libvirt/swtpm";

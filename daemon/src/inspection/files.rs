@@ -10,7 +10,7 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, UNIX_EPOCH};
-use trimtab_policy::cluster::safety::{Found, Mount, Sight, Stamp};
+use trimtab_cluster::safety::{Found, Mount, Sight, Stamp};
 
 /// How long a file system may take to answer.
 pub(super) const PATIENCE: Duration = Duration::from_secs(10);

@@ -6,10 +6,10 @@ use crate::cluster::member::{read_or_set_aside, replace};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
-use trimtab_policy::cluster::peer::HostId;
-use trimtab_policy::cluster::promise::MoveId;
-use trimtab_policy::cluster::safety::{OldCopy, Stamp};
-use trimtab_policy::units::GuestId;
+use trimtab_base::units::GuestId;
+use trimtab_cluster::peer::HostId;
+use trimtab_cluster::promise::MoveId;
+use trimtab_cluster::safety::{OldCopy, Stamp};
 
 const FILE: &str = "copies.json";
 

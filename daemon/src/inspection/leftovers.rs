@@ -3,9 +3,9 @@
 use super::ledger::{Entry, Prepared, State};
 use super::{Ending, Inspector, Result, explain};
 use crate::libvirt::lookups::{Listed, Lookups};
-use trimtab_policy::cluster::peer::HostId;
-use trimtab_policy::cluster::promise::MoveId;
-use trimtab_policy::cluster::safety::{Found, Inventory, OldCopy, Passage};
+use trimtab_cluster::peer::HostId;
+use trimtab_cluster::promise::MoveId;
+use trimtab_cluster::safety::{Found, Inventory, OldCopy, Passage};
 
 impl<L: Lookups> Inspector<L> {
     /// Records that a target is about to create files for a move.

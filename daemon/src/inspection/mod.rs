@@ -1,4 +1,4 @@
-//! Finds out what a guest has and what a host offers, for `trimtab_policy::cluster::safety` to judge, and keeps account of the files
+//! Finds out what a guest has and what a host offers, for `trimtab_cluster::safety` to judge, and keeps account of the files
 //! that moves make and leave.
 //!
 //! Must not: have a disk copied into a file that was there before; delete a file, unless this host created it for a move whose
@@ -24,7 +24,7 @@ mod tests;
 
 pub use target::nearly_full;
 pub use trimtab_client::host::{Cpu, host_cpu};
-pub use trimtab_policy::cluster::domain::{Conditions, Ending};
+pub use trimtab_cluster::domain::{Conditions, Ending};
 
 use crate::libvirt::LibvirtError;
 use crate::libvirt::lookups::{Lookups, Network};
@@ -34,9 +34,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::{Mutex, watch};
-use trimtab_policy::cluster::safety::{Found, Mount, Need, Pool, Presence, Sight, Source, Stamp};
-use trimtab_policy::rules::Rules;
-use trimtab_policy::units::GuestId;
+use trimtab_base::units::GuestId;
+use trimtab_cluster::safety::{Found, Mount, Need, Pool, Presence, Sight, Source, Stamp};
+use trimtab_tuner::rules::Rules;
 
 /// What went wrong, as shown to the admin.
 type Result<T> = std::result::Result<T, String>;

@@ -6,7 +6,7 @@ use super::domain::Domain;
 use crate::libvirt::lookups::Lookups;
 use std::os::unix::fs::MetadataExt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use trimtab_policy::cluster::channel::PARALLEL_QEMU;
+use trimtab_cluster::channel::PARALLEL_QEMU;
 
 impl<L: Lookups> Inspector<L> {
     /// Whether a guest may run on a qemu before [`PARALLEL_QEMU`], given the version that is installed.

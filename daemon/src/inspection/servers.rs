@@ -5,7 +5,7 @@ use crate::cluster::addresses;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::Path;
-use trimtab_policy::cluster::safety::{Export, Server, Sight, Source};
+use trimtab_cluster::safety::{Export, Server, Sight, Source};
 
 /// The servers of a network disk.
 pub(super) async fn sight(names: &[String]) -> Result<Sight> {

@@ -7,10 +7,10 @@ use crate::libvirt::disks;
 use crate::libvirt::lookups::{Listed, Lookups};
 use std::path::Path;
 use std::time::Duration;
-use trimtab_policy::cluster::migration::Disks;
-use trimtab_policy::cluster::safety::{Disk, Inventory, Role, Source, Tie};
-use trimtab_policy::rules;
-use trimtab_policy::units::GuestId;
+use trimtab_base::units::GuestId;
+use trimtab_cluster::migration::Disks;
+use trimtab_cluster::safety::{Disk, Inventory, Role, Source, Tie};
+use trimtab_tuner::rules;
 
 /// A guest tells no sizes while another query has its monitor, so it is asked this often, with this pause.
 const SIZE_TRIES: (u32, Duration) = (8, Duration::from_millis(150));

@@ -6,9 +6,9 @@ use super::{Inspector, Result, display, explain, files, host_cpu, pool_of, probe
 use crate::libvirt::LibvirtError;
 use crate::libvirt::lookups::{Listed, Lookups};
 use std::collections::{BTreeMap, BTreeSet};
-use trimtab_policy::cluster::migration::Disks;
-use trimtab_policy::cluster::promise::MoveId;
-use trimtab_policy::cluster::safety::{
+use trimtab_cluster::migration::Disks;
+use trimtab_cluster::promise::MoveId;
+use trimtab_cluster::safety::{
     self, DiskCopy, Findings, Found, Inventory, OldCopy, Passage, Pool, Sight, Source, Stamp, Twin,
     Unwritable, file_names,
 };

@@ -5,12 +5,12 @@ use crate::libvirt::fake::{FakeGuest, FakeHypervisor};
 use crate::libvirt::lookups::{Definitions, Listed, Network};
 use std::fs;
 use tempfile::TempDir;
-use trimtab_policy::cluster::migration::Disks;
-use trimtab_policy::cluster::peer::HostId;
-use trimtab_policy::cluster::promise::MoveId;
-use trimtab_policy::cluster::safety::{Inventory, Passage, Role, judge_alone};
-use trimtab_policy::knob::Name;
-use trimtab_policy::rules::Rule;
+use trimtab_cluster::migration::Disks;
+use trimtab_cluster::peer::HostId;
+use trimtab_cluster::promise::MoveId;
+use trimtab_cluster::safety::{Inventory, Passage, Role, judge_alone};
+use trimtab_tuner::knob::Name;
+use trimtab_tuner::rules::Rule;
 
 const G: GuestId = GuestId([7; 16]);
 const OTHER: GuestId = GuestId([8; 16]);

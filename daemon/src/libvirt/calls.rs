@@ -211,7 +211,7 @@ impl Link {
 mod tests {
     use super::super::config::LibvirtConfig;
     use super::*;
-    use trimtab_policy::units::GuestId;
+    use trimtab_base::units::GuestId;
 
     const A: GuestId = GuestId([1; 16]);
     const LIMIT: Duration = Duration::from_secs(2);

@@ -25,8 +25,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OnceCell;
-use trimtab_policy::knob::{Knob, KnobValue};
-use trimtab_policy::units::GuestId;
+use trimtab_base::units::GuestId;
+use trimtab_tuner::knob::{Knob, KnobValue};
 
 /// XML prefix of the element that Trimtab writes.
 const HELD_PREFIX: &str = "trimtab-held";

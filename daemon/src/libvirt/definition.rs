@@ -7,7 +7,7 @@ use crate::absent::sysfs_number;
 use roxmltree::Node;
 use std::collections::BTreeSet;
 use std::path::Path;
-use trimtab_policy::sample::{Balloon, Card, Definition, Origin, VirtioDisk, VirtualCell};
+use trimtab_tuner::sample::{Balloon, Card, Definition, Origin, VirtioDisk, VirtualCell};
 
 /// Parses a `<domain>` element. Invalid values count as missing.
 pub(super) fn parse(domain: Node<'_, '_>) -> Definition {

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Component, Path, PathBuf};
 use trimtab_client::mounts::Mount;
-use trimtab_policy::sample::DiskPlace;
+use trimtab_tuner::sample::DiskPlace;
 
 pub(crate) use trimtab_client::mounts::{is_exported, is_mounted_read_only, mount_of};
 

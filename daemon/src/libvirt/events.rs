@@ -51,7 +51,7 @@ impl EventSet {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use trimtab_policy::units::GuestId;
+    use trimtab_base::units::GuestId;
 
     const A: GuestId = GuestId([1; 16]);
     const B: GuestId = GuestId([2; 16]);

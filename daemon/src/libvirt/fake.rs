@@ -9,14 +9,14 @@ use super::{GuestRef, GuestStats, Hypervisor, LibvirtError, LibvirtEvent, Metada
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use trimtab_policy::cluster::safety::Pool;
-use trimtab_policy::cluster::transfer::Progress;
-use trimtab_policy::family::placement::{EMULATOR, iothread, vcpu};
-use trimtab_policy::family::priority::SHARES;
-use trimtab_policy::knob::{Knob, KnobValue};
-use trimtab_policy::sample::GuestState;
-use trimtab_policy::topology::CpuSet;
-use trimtab_policy::units::GuestId;
+use trimtab_base::topology::CpuSet;
+use trimtab_base::units::GuestId;
+use trimtab_cluster::safety::Pool;
+use trimtab_cluster::transfer::Progress;
+use trimtab_tuner::family::placement::{EMULATOR, iothread, vcpu};
+use trimtab_tuner::family::priority::SHARES;
+use trimtab_tuner::knob::{Knob, KnobValue};
+use trimtab_tuner::sample::GuestState;
 
 /// One guest of the fake.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -58,7 +58,7 @@ impl FakeGuest {
         let affinities = (0..vcpus).map(vcpu).chain([EMULATOR, iothread(1)]).map(|knob| (knob, all.clone()));
         let stats = GuestStats {
             state: GuestState::Running,
-            blocks: Some(vec![trimtab_policy::sample::BlockSample {
+            blocks: Some(vec![trimtab_tuner::sample::BlockSample {
                 name: "vda".to_owned(),
                 ..Default::default()
             }]),

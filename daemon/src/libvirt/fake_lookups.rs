@@ -6,8 +6,8 @@ use super::LibvirtError;
 use super::fake::FakeHypervisor;
 use super::lookups::{Definitions, DiskSize, Listed, Lookups, Network, Volume};
 use std::collections::BTreeMap;
-use trimtab_policy::cluster::safety::{DiskCopy, Need, Pool};
-use trimtab_policy::units::GuestId;
+use trimtab_base::units::GuestId;
+use trimtab_cluster::safety::{DiskCopy, Need, Pool};
 
 type Result<T> = std::result::Result<T, LibvirtError>;
 

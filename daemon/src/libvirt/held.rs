@@ -12,13 +12,13 @@
 //! values: it survives libvirtd restarts, managedsave and migration, but not a shutdown of the guest.
 
 use crate::absent::cpu_quota_held;
-use trimtab_policy::decision::{HeldKnob, Holdings, Override, Step};
-use trimtab_policy::family::gang::{NO_LIMIT, QUOTA};
-use trimtab_policy::family::priority::{self, SHARES};
-use trimtab_policy::knob::{Knob, KnobValue};
-use trimtab_policy::sample::CpuGroups;
-use trimtab_policy::topology::CpuSet;
-use trimtab_policy::units::{GuestId, UnixMs};
+use trimtab_base::topology::CpuSet;
+use trimtab_base::units::{GuestId, UnixMs};
+use trimtab_tuner::decision::{HeldKnob, Holdings, Override, Step};
+use trimtab_tuner::family::gang::{NO_LIMIT, QUOTA};
+use trimtab_tuner::family::priority::{self, SHARES};
+use trimtab_tuner::knob::{Knob, KnobValue};
+use trimtab_tuner::sample::CpuGroups;
 
 /// Namespace of the element.
 pub const NAMESPACE: &str = "urn:trimtab:held:1";
@@ -236,7 +236,7 @@ fn normalize_quota(held: HeldKnob) -> HeldKnob {
 mod tests {
     use super::*;
     use proptest::prelude::*;
-    use trimtab_policy::knob::Name;
+    use trimtab_tuner::knob::Name;
 
     const G: GuestId = GuestId([1; 16]);
 

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
-use trimtab_policy::units::GuestId;
+use trimtab_base::units::GuestId;
 
 /// First back-off of a guest that did not answer: two samples at 1 Hz.
 const FIRST_BACKOFF: Duration = Duration::from_secs(2);

@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
-use trimtab_policy::units::GuestId;
+use trimtab_base::units::GuestId;
 use zbus::{Connection, MatchRule, MessageStream, OwnedObjectPath, message, proxy::CacheProperties};
 
 /// Initial retry delay. libvirt-dbus restarts within a second.

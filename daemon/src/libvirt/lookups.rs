@@ -10,8 +10,8 @@ use super::proxies::{ConnectProxy, NetworkProxy, StoragePoolProxy, StorageVolPro
 use super::{LibvirtError, escape, stats};
 use roxmltree::{Document, Node};
 use std::collections::{BTreeMap, HashMap};
-use trimtab_policy::cluster::safety::{DiskCopy, Need, Pool};
-use trimtab_policy::units::GuestId;
+use trimtab_base::units::GuestId;
+use trimtab_cluster::safety::{DiskCopy, Need, Pool};
 use zbus::proxy::CacheProperties;
 use zbus::{Connection, OwnedObjectPath, OwnedVariant, Variant};
 

@@ -5,7 +5,7 @@ pub use trimtab_client::metadata::{MAX_JOB_CHARS, MAX_MEMORY_MIB, MAX_WEIGHT, Me
 use super::{Metadata, definition, disks, managers};
 use std::path::Path;
 use trimtab_client::metadata::{NAMED_BY_USER, NODE_NAMESPACE};
-use trimtab_policy::sample::{Definition, Origin};
+use trimtab_tuner::sample::{Definition, Origin};
 
 /// Namespace of the element that marks a guest as moving.
 pub const MARK_NAMESPACE: &str = "urn:trimtab:move:1";
@@ -70,7 +70,7 @@ fn standalone(element: roxmltree::Node<'_, '_>, text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use trimtab_policy::sample::GuestMeta;
+    use trimtab_tuner::sample::GuestMeta;
 
     fn good(xml: &str) -> GuestMeta {
         let (meta, errors) = parse("g1", xml);

@@ -42,11 +42,11 @@ use moving::{Act, DomainStatus, Migration};
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::path::Path;
-use trimtab_policy::cluster::settle::Mark;
-use trimtab_policy::knob::{Knob, KnobValue};
-use trimtab_policy::sample::{BlockSample, Definition, DiskPlace, GuestState, MemoryStats, NetSample};
-use trimtab_policy::topology::CpuSet;
-use trimtab_policy::units::GuestId;
+use trimtab_base::topology::CpuSet;
+use trimtab_base::units::GuestId;
+use trimtab_cluster::settle::Mark;
+use trimtab_tuner::knob::{Knob, KnobValue};
+use trimtab_tuner::sample::{BlockSample, Definition, DiskPlace, GuestState, MemoryStats, NetSample};
 
 /// The host's online CPUs. `sys_root` is `/sys` or a test fixture.
 pub(crate) fn online_cpus(sys_root: &Path) -> Option<CpuSet> {

@@ -5,7 +5,7 @@
 
 pub use super::metadata::MARK_NAMESPACE as NAMESPACE;
 
-pub use trimtab_policy::cluster::domain::{Act, Activity, DomainStatus, Migration};
+pub use trimtab_cluster::domain::{Act, Activity, DomainStatus, Migration};
 
 use super::limits::Subject;
 use super::link::{Link, connect_proxy, domain_proxy, guest_of};
@@ -14,14 +14,14 @@ use super::relocate::{changed, relocated};
 use super::{LibvirtError, errors, metadata, online_cpus, stats};
 use std::path::Path;
 use std::sync::Arc;
-use trimtab_policy::cluster::channel::Channel;
-use trimtab_policy::cluster::controller::Setback;
-use trimtab_policy::cluster::migration::with_advice;
-use trimtab_policy::cluster::transfer::Progress;
-use trimtab_policy::family::priority;
-use trimtab_policy::sample::CpuGroups;
-use trimtab_policy::topology::CpuSet;
-use trimtab_policy::units::GuestId;
+use trimtab_base::topology::CpuSet;
+use trimtab_base::units::GuestId;
+use trimtab_cluster::channel::Channel;
+use trimtab_cluster::controller::Setback;
+use trimtab_cluster::migration::with_advice;
+use trimtab_cluster::transfer::Progress;
+use trimtab_tuner::family::priority;
+use trimtab_tuner::sample::CpuGroups;
 use zbus::Variant;
 
 /// XML prefix of the element that holds a guest's mark.
@@ -328,8 +328,8 @@ pub(super) async fn may_act(link: &Arc<Link>, path: String) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use trimtab_policy::cluster::safety::Passage;
-    use trimtab_policy::cluster::transfer::Limits;
+    use trimtab_cluster::safety::Passage;
+    use trimtab_cluster::transfer::Limits;
 
     #[test]
     fn only_pins_to_all_cpus_stay_behind() {
@@ -361,7 +361,7 @@ mod tests {
     #[test]
     fn migrate_uri_is_passed_to_libvirt_only_if_set() {
         let migration = |template: &str| Migration {
-            migrate_uri: trimtab_policy::cluster::migration::expand_uri(template, "b.x.org"),
+            migrate_uri: trimtab_cluster::migration::expand_uri(template, "b.x.org"),
             limits: Limits { throttle_percent: 0, ..Limits::default() },
             ..Migration::default()
         };

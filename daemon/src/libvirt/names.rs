@@ -4,7 +4,7 @@
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use trimtab_policy::units::GuestId;
+use trimtab_base::units::GuestId;
 
 #[derive(Debug, Default)]
 struct Maps {

@@ -4,7 +4,7 @@ use super::definition::child;
 use super::escape;
 use roxmltree::{Document, Node};
 use std::ops::Range;
-use trimtab_policy::cluster::safety::{Passage, Source};
+use trimtab_cluster::safety::{Passage, Source};
 
 /// The XML for the target; `None` if nothing has to change.
 ///
@@ -80,7 +80,7 @@ fn set(node: Node<'_, '_>, name: &str, value: &str) -> Option<(Range<usize>, Str
 #[cfg(test)]
 mod tests {
     use super::*;
-    use trimtab_policy::cluster::safety::DiskCopy;
+    use trimtab_cluster::safety::DiskCopy;
 
     fn passage(from: Source, path: &str) -> Passage {
         let copy = DiskCopy {

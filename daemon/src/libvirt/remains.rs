@@ -8,9 +8,9 @@ use roxmltree::{Document, Node};
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
-use trimtab_policy::family::priority;
-use trimtab_policy::topology::{CpuGroups, CpuSet};
-use trimtab_policy::units::GuestId;
+use trimtab_base::topology::{CpuGroups, CpuSet};
+use trimtab_base::units::GuestId;
+use trimtab_tuner::family::priority;
 
 /// A restore may have taken 50 s of the minute for which its client waits.
 const PATIENCE: Duration = Duration::from_secs(5);

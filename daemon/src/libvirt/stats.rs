@@ -6,7 +6,7 @@
 use super::GuestStats;
 use serde::de::{Deserialize, Deserializer, IgnoredAny, MapAccess, Visitor};
 use std::fmt;
-use trimtab_policy::sample::{BlockSample, GuestState, MemoryStats, NetSample};
+use trimtab_tuner::sample::{BlockSample, GuestState, MemoryStats, NetSample};
 use zbus::wire::serialized::{Context, Data};
 use zbus::wire::{LE, Signature};
 use zbus::{Type, Variant};

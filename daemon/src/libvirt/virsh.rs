@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::process::Stdio;
 use std::time::Duration;
-use trimtab_policy::units::GuestId;
+use trimtab_base::units::GuestId;
 
 /// The time for a call that does not involve qemu.
 const LIMIT: Duration = Duration::from_secs(20);

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::process::Command;
 use tokio::sync::{Mutex, oneshot};
-use trimtab_policy::health::{Kind, Reading};
+use trimtab_cluster::health::{Kind, Reading};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 

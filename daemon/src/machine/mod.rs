@@ -9,7 +9,7 @@ pub mod saved;
 mod udisks;
 pub mod wake;
 
-pub use trimtab_policy::cluster::machine::{Job, MachineEvent};
+pub use trimtab_cluster::machine::{Job, MachineEvent};
 
 use futures_util::FutureExt as _;
 use std::path::PathBuf;

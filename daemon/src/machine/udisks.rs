@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::{sleep, timeout};
 use trimtab_client::bus::Bus;
-use trimtab_policy::health::{Kind, Reading};
+use trimtab_cluster::health::{Kind, Reading};
 use zbus::{MessageStream, OwnedObjectPath, OwnedVariant};
 
 /// udisks2 itself refreshes its data this often.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 use tokio::process::Command;
-use trimtab_policy::cluster::migration::expand_uri;
+use trimtab_cluster::migration::expand_uri;
 
 /// Ends before the command is repeated.
 const TIMEOUT: Duration = Duration::from_secs(25);

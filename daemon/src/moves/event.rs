@@ -4,10 +4,10 @@ use crate::handle::Reply;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
-use trimtab_policy::cluster::controller::{Done, Ticket};
-use trimtab_policy::cluster::peer::HostId;
-use trimtab_policy::cluster::wire::Message;
-use trimtab_policy::units::GuestId;
+use trimtab_base::units::GuestId;
+use trimtab_cluster::controller::{Done, Ticket};
+use trimtab_cluster::peer::HostId;
+use trimtab_cluster::wire::Message;
 
 /// Timeout of a request to another host, in case trimtab-link loses it.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);

@@ -11,12 +11,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
-use trimtab_policy::cluster::controller::PATIENCE_MS;
-use trimtab_policy::cluster::peer::HostId;
-use trimtab_policy::cluster::promise::{MoveId, Question};
-use trimtab_policy::cluster::safety::{DiskCopy, Passage, Request, Response};
-use trimtab_policy::cluster::wire::Message;
-use trimtab_policy::units::GuestId;
+use trimtab_base::units::GuestId;
+use trimtab_cluster::controller::PATIENCE_MS;
+use trimtab_cluster::peer::HostId;
+use trimtab_cluster::promise::{MoveId, Question};
+use trimtab_cluster::safety::{DiskCopy, Passage, Request, Response};
+use trimtab_cluster::wire::Message;
 
 /// How long a target works on a request before it says that it is pending. A request lives for 3 s.
 const PENDING_AFTER: Duration = Duration::from_millis(1500);

@@ -6,9 +6,9 @@ use crate::libvirt::fake::{FakeGuest, FakeHypervisor};
 use crate::libvirt::moving::{Act, Activity, Migration};
 use std::time::Duration;
 use tokio::time::timeout;
-use trimtab_policy::cluster::controller::Setback;
-use trimtab_policy::cluster::peer::HostId;
-use trimtab_policy::cluster::safety::Passage;
+use trimtab_cluster::controller::Setback;
+use trimtab_cluster::peer::HostId;
+use trimtab_cluster::safety::Passage;
 
 const G: GuestId = GuestId([7; 16]);
 const ID: MoveId = MoveId { host: HostId(1), boot: 1, count: 1 };

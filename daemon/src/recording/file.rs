@@ -13,7 +13,7 @@ use flate2::write::GzEncoder;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
-use trimtab_policy::engine::recording::Entry;
+use trimtab_tuner::engine::recording::Entry;
 
 /// The format that this version writes, and the latest that it reads. Added fields do not change it.
 pub const FORMAT: u32 = 1;

@@ -7,8 +7,8 @@ use serde::ser::{self, Serialize, Serializer};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use trimtab_policy::tuners::Tuner;
-use trimtab_policy::units::GuestId;
+use trimtab_base::units::GuestId;
+use trimtab_tuner::tuners::Tuner;
 
 /// The type and the field, or the enum and the variant, that a value is in.
 type Place = (&'static str, &'static str);

@@ -1,6 +1,6 @@
 //! Recordings of what the daemon sensed: their file format, and their replay.
 //!
-//! `trimtab_policy::engine::recording` says what they hold, and docs/guide/RECORDING.md how they are used.
+//! `trimtab_tuner::engine::recording` says what they hold, and docs/guide/RECORDING.md how they are used.
 
 mod file;
 mod hide;
@@ -13,5 +13,5 @@ pub use file::{FORMAT, Header, Reader, RecordingError, Writer, frame, preamble};
 pub use other::OtherConfig;
 pub(crate) use replay::next_sound;
 pub use replay::{GuestReport, GuestTick, Report, Stretch, replay};
-pub use trimtab_policy::decision::Decision;
-pub use trimtab_policy::engine::recording::Found;
+pub use trimtab_tuner::decision::Decision;
+pub use trimtab_tuner::engine::recording::Found;

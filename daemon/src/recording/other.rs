@@ -2,8 +2,8 @@
 
 use crate::config::{self, Config, ConfigErrors};
 use std::path::{Path, PathBuf};
-use trimtab_policy::config::PolicyConfig;
-use trimtab_policy::rules::Rules;
+use trimtab_tuner::config::PolicyConfig;
+use trimtab_tuner::rules::Rules;
 
 /// A file whose keys replace the recorded ones, or a directory with a whole configuration.
 #[derive(Clone, Debug)]

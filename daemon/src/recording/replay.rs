@@ -4,13 +4,13 @@ use super::file::{Header, Reader, RecordingError};
 use super::other::OtherConfig;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
-use trimtab_policy::config::PolicyConfig;
-use trimtab_policy::decision::{Decision, DecisionId, Mode};
-use trimtab_policy::engine::recording::{Entry, Found, RecordedTick};
-use trimtab_policy::engine::replay::{Replay, Replayed};
-use trimtab_policy::identify::Bottleneck;
-use trimtab_policy::topology::{MAX_CPU, Topology};
-use trimtab_policy::units::{GuestId, UnixMs};
+use trimtab_base::topology::{MAX_CPU, Topology};
+use trimtab_base::units::{GuestId, UnixMs};
+use trimtab_tuner::config::PolicyConfig;
+use trimtab_tuner::decision::{Decision, DecisionId, Mode};
+use trimtab_tuner::engine::recording::{Entry, Found, RecordedTick};
+use trimtab_tuner::engine::replay::{Replay, Replayed};
+use trimtab_tuner::identify::Bottleneck;
 
 /// The most differences that a report lists; it counts all.
 const DIFFERENCES_MAX: usize = 100;

@@ -6,17 +6,17 @@ use proptest::test_runner::RngSeed;
 use std::collections::BTreeMap;
 use std::io::Read as _;
 use std::sync::{Arc, LazyLock};
-use trimtab_policy::config::PolicyConfig;
-use trimtab_policy::decision::{Effect, Mode, Outcome};
-use trimtab_policy::engine::recording::{Entry, Recorder};
-use trimtab_policy::engine::{Engine, Start};
-use trimtab_policy::family::priority::SHARES;
-use trimtab_policy::knob::{KnobValue, Name};
-use trimtab_policy::rules::Rule;
-use trimtab_policy::sample::*;
-use trimtab_policy::topology::Topology;
-use trimtab_policy::tuners::Tuner;
-use trimtab_policy::units::{GuestId, MonoNs, UnixMs};
+use trimtab_base::topology::Topology;
+use trimtab_base::units::{GuestId, MonoNs, UnixMs};
+use trimtab_tuner::config::PolicyConfig;
+use trimtab_tuner::decision::{Effect, Mode, Outcome};
+use trimtab_tuner::engine::recording::{Entry, Recorder};
+use trimtab_tuner::engine::{Engine, Start};
+use trimtab_tuner::family::priority::SHARES;
+use trimtab_tuner::knob::{KnobValue, Name};
+use trimtab_tuner::rules::Rule;
+use trimtab_tuner::sample::*;
+use trimtab_tuner::tuners::Tuner;
 
 const SECOND: u64 = 1_000_000_000;
 const TICKS: u64 = 20;
@@ -37,7 +37,7 @@ fn guest(n: u8, s: u64, shares: i64) -> GuestSample {
     (meta.rules.only, meta.rules.apart, meta.rules.together) =
         (vec![secret("host")], Some(secret("apart")), Some(secret("together")));
     let disk = VirtioDisk { target: "vda".to_owned(), driver: secret("driver"), io_thread: None };
-    let holdings = trimtab_policy::decision::Holdings { unread: vec![secret("xml")], ..Default::default() };
+    let holdings = trimtab_tuner::decision::Holdings { unread: vec![secret("xml")], ..Default::default() };
     GuestSample {
         name: secret("guest"),
         pid: Some(i32::from(n)),

@@ -6,8 +6,8 @@ use crate::handle::{Filter, MoveView, RequestError};
 use crate::journal;
 use crate::records::{NoteRecord, SpeedRecord};
 use tokio::sync::mpsc;
-use trimtab_policy::decision::{Decision, DecisionId};
 use trimtab_store::{DecisionFilter, DecisionRow, MoveRow, NoteRow, SpeedRow, Store, StoreError};
+use trimtab_tuner::decision::{Decision, DecisionId};
 
 /// Runs a query on the journal's thread, which replies to the client.
 pub(super) fn answer(store: &Store, query: JournalQuery, answers: mpsc::UnboundedSender<Event>) {

@@ -8,7 +8,7 @@ use super::host::Pressure;
 use crate::absent::has_cpu_limit;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use trimtab_policy::sample::{CpuGroups, PsiSet};
+use trimtab_tuner::sample::{CpuGroups, PsiSet};
 
 /// The cgroup file systems below one root, laid out as systemd does it: v2 at the root itself, or v1 controllers by
 /// name with v2 in `unified`.

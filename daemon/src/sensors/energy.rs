@@ -8,7 +8,7 @@ use perf_event::{Builder, Counter};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::sync::watch;
-use trimtab_policy::topology::CpuSet;
+use trimtab_base::topology::CpuSet;
 
 const METER_EVERY: Duration = Duration::from_secs(10);
 /// How often missing sources are looked for again.

@@ -13,7 +13,7 @@ use rustix::fs::{Dir, OFlags, fstat};
 use rustix::io::Errno;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::Path;
-use trimtab_policy::sample::{ThreadRole, ThreadSample};
+use trimtab_tuner::sample::{ThreadRole, ThreadSample};
 
 /// Ticks between unconditional rescans, which catch threads that were replaced without changing the count.
 const RESCAN_TICKS: u64 = 60;

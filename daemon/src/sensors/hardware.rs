@@ -10,7 +10,7 @@ use heat::Socket;
 use rustix::process::{Resource, getrlimit};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use trimtab_policy::health::{Kind, Reading};
+use trimtab_cluster::health::{Kind, Reading};
 
 /// Rounds between two scans for new devices and drivers.
 const SCAN_EVERY: usize = 30;

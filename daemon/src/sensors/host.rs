@@ -4,7 +4,7 @@ use super::files::HostFile;
 use super::parse;
 use std::collections::BTreeMap;
 use std::path::Path;
-use trimtab_policy::sample::{CpuTimes, Psi, PsiSet};
+use trimtab_tuner::sample::{CpuTimes, Psi, PsiSet};
 
 /// Initial buffer size for `/proc/stat`, enough for about 100 CPUs.
 const STAT_BUFFER: usize = 8 * 1024;

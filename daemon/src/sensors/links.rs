@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use trimtab_policy::sample::LinkSample;
+use trimtab_tuner::sample::LinkSample;
 
 /// The deepest stack of devices that is followed, such as a bridge on a VLAN on a bond.
 const DEPTH_MAX: usize = 4;

@@ -43,12 +43,12 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use together::Overlap;
-use trimtab_policy::knob::Name;
-use trimtab_policy::metrics::Catalogue;
-use trimtab_policy::sample::{CpuGroups, HostSample, HostSettings, Numa, PsiSet, ThreadSample, Wanted};
-use trimtab_policy::spin::SpinSample;
-use trimtab_policy::topology::CpuSet;
-use trimtab_policy::tuners::Tuner;
+use trimtab_base::topology::CpuSet;
+use trimtab_tuner::knob::Name;
+use trimtab_tuner::metrics::Catalogue;
+use trimtab_tuner::sample::{CpuGroups, HostSample, HostSettings, Numa, PsiSet, ThreadSample, Wanted};
+use trimtab_tuner::spin::SpinSample;
+use trimtab_tuner::tuners::Tuner;
 use vhost::VhostFinder;
 
 /// A guest that is not sampled for this many ticks is dropped, which closes its files.

@@ -2,7 +2,7 @@
 
 use super::parse;
 use std::path::Path;
-use trimtab_policy::topology::{Numa, Topology};
+use trimtab_base::topology::{Numa, Topology};
 
 /// `NUMA_BALANCING_NORMAL` in `kernel.numa_balancing`. The other bit only moves pages between fast and slow memory.
 const BALANCING_NORMAL: u32 = 1;

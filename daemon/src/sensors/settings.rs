@@ -2,7 +2,7 @@
 
 use super::files::{children, text};
 use std::path::{Path, PathBuf};
-use trimtab_policy::sample::{Governor, HostSettings};
+use trimtab_tuner::sample::{Governor, HostSettings};
 
 /// With these drivers `powersave` follows the load (Linux: admin-guide/pm/intel_pstate and amd-pstate).
 const ACTIVE_DRIVERS: [&str; 2] = ["intel_pstate", "amd-pstate-epp"];

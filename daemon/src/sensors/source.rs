@@ -8,8 +8,8 @@ mod memory;
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use trimtab_policy::knob::Name;
-use trimtab_policy::metrics::Metric;
+use trimtab_tuner::knob::Name;
+use trimtab_tuner::metrics::Metric;
 
 /// One data source.
 pub trait Source: Send + std::fmt::Debug {

@@ -2,8 +2,8 @@
 
 use super::Sensors;
 use std::collections::BTreeMap;
-use trimtab_policy::sample::CpuGroups;
-use trimtab_policy::tuners::Tuner;
+use trimtab_tuner::sample::CpuGroups;
+use trimtab_tuner::tuners::Tuner;
 
 impl Sensors {
     /// The host's system, kernel and memory, and its CPU model where the kernel names one.

@@ -6,7 +6,7 @@ use super::parse;
 use super::perf::{PerfSensor, Progress, Request, ThreadPerf};
 use rustix::io::Errno;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use trimtab_policy::sample::{PerfEvents, ThreadRole, ThreadSample};
+use trimtab_tuner::sample::{PerfEvents, ThreadRole, ThreadSample};
 
 /// `stat` files stay open while less than this fraction of the descriptor budget is used. `schedstat` may use all of it.
 const STAT_SHARE: f64 = 0.7;

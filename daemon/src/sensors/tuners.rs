@@ -3,7 +3,7 @@
 use super::SensorsConfig;
 use std::collections::BTreeSet;
 use std::path::Path;
-use trimtab_policy::tuners::Tuner;
+use trimtab_tuner::tuners::Tuner;
 
 /// Where tuned looks for a profile, the admin's directories first. Since tuned 2.23 they end with `profiles`.
 const PROFILE_DIRS: [&str; 4] =

@@ -7,16 +7,16 @@ use rates::rates;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use tokio::sync::{mpsc, watch};
-use trimtab_policy::advice::Advice;
-use trimtab_policy::cluster::peer::HostId;
-use trimtab_policy::cluster::plan::{self, Constraints, Guest, Host};
-use trimtab_policy::cluster::summary::Admission;
-use trimtab_policy::decision::{Decision, GuestSpeed, Step, Verdict};
-use trimtab_policy::family::placement::{self, EMULATOR, vcpu};
-use trimtab_policy::family::priority::{self, SHARES};
-use trimtab_policy::knob::{Knob, KnobValue};
-use trimtab_policy::model::{CpuLoad, CpuUse};
-use trimtab_policy::units::{GuestId, UnixMs};
+use trimtab_base::units::{GuestId, UnixMs};
+use trimtab_cluster::peer::HostId;
+use trimtab_cluster::plan::{self, Constraints, Guest, Host};
+use trimtab_cluster::summary::Admission;
+use trimtab_tuner::advice::Advice;
+use trimtab_tuner::decision::{Decision, GuestSpeed, Step, Verdict};
+use trimtab_tuner::family::placement::{self, EMULATOR, vcpu};
+use trimtab_tuner::family::priority::{self, SHARES};
+use trimtab_tuner::knob::{Knob, KnobValue};
+use trimtab_tuner::model::{CpuLoad, CpuUse};
 use trimtabd::handle::{ClusterView, Filter, Handle, MoveView, PeerView, Request, RequestError, View};
 use trimtabd::records::{
     FigureRecord, GainRecord, GuestRecord, LostRecord, ManagerRecord, NoteRecord, OriginalRecord, SpeedRecord,

@@ -6,11 +6,11 @@ use futures_util::StreamExt;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
+use trimtab_base::units::UnixMs;
 use trimtab_client::proxy::{CLUSTER, CLUSTER_PATH, GUEST, MANAGER, NAME, PATH};
 use trimtab_client::records::GuestRecord;
-use trimtab_policy::cluster::peer::HostId;
-use trimtab_policy::decision::{Mode, Verdict};
-use trimtab_policy::units::UnixMs;
+use trimtab_cluster::peer::HostId;
+use trimtab_tuner::decision::{Mode, Verdict};
 use zbus::{MatchRule, MessageStream, OwnedObjectPath, OwnedVariant};
 
 /// Long enough for a signal on a loaded machine.

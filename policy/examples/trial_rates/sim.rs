@@ -1,7 +1,7 @@
 //! Synthetic trials: a guest's work with autocorrelated noise and phases, and a change of known size, switched and judged as the engine does.
 
-use trimtab_policy::config::PolicyConfig;
-use trimtab_policy::trial::{
+use trimtab_tuner::config::PolicyConfig;
+use trimtab_tuner::trial::{
     Criteria, FIRST_PAIRS, Judgement, Pair, block_mean, judge, look_confidence, look_due,
 };
 

@@ -4,8 +4,8 @@ use super::hosts::{self, Shape};
 use super::world::World;
 use super::world::host::{Constants, Draw, Load};
 use std::ops::Range;
-use trimtab_policy::decision::Verdict;
-use trimtab_policy::topology::CpuSet;
+use trimtab_base::topology::CpuSet;
+use trimtab_tuner::decision::Verdict;
 
 /// Two caches of two cores. The admin has confined a writer and two burners to one, a gang and a burner to the other.
 fn two_caches(seed: u64) -> World {

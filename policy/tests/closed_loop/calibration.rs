@@ -4,7 +4,7 @@ use super::hosts::{self, Shape};
 use super::hours::random_host;
 use super::world::host::{Constants, DISK, Draw, Guest, Load, Truth};
 use super::world::{QUOTA, SHARES, World};
-use trimtab_policy::topology::CpuSet;
+use trimtab_base::topology::CpuSet;
 
 /// The figures of docs/reference/PERFORMANCE.md, as they were when the ranges of the constants were chosen.
 const NOISY_WRITER: f64 = 2.16;

@@ -3,12 +3,12 @@
 use super::hosts::{self, Shape};
 use super::world::World;
 use super::world::host::{Constants, Draw, Load, Traits};
-use trimtab_policy::decision::Mode;
-use trimtab_policy::engine::Command;
-use trimtab_policy::family::disk;
-use trimtab_policy::identify::Bottleneck;
-use trimtab_policy::sample::GuestMeta;
-use trimtab_policy::units::GuestId;
+use trimtab_base::units::GuestId;
+use trimtab_tuner::decision::Mode;
+use trimtab_tuner::engine::Command;
+use trimtab_tuner::family::disk;
+use trimtab_tuner::identify::Bottleneck;
+use trimtab_tuner::sample::GuestMeta;
 
 const SMT: Shape = Shape { threads_per_core: 2, ..Shape::flat(64) };
 

@@ -9,12 +9,12 @@ use super::world::{PLACEMENT, Priorities, QUOTA, SHARES, Tape, World, vcpu};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use std::sync::Arc;
-use trimtab_policy::decision::Mode;
-use trimtab_policy::engine::Command;
-use trimtab_policy::knob::{KnobValue, Name};
-use trimtab_policy::rules::{Rule, Rules};
-use trimtab_policy::sample::{GuestMeta, GuestState};
-use trimtab_policy::topology::{CpuSet, Topology};
+use trimtab_base::topology::{CpuSet, Topology};
+use trimtab_tuner::decision::Mode;
+use trimtab_tuner::engine::Command;
+use trimtab_tuner::knob::{KnobValue, Name};
+use trimtab_tuner::rules::{Rule, Rules};
+use trimtab_tuner::sample::{GuestMeta, GuestState};
 
 const NAMES: [&str; 5] = ["anna", "bert", "cleo", "dora", "emil"];
 

@@ -4,10 +4,10 @@ use super::world::host::Load;
 use super::world::{Priorities, World, vcpu};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use trimtab_policy::decision::{Mode, Verdict};
-use trimtab_policy::knob::KnobValue;
-use trimtab_policy::topology::{Cpu, CpuSet, Topology};
-use trimtab_policy::units::GuestId;
+use trimtab_base::topology::{Cpu, CpuSet, Topology};
+use trimtab_base::units::GuestId;
+use trimtab_tuner::decision::{Mode, Verdict};
+use trimtab_tuner::knob::KnobValue;
 
 /// Eight CPUs, each with the core, last-level cache and node that `place` returns.
 fn shaped(place: impl Fn(u32) -> (u32, u32, u32)) -> Topology {

@@ -3,13 +3,13 @@
 use super::hosts;
 use super::world::host::{DISK, Load};
 use super::world::{Priorities, QUOTA, World};
-use trimtab_policy::decision::{Mode, Verdict};
-use trimtab_policy::engine::Command;
-use trimtab_policy::family::disk::NO_LIMIT;
-use trimtab_policy::identify::Bottleneck;
-use trimtab_policy::knob::{KnobValue, Name};
-use trimtab_policy::rules::{Rule, Rules};
-use trimtab_policy::units::GuestId;
+use trimtab_base::units::GuestId;
+use trimtab_tuner::decision::{Mode, Verdict};
+use trimtab_tuner::engine::Command;
+use trimtab_tuner::family::disk::NO_LIMIT;
+use trimtab_tuner::identify::Bottleneck;
+use trimtab_tuner::knob::{KnobValue, Name};
+use trimtab_tuner::rules::{Rule, Rules};
 
 const WEIGHTS: [u32; 3] = [768, 512, 256];
 

@@ -3,10 +3,10 @@
 use super::world::host::Load;
 use super::world::{PLACEMENT, World, family, vcpu};
 use std::sync::Arc;
-use trimtab_policy::decision::{HeldKnob, Mode, Verdict};
-use trimtab_policy::engine::Command;
-use trimtab_policy::knob::{Knob, KnobValue};
-use trimtab_policy::topology::{CpuSet, Topology};
+use trimtab_base::topology::{CpuSet, Topology};
+use trimtab_tuner::decision::{HeldKnob, Mode, Verdict};
+use trimtab_tuner::engine::Command;
+use trimtab_tuner::knob::{Knob, KnobValue};
 
 /// A world whose first trial is just being measured.
 pub(crate) fn on_trial() -> World {

@@ -3,12 +3,12 @@
 use super::world::host::{Load, guest_id};
 use super::world::{Priorities, SHARES, World, vcpu};
 use std::sync::Arc;
-use trimtab_policy::decision::Mode;
-use trimtab_policy::identify::{Bottleneck, GuestRole};
-use trimtab_policy::knob::{Knob, KnobValue};
-use trimtab_policy::sample::{GuestMeta, Psi};
-use trimtab_policy::topology::{Cpu, CpuSet, Topology};
-use trimtab_policy::units::GuestId;
+use trimtab_base::topology::{Cpu, CpuSet, Topology};
+use trimtab_base::units::GuestId;
+use trimtab_tuner::decision::Mode;
+use trimtab_tuner::identify::{Bottleneck, GuestRole};
+use trimtab_tuner::knob::{Knob, KnobValue};
+use trimtab_tuner::sample::{GuestMeta, Psi};
 
 fn world(cpus: u32) -> World {
     World::new(cpus, Priorities::CgroupV1, Mode::Enforce, 1)

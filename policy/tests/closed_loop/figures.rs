@@ -3,8 +3,8 @@
 use super::hosts::{self, Shape};
 use super::world::World;
 use super::world::host::{Constants, Load};
-use trimtab_policy::decision::Verdict;
-use trimtab_policy::sample::GuestMeta;
+use trimtab_tuner::decision::Verdict;
+use trimtab_tuner::sample::GuestMeta;
 
 /// A host without perf events, on which a guest with this load reports, beside a batch guest of this weight.
 fn host(load: Load, reports: fn(f64, f64) -> f64, weight: u32) -> World {

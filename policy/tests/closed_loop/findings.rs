@@ -2,11 +2,11 @@
 
 use super::world::host::Load;
 use super::world::{EMULATOR, Priorities, World, iothread, vcpu};
-use trimtab_policy::decision::Mode;
-use trimtab_policy::identify::Bottleneck;
-use trimtab_policy::knob::{Knob, KnobValue};
-use trimtab_policy::topology::CpuSet;
-use trimtab_policy::units::GuestId;
+use trimtab_base::topology::CpuSet;
+use trimtab_base::units::GuestId;
+use trimtab_tuner::decision::Mode;
+use trimtab_tuner::identify::Bottleneck;
+use trimtab_tuner::knob::{Knob, KnobValue};
 
 fn world() -> World {
     World::new(2, Priorities::CgroupV1, Mode::Observe, 1)
@@ -78,7 +78,7 @@ fn paused_guests_want_nothing() {
     let demand = |w: &World| w.engine.cpu_uses().iter().map(|cpu| cpu.load.demand).sum::<f64>();
     assert!(demand(&w) > 5.0);
     for id in &ids {
-        w.host.guests.get_mut(id).unwrap().state = trimtab_policy::sample::GuestState::Paused;
+        w.host.guests.get_mut(id).unwrap().state = trimtab_tuner::sample::GuestState::Paused;
     }
     for _ in 0..20 {
         w.tick();

@@ -3,13 +3,13 @@
 use super::hosts::{self, Shape};
 use super::world::host::{Constants, Load};
 use super::world::{PRIORITY, Priorities, QUOTA, SHARES, World};
-use trimtab_policy::decision::{Decision, Mode, Verdict};
-use trimtab_policy::family::gang::{NO_LIMIT, PERIOD_US};
-use trimtab_policy::identify::Bottleneck;
-use trimtab_policy::knob::{KnobValue, Name};
-use trimtab_policy::sample::{GuestMeta, Sample};
-use trimtab_policy::tuners::Tuner;
-use trimtab_policy::units::GuestId;
+use trimtab_base::units::GuestId;
+use trimtab_tuner::decision::{Decision, Mode, Verdict};
+use trimtab_tuner::family::gang::{NO_LIMIT, PERIOD_US};
+use trimtab_tuner::identify::Bottleneck;
+use trimtab_tuner::knob::{KnobValue, Name};
+use trimtab_tuner::sample::{GuestMeta, Sample};
+use trimtab_tuner::tuners::Tuner;
 
 fn job() -> GuestMeta {
     GuestMeta { job: Some("lammps".to_owned()), gang: true, ..GuestMeta::default() }
@@ -183,7 +183,7 @@ fn a_gang_pays_its_part_of_a_small_lasting_load_of_other_processes() {
 fn the_reason_is_named() {
     let (mut w, job, _) = beside(Load::Burner, 2, job());
     w.config.mode = Mode::Advise;
-    w.command(trimtab_policy::engine::Command::SetMode(Mode::Advise));
+    w.command(trimtab_tuner::engine::Command::SetMode(Mode::Advise));
     w.seconds(12);
     let found = &w.engine.host().guests[&job].finding;
     assert_eq!(found.bottleneck, Bottleneck::CoScheduling, "{found:?}");
@@ -209,7 +209,7 @@ fn two_jobs_take_turns() {
 fn a_limit_is_fitted_when_a_neighbour_goes_idle_and_comes_back() {
     let (mut w, job, burner) = beside(Load::Burner, 2, job());
     w.config.trial.probation_pct = 0.0;
-    w.command(trimtab_policy::engine::Command::Reconfigure(Box::new(w.config.clone())));
+    w.command(trimtab_tuner::engine::Command::Reconfigure(Box::new(w.config.clone())));
     w.seconds(45);
     assert!(is_limited(&w, job), "{}", w.story());
     w.host.set_load(burner, Load::Idle);
@@ -252,7 +252,7 @@ fn a_limit_ends_with_the_daemon() {
     // After a crash, the next daemon lifts it.
     let (mut w, job) = limited();
     w.crash();
-    w.command(trimtab_policy::engine::Command::Pause);
+    w.command(trimtab_tuner::engine::Command::Pause);
     w.seconds(3);
     assert!(!is_limited(&w, job) && w.at_originals(), "{}", w.story());
 }

@@ -4,12 +4,12 @@ use super::world::host::{Changes, Constants, Draw, Guest, Large, Load, Phases, T
 use super::world::{Priorities, World};
 use std::ops::Range;
 use std::sync::Arc;
-use trimtab_policy::decision::Mode;
-use trimtab_policy::family::placement;
-use trimtab_policy::knob::{Knob, KnobValue};
-use trimtab_policy::sample::{GuestMeta, ThreadRole};
-use trimtab_policy::topology::{Cpu, CpuSet, Topology};
-use trimtab_policy::units::GuestId;
+use trimtab_base::topology::{Cpu, CpuSet, Topology};
+use trimtab_base::units::GuestId;
+use trimtab_tuner::decision::Mode;
+use trimtab_tuner::family::placement;
+use trimtab_tuner::knob::{Knob, KnobValue};
+use trimtab_tuner::sample::{GuestMeta, ThreadRole};
 
 /// The first seed of a full run. Only lower ones may be used to choose the tuner's constants.
 const FIRST_SEED: u64 = 3_000_000;

@@ -6,7 +6,7 @@ use super::hosts::{self, Shape};
 use super::world::host::{Changes, Constants, Draw, Load};
 use super::world::{Priorities, World};
 use std::ops::Range;
-use trimtab_policy::sample::GuestMeta;
+use trimtab_tuner::sample::GuestMeta;
 
 /// A host with 2 to 8 guests, whose vCPUs are 0.75 to 3 times its CPUs.
 pub(crate) fn random_host(seed: u64) -> World {

@@ -6,13 +6,13 @@ use super::world::host::Draw;
 use super::world::host::{Large, Load};
 use super::world::{EMULATOR, PLACEMENT, Priorities, SHARES, World, iothread, vcpu};
 use std::sync::Arc;
-use trimtab_policy::decision::{Mode, Verdict};
-use trimtab_policy::engine::Command;
-use trimtab_policy::family::{Families, home_node, placement, service_cores};
-use trimtab_policy::knob::{Knob, KnobValue};
-use trimtab_policy::sample::GuestMeta;
-use trimtab_policy::topology::{Cpu, CpuSet, Topology};
-use trimtab_policy::units::GuestId;
+use trimtab_base::topology::{Cpu, CpuSet, Topology};
+use trimtab_base::units::GuestId;
+use trimtab_tuner::decision::{Mode, Verdict};
+use trimtab_tuner::engine::Command;
+use trimtab_tuner::family::{Families, home_node, placement, service_cores};
+use trimtab_tuner::knob::{Knob, KnobValue};
+use trimtab_tuner::sample::GuestMeta;
 
 /// A host whose caches have at most 8 cores. CPU n and n + cores are siblings.
 fn host(cpus: u32, threads: u32, nodes: u32, large: Large, seed: u64) -> World {
@@ -111,7 +111,7 @@ fn service_cores_follow_the_io_and_go_with_it() {
 
 #[test]
 fn service_cores_need_the_key_and_leave_to_change_that_much() {
-    assert!(!trimtab_policy::config::PolicyConfig::default().placement.service_cores);
+    assert!(!trimtab_tuner::config::PolicyConfig::default().placement.service_cores);
     for (is_on, changes) in [(false, 1000), (true, 20)] {
         let (mut w, writers, _) = crowded();
         configure(&mut w, is_on, changes);

@@ -3,14 +3,14 @@
 use super::world::host::Load;
 use super::world::ram::Ram;
 use super::world::{Priorities, World};
-use trimtab_policy::config::MemoryConfig;
-use trimtab_policy::decision::{Mode, Verdict};
-use trimtab_policy::engine::Command;
-use trimtab_policy::family::memory::KNOB;
-use trimtab_policy::identify::Bottleneck;
-use trimtab_policy::knob::{KnobValue, Name};
-use trimtab_policy::rules::{Rule, Rules};
-use trimtab_policy::units::GuestId;
+use trimtab_base::units::GuestId;
+use trimtab_tuner::config::MemoryConfig;
+use trimtab_tuner::decision::{Mode, Verdict};
+use trimtab_tuner::engine::Command;
+use trimtab_tuner::family::memory::KNOB;
+use trimtab_tuner::identify::Bottleneck;
+use trimtab_tuner::knob::{KnobValue, Name};
+use trimtab_tuner::rules::{Rule, Rules};
 
 const MIB: u64 = 1 << 10;
 

@@ -7,14 +7,14 @@ use super::world::host::{DISK, Load};
 use super::world::ram::Ram;
 use super::world::{Priorities, World, vcpu};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use trimtab_policy::decision::Mode;
-use trimtab_policy::family::{memory, vcpus};
-use trimtab_policy::identify::Bottleneck;
-use trimtab_policy::identify::habits::{Habits, Window};
-use trimtab_policy::knob::KnobValue;
-use trimtab_policy::sample::GuestMeta;
-use trimtab_policy::topology::CpuSet;
-use trimtab_policy::units::GuestId;
+use trimtab_base::topology::CpuSet;
+use trimtab_base::units::GuestId;
+use trimtab_tuner::decision::Mode;
+use trimtab_tuner::family::{memory, vcpus};
+use trimtab_tuner::identify::Bottleneck;
+use trimtab_tuner::identify::habits::{Habits, Window};
+use trimtab_tuner::knob::KnobValue;
+use trimtab_tuner::sample::GuestMeta;
 
 /// The time allowed for identifying a bottleneck.
 const SECONDS: u32 = 12;

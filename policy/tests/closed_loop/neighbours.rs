@@ -1,11 +1,11 @@
 //! The noisy neighbour: an O_DIRECT writer and two burners on two CPUs.
 
 use super::world::{World, vcpu};
-use trimtab_policy::config::PolicyConfig;
-use trimtab_policy::decision::{Mode, Verdict};
-use trimtab_policy::engine::Command;
-use trimtab_policy::knob::KnobValue;
-use trimtab_policy::topology::CpuSet;
+use trimtab_base::topology::CpuSet;
+use trimtab_tuner::config::PolicyConfig;
+use trimtab_tuner::decision::{Mode, Verdict};
+use trimtab_tuner::engine::Command;
+use trimtab_tuner::knob::KnobValue;
 
 #[test]
 fn heavier_writer_gets_better_within_30_s() {
@@ -100,7 +100,7 @@ fn what_is_restored_is_reverted_in_the_journal() {
         );
         w.command(Command::Restore(None));
         assert_eq!(w.count(Verdict::Kept), 0, "{}", w.story());
-        let said = |d: &&trimtab_policy::decision::Decision| {
+        let said = |d: &&trimtab_tuner::decision::Decision| {
             d.outcome.starts_with("reverted: restored by command; before that, kept: ") && d.closed.is_some()
         };
         assert!(w.decisions().any(|d| said(&d)), "{}", w.story());

@@ -3,11 +3,11 @@
 use super::faults::on_trial;
 use super::world::{Priorities, World, vcpu};
 use std::sync::Arc;
-use trimtab_policy::decision::{Mode, Verdict};
-use trimtab_policy::engine::Command;
-use trimtab_policy::knob::KnobValue;
-use trimtab_policy::topology::{CpuSet, Topology};
-use trimtab_policy::units::GuestId;
+use trimtab_base::topology::{CpuSet, Topology};
+use trimtab_base::units::GuestId;
+use trimtab_tuner::decision::{Mode, Verdict};
+use trimtab_tuner::engine::Command;
+use trimtab_tuner::knob::KnobValue;
 
 fn named(w: &World, name: &str) -> GuestId {
     *w.host.guests.iter().find(|(_, g)| g.name == name).unwrap().0

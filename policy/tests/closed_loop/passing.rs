@@ -2,7 +2,7 @@
 
 use super::world::World;
 use super::world::host::Load;
-use trimtab_policy::decision::{Mode, Verdict};
+use trimtab_tuner::decision::{Mode, Verdict};
 
 /// Runs the noisy neighbour for an hour, with a new burner that lives for 8 s every 15 s. Returns what the writer wrote
 /// in the last ten minutes.

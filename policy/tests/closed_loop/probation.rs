@@ -2,12 +2,12 @@
 
 use super::world::host::{Load, guest_id};
 use super::world::{World, vcpu};
-use trimtab_policy::decision::Verdict;
-use trimtab_policy::engine::Command;
-use trimtab_policy::knob::KnobValue;
-use trimtab_policy::sample::{GuestMeta, GuestState};
-use trimtab_policy::topology::CpuSet;
-use trimtab_policy::units::GuestId;
+use trimtab_base::topology::CpuSet;
+use trimtab_base::units::GuestId;
+use trimtab_tuner::decision::Verdict;
+use trimtab_tuner::engine::Command;
+use trimtab_tuner::knob::KnobValue;
+use trimtab_tuner::sample::{GuestMeta, GuestState};
 
 /// Runs until a decision is kept.
 fn until_kept(mut w: World) -> World {

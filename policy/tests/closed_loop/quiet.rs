@@ -2,9 +2,9 @@
 
 use super::world::host::Load;
 use super::world::{PLACEMENT, PRIORITY, Priorities, World};
-use trimtab_policy::decision::Mode;
-use trimtab_policy::engine::Command;
-use trimtab_policy::sample::GuestMeta;
+use trimtab_tuner::decision::Mode;
+use trimtab_tuner::engine::Command;
+use trimtab_tuner::sample::GuestMeta;
 
 #[test]
 fn three_equal_burners_are_not_tuned() {

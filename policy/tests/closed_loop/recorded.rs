@@ -1,7 +1,7 @@
 //! Replays of a running engine. The tape compares the findings of every tick; the other scenarios have one running, too.
 
 use super::world::{Tape, World};
-use trimtab_policy::decision::{Decision, Mode, Verdict};
+use trimtab_tuner::decision::{Decision, Mode, Verdict};
 
 fn what(decision: &Decision) -> impl PartialEq + std::fmt::Debug + use<> {
     (decision.time, decision.guest, decision.recipe.clone(), decision.changes.clone(), decision.why.clone())

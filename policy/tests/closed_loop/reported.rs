@@ -6,8 +6,8 @@ use super::verdicts::two_nodes;
 use super::world::World;
 use super::world::host::{Constants, Draw, Load};
 use std::ops::Range;
-use trimtab_policy::decision::{Step, Verdict};
-use trimtab_policy::gain::Gain;
+use trimtab_tuner::decision::{Step, Verdict};
+use trimtab_tuner::gain::Gain;
 
 /// Whether the interval contains a gain, which is computed to a tenth of a percent.
 fn contains(gain: &Gain, real: f64) -> bool {

@@ -2,13 +2,13 @@
 
 use super::world::host::{DISK, Load};
 use super::world::{PRIORITY, Priorities, QUOTA, SHARES, World};
-use trimtab_policy::decision::Mode;
-use trimtab_policy::engine::Command;
-use trimtab_policy::family::gang::NO_LIMIT;
-use trimtab_policy::knob::{KnobValue, Name};
-use trimtab_policy::rules::{Rule, Rules};
-use trimtab_policy::tuners::Tuner;
-use trimtab_policy::units::GuestId;
+use trimtab_base::units::GuestId;
+use trimtab_tuner::decision::Mode;
+use trimtab_tuner::engine::Command;
+use trimtab_tuner::family::gang::NO_LIMIT;
+use trimtab_tuner::knob::{KnobValue, Name};
+use trimtab_tuner::rules::{Rule, Rules};
+use trimtab_tuner::tuners::Tuner;
 
 /// Backups may use half a CPU and 5 MB/s while a database works.
 fn yields() -> Rules {

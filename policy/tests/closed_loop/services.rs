@@ -3,12 +3,12 @@
 use super::hosts::{self, Shape};
 use super::world::host::{Constants, Load, Truth};
 use super::world::{PRIORITY, Priorities, World};
-use trimtab_policy::family::priority::SHARES;
-use trimtab_policy::identify::Bottleneck;
-use trimtab_policy::knob::Name;
-use trimtab_policy::rules::Rule;
-use trimtab_policy::sample::GuestMeta;
-use trimtab_policy::units::GuestId;
+use trimtab_base::units::GuestId;
+use trimtab_tuner::family::priority::SHARES;
+use trimtab_tuner::identify::Bottleneck;
+use trimtab_tuner::knob::Name;
+use trimtab_tuner::rules::Rule;
+use trimtab_tuner::sample::GuestMeta;
 
 /// A service, and a guest of two vCPUs for each load, on two CPUs.
 fn beside(clients_per_s: f64, loads: &[Load]) -> (World, GuestId, Vec<GuestId>) {

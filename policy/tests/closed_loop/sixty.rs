@@ -5,8 +5,8 @@ use super::world::host::{Changes, Constants, Draw, Load, Truth};
 use super::world::{SHARES, World};
 use std::ops::Range;
 use std::sync::Arc;
-use trimtab_policy::topology::{Cpu, CpuSet};
-use trimtab_policy::units::GuestId;
+use trimtab_base::topology::{Cpu, CpuSet};
+use trimtab_base::units::GuestId;
 
 const SHAPE: Shape = Shape { cpus: 128, threads_per_core: 2, cores_per_cache: 8, nodes: 2 };
 /// Trimtab's time until the measurement begins.

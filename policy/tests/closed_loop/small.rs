@@ -5,10 +5,10 @@ use super::hours::random_host;
 use super::world::host::{Draw, Load, Truth};
 use super::world::{Priorities, QUOTA, SHARES, World};
 use std::ops::Range;
-use trimtab_policy::family::priority::NICE;
-use trimtab_policy::sample::GuestMeta;
-use trimtab_policy::topology::CpuSet;
-use trimtab_policy::units::GuestId;
+use trimtab_base::topology::CpuSet;
+use trimtab_base::units::GuestId;
+use trimtab_tuner::family::priority::NICE;
+use trimtab_tuner::sample::GuestMeta;
 
 fn unmarked(seed: u64, has_perf: bool) -> World {
     let mut w = random_host(seed);

@@ -4,10 +4,10 @@ use super::world::host::{Load, guest_id};
 use super::world::{Priorities, World, vcpu};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use trimtab_policy::decision::{Mode, Verdict};
-use trimtab_policy::engine::Command;
-use trimtab_policy::knob::KnobValue;
-use trimtab_policy::topology::{Cpu, Topology};
+use trimtab_base::topology::{Cpu, Topology};
+use trimtab_tuner::decision::{Mode, Verdict};
+use trimtab_tuner::engine::Command;
+use trimtab_tuner::knob::KnobValue;
 
 /// Three idle guests on 8 CPUs, after the time for one trial.
 fn idle(watts_per_cpu: Option<f64>) -> World {

@@ -5,8 +5,8 @@ use super::world::host::{Constants, Draw, Load};
 use super::world::ram::Ram;
 use super::world::{QUOTA, SHARES, World};
 use std::ops::Range;
-use trimtab_policy::decision::Verdict;
-use trimtab_policy::sample::GuestMeta;
+use trimtab_tuner::decision::Verdict;
+use trimtab_tuner::sample::GuestMeta;
 
 /// Guests with these loads, each as wide as the host.
 fn wide(cpus: u32, loads: [Load; 2], constants: Constants, has_perf: bool) -> World {

@@ -2,13 +2,13 @@
 
 use super::world::host::Load;
 use super::world::{Priorities, World};
-use trimtab_policy::decision::{Mode, Verdict};
-use trimtab_policy::engine::Command;
-use trimtab_policy::family::gang::{NO_LIMIT, QUOTA};
-use trimtab_policy::family::vcpus::KNOB;
-use trimtab_policy::knob::KnobValue;
-use trimtab_policy::sample::GuestMeta;
-use trimtab_policy::units::GuestId;
+use trimtab_base::units::GuestId;
+use trimtab_tuner::decision::{Mode, Verdict};
+use trimtab_tuner::engine::Command;
+use trimtab_tuner::family::gang::{NO_LIMIT, QUOTA};
+use trimtab_tuner::family::vcpus::KNOB;
+use trimtab_tuner::knob::KnobValue;
+use trimtab_tuner::sample::GuestMeta;
 
 /// A guest with 2 busy vCPUs on a host with 8 CPUs, whose definition allows 4.
 fn busy(vcpus_max: Option<u32>, uses_more: bool) -> (World, GuestId) {

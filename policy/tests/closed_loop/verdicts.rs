@@ -5,7 +5,7 @@ use super::world::World;
 use super::world::host::{Changes, Constants, Draw, Load};
 use std::collections::BTreeSet;
 use std::ops::Range;
-use trimtab_policy::decision::{DecisionId, Verdict};
+use trimtab_tuner::decision::{DecisionId, Verdict};
 
 /// The time in which a harmful change has to go.
 const UNDONE_S: u32 = 15 * 60;

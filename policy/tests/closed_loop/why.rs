@@ -4,12 +4,12 @@ use super::world::host::Load;
 use super::world::{PLACEMENT, PRIORITY, Priorities, QUOTA, World, vcpu};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use trimtab_policy::decision::{Mode, Verdict};
-use trimtab_policy::engine::Command;
-use trimtab_policy::knob::{FamilyName, KnobValue};
-use trimtab_policy::sample::GuestMeta;
-use trimtab_policy::topology::CpuSet;
-use trimtab_policy::units::GuestId;
+use trimtab_base::topology::CpuSet;
+use trimtab_base::units::GuestId;
+use trimtab_tuner::decision::{Mode, Verdict};
+use trimtab_tuner::engine::Command;
+use trimtab_tuner::knob::{FamilyName, KnobValue};
+use trimtab_tuner::sample::GuestMeta;
 
 /// Asserts that the guest's explanation ends with `end`.
 #[track_caller]

@@ -2,10 +2,10 @@
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use trimtab_policy::cluster::peer::HostId;
-use trimtab_policy::health::Stage::{Cordoned, Emptied, Emptying, Open, Queued};
-use trimtab_policy::health::{HealthNotice, Kind, Reading, Response, Signs, Stage};
-use trimtab_policy::units::{MonoNs, UnixMs};
+use trimtab_base::units::{MonoNs, UnixMs};
+use trimtab_cluster::health::Stage::{Cordoned, Emptied, Emptying, Open, Queued};
+use trimtab_cluster::health::{HealthNotice, Kind, Reading, Response, Signs, Stage};
+use trimtab_cluster::peer::HostId;
 
 const DAY: u64 = 86_400;
 

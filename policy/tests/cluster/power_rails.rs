@@ -1,10 +1,10 @@
 //! Whom a host wakes, and what it remembers of being off.
 
 use std::ops::Range;
-use trimtab_policy::cluster::peer::HostId;
-use trimtab_policy::cluster::plan::{Constraints, Guest, Host};
-use trimtab_policy::power::{PowerConfig, PowerNotice, Record, Seen, Size, Sleep, Sleeper, Survey, Waker};
-use trimtab_policy::units::{MonoNs, UnixMs};
+use trimtab_base::units::{MonoNs, UnixMs};
+use trimtab_cluster::peer::HostId;
+use trimtab_cluster::plan::{Constraints, Guest, Host};
+use trimtab_cluster::power::{PowerConfig, PowerNotice, Record, Seen, Size, Sleep, Sleeper, Survey, Waker};
 
 fn at(s: u64) -> MonoNs {
     MonoNs(0).after_ms(s * 1000)

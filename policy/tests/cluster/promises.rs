@@ -1,14 +1,14 @@
 //! Room is promised once, and forgotten when nobody wants it any more.
 
 use proptest::prelude::*;
-use trimtab_policy::cluster::node::{Node, Setup};
-use trimtab_policy::cluster::own::{GuestSnapshot, HostSnapshot};
-use trimtab_policy::cluster::peer::{HostId, Peer};
-use trimtab_policy::cluster::plan::{Constraints, Guest, Host};
-use trimtab_policy::cluster::promise::{Answer, MoveId, Needs, Promises, Question};
-use trimtab_policy::cluster::summary::Summary;
-use trimtab_policy::cluster::wire::Keys;
-use trimtab_policy::units::{GuestId, MonoNs};
+use trimtab_base::units::{GuestId, MonoNs};
+use trimtab_cluster::node::{Node, Setup};
+use trimtab_cluster::own::{GuestSnapshot, HostSnapshot};
+use trimtab_cluster::peer::{HostId, Peer};
+use trimtab_cluster::plan::{Constraints, Guest, Host};
+use trimtab_cluster::promise::{Answer, MoveId, Needs, Promises, Question};
+use trimtab_cluster::summary::Summary;
+use trimtab_cluster::wire::Keys;
 
 const TOTAL_MIB: u64 = 1000;
 const NO_MEMORY: &str = "not enough memory (0.5 GiB asked for, 0.5 of 1.0 GiB promised, a tenth stays free; 0.2 GiB more would do, or \

@@ -1,12 +1,12 @@
 //! What the planner rules out.
 
 use std::collections::BTreeSet;
-use trimtab_policy::cluster::node::{Node, Setup};
-use trimtab_policy::cluster::own::{GuestSnapshot, HostSnapshot};
-use trimtab_policy::cluster::peer::{HostId, Peer};
-use trimtab_policy::cluster::plan::{self, Constraints, Guest, Hold, Host};
-use trimtab_policy::cluster::wire::{Keys, Message, Wire};
-use trimtab_policy::units::{GuestId, MonoNs};
+use trimtab_base::units::{GuestId, MonoNs};
+use trimtab_cluster::node::{Node, Setup};
+use trimtab_cluster::own::{GuestSnapshot, HostSnapshot};
+use trimtab_cluster::peer::{HostId, Peer};
+use trimtab_cluster::plan::{self, Constraints, Guest, Hold, Host};
+use trimtab_cluster::wire::{Keys, Message, Wire};
 
 #[test]
 fn a_group_stays_together_where_most_summaries_are_old() {

@@ -2,9 +2,9 @@
 
 use proptest::prelude::*;
 use std::collections::BTreeSet;
-use trimtab_policy::cluster::migration::Disks;
-use trimtab_policy::cluster::plan::{self, Guest, Host};
-use trimtab_policy::cluster::safety::*;
+use trimtab_cluster::migration::Disks;
+use trimtab_cluster::plan::{self, Guest, Host};
+use trimtab_cluster::safety::*;
 
 const MIB: u64 = 1 << 20;
 

@@ -2,17 +2,17 @@
 
 use core::net::SocketAddr;
 use proptest::prelude::*;
-use trimtab_policy::cluster::node::{Dispatch, Event, Node, Setup};
-use trimtab_policy::cluster::own::{GuestSnapshot, HostSnapshot};
-use trimtab_policy::cluster::peer::{HostId, Peer};
-use trimtab_policy::cluster::plan::{Constraints, Guest};
-use trimtab_policy::cluster::promise::{Answer, MoveId, Needs, Question};
-use trimtab_policy::cluster::room::{Cpu, Memory};
-use trimtab_policy::cluster::safety::Request;
-use trimtab_policy::cluster::summary::{Admission, Label, Summary};
-use trimtab_policy::cluster::version::Version;
-use trimtab_policy::cluster::wire::{Dropped, Frame, Keys, MAX_FRAME, Message, Wire};
-use trimtab_policy::units::{GuestId, MonoNs};
+use trimtab_base::units::{GuestId, MonoNs};
+use trimtab_cluster::node::{Dispatch, Event, Node, Setup};
+use trimtab_cluster::own::{GuestSnapshot, HostSnapshot};
+use trimtab_cluster::peer::{HostId, Peer};
+use trimtab_cluster::plan::{Constraints, Guest};
+use trimtab_cluster::promise::{Answer, MoveId, Needs, Question};
+use trimtab_cluster::room::{Cpu, Memory};
+use trimtab_cluster::safety::Request;
+use trimtab_cluster::summary::{Admission, Label, Summary};
+use trimtab_cluster::version::Version;
+use trimtab_cluster::wire::{Dropped, Frame, Keys, MAX_FRAME, Message, Wire};
 
 const OLD: [u8; 32] = [1; 32];
 const NEW: [u8; 32] = [2; 32];

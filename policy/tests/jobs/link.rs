@@ -2,19 +2,19 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use trimtab_policy::config::PolicyConfig;
-use trimtab_policy::decision::{Decision, Effect, Holdings, Mode, Outcome, Verdict};
-use trimtab_policy::engine::{Engine, Start};
-use trimtab_policy::family::network::{self, NO_LIMIT};
-use trimtab_policy::identify::Bottleneck;
-use trimtab_policy::identify::network::Direction;
-use trimtab_policy::knob::{Knob, KnobValue};
-use trimtab_policy::sample::{
+use trimtab_base::topology::Topology;
+use trimtab_base::units::{GuestId, MonoNs, UnixMs};
+use trimtab_tuner::config::PolicyConfig;
+use trimtab_tuner::decision::{Decision, Effect, Holdings, Mode, Outcome, Verdict};
+use trimtab_tuner::engine::{Engine, Start};
+use trimtab_tuner::family::network::{self, NO_LIMIT};
+use trimtab_tuner::identify::Bottleneck;
+use trimtab_tuner::identify::network::Direction;
+use trimtab_tuner::knob::{Knob, KnobValue};
+use trimtab_tuner::sample::{
     Card, Definition, GuestMeta, GuestSample, HostSample, LinkSample, NetSample, Sample, ThreadRole,
 };
-use trimtab_policy::topology::Topology;
-use trimtab_policy::units::{GuestId, MonoNs, UnixMs};
-use trimtab_policy::{advice, host};
+use trimtab_tuner::{advice, host};
 
 /// 1 Gbit/s.
 const RATE: f64 = 125e6;

@@ -8,11 +8,11 @@ use rand::RngExt;
 use rand::seq::IteratorRandom;
 use site::Site;
 use std::sync::Arc;
-use trimtab_policy::decision::{Mode, Verdict};
-use trimtab_policy::engine::Command;
-use trimtab_policy::family::gang;
-use trimtab_policy::knob::Name;
-use trimtab_policy::rules::Rule;
+use trimtab_tuner::decision::{Mode, Verdict};
+use trimtab_tuner::engine::Command;
+use trimtab_tuner::family::gang;
+use trimtab_tuner::knob::Name;
+use trimtab_tuner::rules::Rule;
 
 /// A job on three hosts, beside a burner on the first two.
 fn crowded(seed: u64, unaligned: f64) -> Site {
@@ -247,9 +247,9 @@ fn a_guest_that_may_be_a_node_is_told_how_to_be_marked() {
     site.seconds(5);
     let mut guests = site.hosts[0].engine.host().present().cloned();
     let (mut node, burner) = (guests.next().unwrap(), guests.next().unwrap());
-    assert_eq!([&node, &burner].map(trimtab_policy::advice::may_be_job), [None, None]);
+    assert_eq!([&node, &burner].map(trimtab_tuner::advice::may_be_job), [None, None]);
     node.meta = Default::default();
-    let hint = trimtab_policy::advice::may_be_job(&node).unwrap();
+    let hint = trimtab_tuner::advice::may_be_job(&node).unwrap();
     assert!(hint.ends_with("--live --config --set '<guest><job>NAME</job></guest>'"), "{hint}");
 }
 

@@ -8,18 +8,18 @@ use rand::seq::IteratorRandom;
 use rand::{RngExt, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use trimtab_policy::config::PolicyConfig;
-use trimtab_policy::decision::{Decision, DecisionId, Effect, Holdings, Mode, Outcome};
-use trimtab_policy::engine::{Command, Engine, Start};
-use trimtab_policy::family::gang::{NO_LIMIT, PERIOD_US, QUOTA};
-use trimtab_policy::family::priority::SHARES;
-use trimtab_policy::job::Heard;
-use trimtab_policy::knob::{Knob, KnobValue};
-use trimtab_policy::sample::{
+use trimtab_base::job::Heard;
+use trimtab_base::topology::Topology;
+use trimtab_base::units::{GuestId, HostId, MonoNs, UnixMs};
+use trimtab_tuner::config::PolicyConfig;
+use trimtab_tuner::decision::{Decision, DecisionId, Effect, Holdings, Mode, Outcome};
+use trimtab_tuner::engine::{Command, Engine, Start};
+use trimtab_tuner::family::gang::{NO_LIMIT, PERIOD_US, QUOTA};
+use trimtab_tuner::family::priority::SHARES;
+use trimtab_tuner::knob::{Knob, KnobValue};
+use trimtab_tuner::sample::{
     CpuGroups, CpuTimes, GuestMeta, GuestSample, HostSample, NetSample, Sample, ThreadRole, ThreadSample,
 };
-use trimtab_policy::topology::Topology;
-use trimtab_policy::units::{GuestId, HostId, MonoNs, UnixMs};
 
 const FANOUT: usize = 16;
 

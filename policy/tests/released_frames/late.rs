@@ -1,14 +1,14 @@
 //! The meaning of the frames that 6dec2fdc has added: those that check a move, and those of a job.
 
 use super::{ID, RECEIVER, SENDER};
-use trimtab_policy::cluster::migration::Disks;
-use trimtab_policy::cluster::safety::{
+use trimtab_base::job::{Ending, JobKey, Report, Round};
+use trimtab_base::units::{GuestId, UnixMs};
+use trimtab_cluster::migration::Disks;
+use trimtab_cluster::safety::{
     Cpu, Disk, DiskCopy, Found, Inventory, Layer, Mount, Need, Passage, Presence, Request, Response, Role,
     Server, Sight, Source, Stamp, Tie,
 };
-use trimtab_policy::cluster::wire::Message;
-use trimtab_policy::job::{Ending, JobKey, Report, Round};
-use trimtab_policy::units::{GuestId, UnixMs};
+use trimtab_cluster::wire::Message;
 
 pub(super) fn message(name: &str) -> Option<Message> {
     Some(match name {

@@ -5,20 +5,20 @@
 
 mod late;
 
-use trimtab_policy::cluster::board::{Notice, Posting};
-use trimtab_policy::cluster::peer::{HostId, Peer};
-use trimtab_policy::cluster::peers::{self, Peers};
-use trimtab_policy::cluster::plan::{Constraints, Guest, Hold};
-use trimtab_policy::cluster::promise::{Answer, MoveId, Needs, Question};
-use trimtab_policy::cluster::room::{Cpu, Memory};
-use trimtab_policy::cluster::settle::{Instance, State};
-use trimtab_policy::cluster::summary::{Admission, Label, Summary};
-use trimtab_policy::cluster::version::Version;
-use trimtab_policy::cluster::wire::{Frame, Keys, Message, Wire};
-use trimtab_policy::health::{self, HealthNotice};
-use trimtab_policy::power::{self, Call, PowerNotice, Size, Sleeper};
-use trimtab_policy::topology::CpuGroups;
-use trimtab_policy::units::{GuestId, MonoNs, UnixMs};
+use trimtab_base::topology::CpuGroups;
+use trimtab_base::units::{GuestId, MonoNs, UnixMs};
+use trimtab_cluster::board::{Notice, Posting};
+use trimtab_cluster::health::{self, HealthNotice};
+use trimtab_cluster::peer::{HostId, Peer};
+use trimtab_cluster::peers::{self, Peers};
+use trimtab_cluster::plan::{Constraints, Guest, Hold};
+use trimtab_cluster::power::{self, Call, PowerNotice, Size, Sleeper};
+use trimtab_cluster::promise::{Answer, MoveId, Needs, Question};
+use trimtab_cluster::room::{Cpu, Memory};
+use trimtab_cluster::settle::{Instance, State};
+use trimtab_cluster::summary::{Admission, Label, Summary};
+use trimtab_cluster::version::Version;
+use trimtab_cluster::wire::{Frame, Keys, Message, Wire};
 
 const RELEASES: [(&str, &str); 3] = [
     ("6851d0d", include_str!("../../../tests/released/6851d0d/frames.txt")),

@@ -1,10 +1,10 @@
 //! Roles with hysteresis, speeds and bottlenecks.
 
 use super::setting::features;
-use trimtab_policy::config::IdentifyConfig;
-use trimtab_policy::identify::features::Features;
-use trimtab_policy::identify::{Bottleneck, Finding, GuestRole, role, speed};
-use trimtab_policy::sample::ThreadRole;
+use trimtab_tuner::config::IdentifyConfig;
+use trimtab_tuner::identify::features::Features;
+use trimtab_tuner::identify::{Bottleneck, Finding, GuestRole, role, speed};
+use trimtab_tuner::sample::ThreadRole;
 
 fn config() -> IdentifyConfig {
     IdentifyConfig::default()

@@ -1,15 +1,15 @@
 //! The demand on each CPU.
 
 use super::setting::{Does, Priorities, Setting};
-use trimtab_policy::family::Families;
-use trimtab_policy::host::Host;
-use trimtab_policy::identify::Finding;
-use trimtab_policy::model::{CpuLoad, cpu_uses};
-use trimtab_policy::propose::propose;
-use trimtab_policy::units::GuestId;
+use trimtab_base::units::GuestId;
+use trimtab_tuner::family::Families;
+use trimtab_tuner::host::Host;
+use trimtab_tuner::identify::Finding;
+use trimtab_tuner::model::{CpuLoad, cpu_uses};
+use trimtab_tuner::propose::propose;
 
 fn cpu_loads(host: &Host) -> Vec<CpuLoad> {
-    trimtab_policy::model::cpu_loads(host, Families::default())
+    trimtab_tuner::model::cpu_loads(host, Families::default())
 }
 
 /// Demand of each CPU, to a tenth.

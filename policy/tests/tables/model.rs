@@ -1,16 +1,16 @@
 //! The model's predictions for situations with a known answer.
 
 use super::setting::{Does, Priorities, Setting, id};
-use trimtab_policy::decision::Step;
-use trimtab_policy::family::placement::vcpu;
-use trimtab_policy::family::priority::SHARES;
-use trimtab_policy::family::{FAMILIES, Families};
-use trimtab_policy::host::Host;
-use trimtab_policy::identify::{Finding, GuestRole};
-use trimtab_policy::knob::{Knob, KnobValue};
-use trimtab_policy::model::{Baseline, Prediction};
-use trimtab_policy::objective::Term;
-use trimtab_policy::topology::{CpuSet, Topology};
+use trimtab_base::topology::{CpuSet, Topology};
+use trimtab_tuner::decision::Step;
+use trimtab_tuner::family::placement::vcpu;
+use trimtab_tuner::family::priority::SHARES;
+use trimtab_tuner::family::{FAMILIES, Families};
+use trimtab_tuner::host::Host;
+use trimtab_tuner::identify::{Finding, GuestRole};
+use trimtab_tuner::knob::{Knob, KnobValue};
+use trimtab_tuner::model::{Baseline, Prediction};
+use trimtab_tuner::objective::Term;
 
 fn of(host: &Host, recipe: &str) -> Prediction {
     let plan = FAMILIES

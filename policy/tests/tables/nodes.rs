@@ -1,11 +1,11 @@
 //! Placement on hosts with several NUMA nodes.
 
 use super::setting::{Does, Priorities, Setting, told};
-use trimtab_policy::family::Tried;
-use trimtab_policy::family::placement::Placement;
-use trimtab_policy::host::Host;
-use trimtab_policy::sample::Definition;
-use trimtab_policy::topology::{Cpu, Topology};
+use trimtab_base::topology::{Cpu, Topology};
+use trimtab_tuner::family::Tried;
+use trimtab_tuner::family::placement::Placement;
+use trimtab_tuner::host::Host;
+use trimtab_tuner::sample::Definition;
 
 /// CPUs 0-3 and 4-7.
 fn two_nodes() -> Setting {

@@ -1,9 +1,9 @@
 //! The affinities that each placement recipe assigns.
 
 use super::setting::{Does, Priorities, Setting, planned};
-use trimtab_policy::family::Tried;
-use trimtab_policy::family::placement::Placement;
-use trimtab_policy::topology::{Cpu, Topology};
+use trimtab_base::topology::{Cpu, Topology};
+use trimtab_tuner::family::Tried;
+use trimtab_tuner::family::placement::Placement;
 
 fn plan(setting: Setting, recipe: &str) -> String {
     planned(&Placement, &setting.host(), recipe)

@@ -3,9 +3,9 @@
 use super::setting::Priorities::{self, CgroupV1, CgroupV2, Nice, Nothing};
 use super::setting::{Does, Setting, id, planned};
 use std::sync::Arc;
-use trimtab_policy::family::Tried;
-use trimtab_policy::family::priority::{Priority, SPEC};
-use trimtab_policy::topology::Topology;
+use trimtab_base::topology::Topology;
+use trimtab_tuner::family::Tried;
+use trimtab_tuner::family::priority::{Priority, SPEC};
 
 fn plan(setting: Setting, recipe: &str) -> String {
     planned(&Priority, &setting.host(), recipe)

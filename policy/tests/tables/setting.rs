@@ -2,21 +2,21 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use trimtab_policy::config::PolicyConfig;
-use trimtab_policy::decision::{Mode, Outcome};
-use trimtab_policy::family::gang::QUOTA;
-use trimtab_policy::family::placement::{EMULATOR, vcpu};
-use trimtab_policy::family::priority::{NICE, SHARES};
-use trimtab_policy::family::{Plan, Tried};
-use trimtab_policy::host::{Guest, Host};
-use trimtab_policy::identify::features::{Features, RoleLoad};
-use trimtab_policy::identify::{Finding, GuestRole};
-use trimtab_policy::knob::{Knob, KnobValue};
-use trimtab_policy::knobs::Knobs;
-use trimtab_policy::objective::score;
-use trimtab_policy::sample::{CpuGroups, Definition, GuestMeta, ThreadRole};
-use trimtab_policy::topology::Topology;
-use trimtab_policy::units::GuestId;
+use trimtab_base::topology::Topology;
+use trimtab_base::units::GuestId;
+use trimtab_tuner::config::PolicyConfig;
+use trimtab_tuner::decision::{Mode, Outcome};
+use trimtab_tuner::family::gang::QUOTA;
+use trimtab_tuner::family::placement::{EMULATOR, vcpu};
+use trimtab_tuner::family::priority::{NICE, SHARES};
+use trimtab_tuner::family::{Plan, Tried};
+use trimtab_tuner::host::{Guest, Host};
+use trimtab_tuner::identify::features::{Features, RoleLoad};
+use trimtab_tuner::identify::{Finding, GuestRole};
+use trimtab_tuner::knob::{Knob, KnobValue};
+use trimtab_tuner::knobs::Knobs;
+use trimtab_tuner::objective::score;
+use trimtab_tuner::sample::{CpuGroups, Definition, GuestMeta, ThreadRole};
 
 /// Means over five ticks: (run, wait) of each vCPU and of the emulator, and disk requests a second.
 pub(crate) fn features(vcpus: &[(f64, f64)], service: (f64, f64), ops: Option<f64>) -> Features {

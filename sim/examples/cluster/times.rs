@@ -6,8 +6,8 @@ use rand::{RngExt, SeedableRng};
 use std::fmt::Write;
 use std::process::{Command, Stdio};
 use std::time::Instant;
-use trimtab_policy::cluster::plan::{self, Constraints, Guest, Host};
-use trimtab_policy::cluster::summary::Summary;
+use trimtab_cluster::plan::{self, Constraints, Guest, Host};
+use trimtab_cluster::summary::Summary;
 use trimtab_stats::row::Bound::AtMost;
 use trimtab_stats::row::Row;
 

@@ -3,8 +3,8 @@
 use super::sites::large;
 use crate::{Guest, Host, Site};
 use rand::RngExt;
-use trimtab_policy::cluster::controller::Controller;
-use trimtab_policy::cluster::node::Node;
+use trimtab_cluster::controller::Controller;
+use trimtab_cluster::node::Node;
 use trimtab_stats::row::Bound::AtMost;
 use trimtab_stats::row::Row;
 

@@ -7,8 +7,8 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use std::collections::VecDeque;
-use trimtab_policy::cluster::plan::{Constraints, Guest, Host};
-use trimtab_policy::cluster::summary::Admission;
+use trimtab_cluster::plan::{Constraints, Guest, Host};
+use trimtab_cluster::summary::Admission;
 use trimtab_stats::row::Bound::AtMost;
 use trimtab_stats::row::Row;
 

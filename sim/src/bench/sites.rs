@@ -1,7 +1,7 @@
 //! The sites that are measured.
 
 use crate::Site;
-use trimtab_policy::cluster::config::ClusterMode;
+use trimtab_cluster::config::ClusterMode;
 
 /// Equal hosts that move guests by themselves.
 pub fn enforcing(hosts: usize, cores: u32, memory_gib: u64, seed: u64) -> Site {

@@ -4,10 +4,10 @@ use super::sites::large;
 use crate::{Guest, Host, Site};
 use rand::RngExt;
 use std::collections::BTreeMap;
-use trimtab_policy::cluster::controller::Controller;
-use trimtab_policy::cluster::power::Stage;
-use trimtab_policy::mode::Mode;
-use trimtab_policy::units::GuestId;
+use trimtab_base::mode::Mode;
+use trimtab_base::units::GuestId;
+use trimtab_cluster::controller::Controller;
+use trimtab_cluster::power::Stage;
 use trimtab_stats::row::Bound::{AtLeast, AtMost};
 use trimtab_stats::row::Row;
 

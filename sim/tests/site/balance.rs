@@ -1,7 +1,7 @@
 //! Which guests move while the load changes.
 
 use crate::common::{met, moved, start};
-use trimtab_policy::cluster::config::ClusterMode;
+use trimtab_cluster::config::ClusterMode;
 use trimtab_sim::bench::{enforcing, waves};
 use trimtab_sim::{Guest, Host, Site};
 

@@ -5,12 +5,12 @@ use crate::common::{
 };
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use trimtab_policy::cluster::config::ClusterMode;
-use trimtab_policy::cluster::controller::Request;
-use trimtab_policy::cluster::domain::Activity;
-use trimtab_policy::cluster::migration::Disks;
-use trimtab_policy::cluster::state::MoveState;
-use trimtab_policy::units::GuestId;
+use trimtab_base::units::GuestId;
+use trimtab_cluster::config::ClusterMode;
+use trimtab_cluster::controller::Request;
+use trimtab_cluster::domain::Activity;
+use trimtab_cluster::migration::Disks;
+use trimtab_cluster::state::MoveState;
 use trimtab_sim::{Guest, Site};
 
 /// TCP's payload on a link of 10 Gbit/s.

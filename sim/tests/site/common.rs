@@ -1,12 +1,12 @@
 //! What the tests of several parts do.
 
 use rand::RngExt;
-use trimtab_policy::cluster::command::ClusterCommand;
-use trimtab_policy::cluster::controller::{CommandError, Request, Response};
-use trimtab_policy::cluster::domain::Activity;
-use trimtab_policy::cluster::state::MoveState;
-use trimtab_policy::cluster::summary::Admission;
-use trimtab_policy::units::GuestId;
+use trimtab_base::units::GuestId;
+use trimtab_cluster::command::ClusterCommand;
+use trimtab_cluster::controller::{CommandError, Request, Response};
+use trimtab_cluster::domain::Activity;
+use trimtab_cluster::state::MoveState;
+use trimtab_cluster::summary::Admission;
 use trimtab_sim::bench::enforcing;
 use trimtab_sim::{Guest, Site};
 use trimtab_stats::row::Row;

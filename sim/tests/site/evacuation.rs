@@ -3,10 +3,10 @@
 use crate::common::{SOURCE, TARGET, command, met, pair};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
-use trimtab_policy::cluster::command::ClusterCommand;
-use trimtab_policy::cluster::plan;
-use trimtab_policy::cluster::summary::Admission;
-use trimtab_policy::cluster::view::EvacuationView;
+use trimtab_cluster::command::ClusterCommand;
+use trimtab_cluster::plan;
+use trimtab_cluster::summary::Admission;
+use trimtab_cluster::view::EvacuationView;
 use trimtab_sim::Site;
 use trimtab_sim::bench::places::{Cluster, each_for_itself};
 

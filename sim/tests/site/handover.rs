@@ -3,11 +3,11 @@
 use crate::common::{
     SETTLED_MS, SOURCE, TARGET, activity, begin_move, end_of_move, pair, restart, run_some_steps, run_up_to,
 };
-use trimtab_policy::cluster::command::ClusterCommand;
-use trimtab_policy::cluster::controller::{CommandError, Request, Response};
-use trimtab_policy::cluster::domain::Activity;
-use trimtab_policy::cluster::state::{MoveState, Stage};
-use trimtab_policy::units::GuestId;
+use trimtab_base::units::GuestId;
+use trimtab_cluster::command::ClusterCommand;
+use trimtab_cluster::controller::{CommandError, Request, Response};
+use trimtab_cluster::domain::Activity;
+use trimtab_cluster::state::{MoveState, Stage};
 use trimtab_sim::{Break, Site};
 
 /// A move whose target has just completed its copy.

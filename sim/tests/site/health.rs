@@ -2,10 +2,10 @@
 
 use crate::common::{SETTLED_MS, filled, restart, run_up_to, start};
 use rand::RngExt;
-use trimtab_policy::cluster::health::{Kind, Reading};
-use trimtab_policy::cluster::summary::Admission;
-use trimtab_policy::mode::Mode;
-use trimtab_policy::topology::DiskPlace;
+use trimtab_base::mode::Mode;
+use trimtab_base::topology::DiskPlace;
+use trimtab_cluster::health::{Kind, Reading};
+use trimtab_cluster::summary::Admission;
 use trimtab_sim::{Guest, Site};
 
 fn degraded() -> Reading {

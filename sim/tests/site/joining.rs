@@ -1,9 +1,9 @@
 //! The admin founds, joins and leaves a cluster, and changes its key.
 
 use crate::common::command;
-use trimtab_policy::cluster::command::{ClusterCommand, KeyStep};
-use trimtab_policy::cluster::controller::CommandError;
-use trimtab_policy::cluster::state::ClusterState;
+use trimtab_cluster::command::{ClusterCommand, KeyStep};
+use trimtab_cluster::controller::CommandError;
+use trimtab_cluster::state::ClusterState;
 use trimtab_sim::{Host, Site};
 
 /// Hosts in no cluster.

@@ -1,7 +1,7 @@
 //! Who is alive: hosts that come, die, come back, and are cut off.
 
 use crate::common::met;
-use trimtab_policy::cluster::node::Node;
+use trimtab_cluster::node::Node;
 use trimtab_sim::Site;
 use trimtab_sim::bench::many;
 

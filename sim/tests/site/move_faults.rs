@@ -6,12 +6,12 @@ use crate::common::{
 };
 use rand::RngExt;
 use rand::seq::SliceRandom;
-use trimtab_policy::cluster::controller::Request;
-use trimtab_policy::cluster::domain::Activity;
-use trimtab_policy::cluster::migration::Disks;
-use trimtab_policy::cluster::state::MoveState;
-use trimtab_policy::cluster::summary::Admission;
-use trimtab_policy::units::GuestId;
+use trimtab_base::units::GuestId;
+use trimtab_cluster::controller::Request;
+use trimtab_cluster::domain::Activity;
+use trimtab_cluster::migration::Disks;
+use trimtab_cluster::state::MoveState;
+use trimtab_cluster::summary::Admission;
 use trimtab_sim::{Break, Guest, Site};
 
 /// Long enough for a daemon to lose its peer, too short for libvirt to give up its connection.

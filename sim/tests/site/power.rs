@@ -2,16 +2,16 @@
 
 use crate::common::{SETTLED_MS, command, met, restart, run_up_to, start};
 use rand::RngExt;
-use trimtab_policy::cluster::command::{ClusterCommand, PowerCommand};
-use trimtab_policy::cluster::controller::Request;
-use trimtab_policy::cluster::migration::Disks;
-use trimtab_policy::cluster::power::{Size, Stage};
-use trimtab_policy::cluster::state::OffState;
-use trimtab_policy::cluster::summary::Admission;
-use trimtab_policy::cluster::view::MachineView;
-use trimtab_policy::cluster::wire::Message;
-use trimtab_policy::mode::Mode;
-use trimtab_policy::units::GuestId;
+use trimtab_base::mode::Mode;
+use trimtab_base::units::GuestId;
+use trimtab_cluster::command::{ClusterCommand, PowerCommand};
+use trimtab_cluster::controller::Request;
+use trimtab_cluster::migration::Disks;
+use trimtab_cluster::power::{Size, Stage};
+use trimtab_cluster::state::OffState;
+use trimtab_cluster::summary::Admission;
+use trimtab_cluster::view::MachineView;
+use trimtab_cluster::wire::Message;
 use trimtab_sim::bench::{Office, enforcing, office};
 use trimtab_sim::{Guest, Site};
 

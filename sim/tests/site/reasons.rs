@@ -1,14 +1,14 @@
 //! Reasons to move, and moves that must not happen.
 
 use crate::common::{filled, moved, places, start};
-use trimtab_policy::cluster::config::ClusterMode;
-use trimtab_policy::cluster::controller::{Request, Response};
-use trimtab_policy::cluster::node::Node;
-use trimtab_policy::cluster::plan;
-use trimtab_policy::cluster::promise::{Answer, MoveId, Needs, Question};
-use trimtab_policy::cluster::summary::{Admission, Label};
-use trimtab_policy::cluster::wire::Message;
-use trimtab_policy::units::GuestId;
+use trimtab_base::units::GuestId;
+use trimtab_cluster::config::ClusterMode;
+use trimtab_cluster::controller::{Request, Response};
+use trimtab_cluster::node::Node;
+use trimtab_cluster::plan;
+use trimtab_cluster::promise::{Answer, MoveId, Needs, Question};
+use trimtab_cluster::summary::{Admission, Label};
+use trimtab_cluster::wire::Message;
 use trimtab_sim::bench::enforcing;
 use trimtab_sim::{Guest, Site};
 

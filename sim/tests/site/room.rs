@@ -3,10 +3,10 @@
 
 use crate::common::{SETTLED_MS, filled, places, restart, run_up_to};
 use rand::RngExt;
-use trimtab_policy::cluster::controller::Request;
-use trimtab_policy::cluster::plan;
-use trimtab_policy::cluster::summary::Admission;
-use trimtab_policy::units::GuestId;
+use trimtab_base::units::GuestId;
+use trimtab_cluster::controller::Request;
+use trimtab_cluster::plan;
+use trimtab_cluster::summary::Admission;
 use trimtab_sim::Site;
 
 /// Long enough for a search that has failed to pause and begin again, twice.

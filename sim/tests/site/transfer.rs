@@ -4,13 +4,13 @@ use crate::common::{
     SETTLED_MS, SOURCE, TARGET, activity, begin_move, end_of_move, filled, pair, places, restart, run_up_to,
     start,
 };
-use trimtab_policy::cluster::controller::{Request, Response};
-use trimtab_policy::cluster::domain::Activity;
-use trimtab_policy::cluster::migration::Disks;
-use trimtab_policy::cluster::plan;
-use trimtab_policy::cluster::state::MoveState;
-use trimtab_policy::cluster::summary::Admission;
-use trimtab_policy::units::GuestId;
+use trimtab_base::units::GuestId;
+use trimtab_cluster::controller::{Request, Response};
+use trimtab_cluster::domain::Activity;
+use trimtab_cluster::migration::Disks;
+use trimtab_cluster::plan;
+use trimtab_cluster::state::MoveState;
+use trimtab_cluster::summary::Admission;
 use trimtab_sim::{Guest, Site};
 
 /// A move that has just begun.

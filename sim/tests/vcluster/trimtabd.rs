@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
-use trimtab_policy::cluster::link::ASK_LIMIT_MS;
+use trimtab_cluster::link::ASK_LIMIT_MS;
 use trimtab_vc::error::{Error, Result};
 use trimtab_vc::order::{Crowded, HostState};
 use trimtab_vc::peers::{Load, Members, Peer, Trimtabd};

@@ -2,7 +2,7 @@
 //!
 //! The module is compiled from the daemon's own files. Stand-ins for what it uses save building the daemon for aarch64.
 
-extern crate self as trimtab_policy;
+extern crate self as trimtab_tuner;
 
 mod checks;
 mod machine;

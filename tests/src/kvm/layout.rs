@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::time::Duration;
-use trimtab_policy::topology::CpuSet;
+use trimtab_base::topology::CpuSet;
 use trimtab_stats::row::Bound;
 
 const GUESTS: [Guest; 2] = [JOB, BURNER];

@@ -8,7 +8,7 @@ use crate::trimtab::Move;
 use crate::{Guest, GuestSpec, Site};
 use serde::Serialize;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
-use trimtab_policy::topology::CpuSet;
+use trimtab_base::topology::CpuSet;
 use trimtab_stats::chart::{Axis, Chart, Line, Mark, Panel, Plot, Tone};
 
 /// Number of guests, each with one busy vCPU.

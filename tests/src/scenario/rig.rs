@@ -6,8 +6,8 @@ use super::{Result, ScenarioError};
 use crate::testbed::proc;
 use crate::{Error, Guest, GuestRates, GuestSpec, Host, Site};
 use std::time::{Duration, Instant};
-use trimtab_policy::topology::CpuSet;
-use trimtab_policy::trial::mean_and_error;
+use trimtab_base::topology::CpuSet;
+use trimtab_tuner::trial::mean_and_error;
 
 /// CPUs of the scenario's host.
 const CPUS: usize = 2;

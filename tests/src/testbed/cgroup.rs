@@ -3,7 +3,7 @@
 use super::util::{mkdir, read, write};
 use super::{Error, Result};
 use std::path::{Path, PathBuf};
-use trimtab_policy::topology::CpuSet;
+use trimtab_base::topology::CpuSet;
 
 /// The v2 controllers that libvirt and systemd delegate to guests and services.
 const CONTROLLERS: [&str; 5] = ["cpuset", "cpu", "io", "memory", "pids"];

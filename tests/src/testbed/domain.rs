@@ -296,7 +296,7 @@ mod tests {
     fn uuid_is_stable_and_distinct() {
         assert_eq!(uuid(&["a", "b"]), uuid(&["a", "b"]));
         assert_ne!(uuid(&["a", "b"]), uuid(&["a", "c"]));
-        let id: trimtab_policy::units::GuestId = uuid(&["a", "b"]).parse().unwrap();
+        let id: trimtab_base::units::GuestId = uuid(&["a", "b"]).parse().unwrap();
         assert_eq!(id.to_string(), uuid(&["a", "b"]));
     }
 

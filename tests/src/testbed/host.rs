@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
-use trimtab_policy::topology::CpuSet;
+use trimtab_base::topology::CpuSet;
 
 /// PID 1 of a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

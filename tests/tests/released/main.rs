@@ -11,6 +11,5 @@ mod json;
 mod lists;
 mod metrics;
 mod options;
-mod rust_paths;
 mod stored;
 mod vcluster;

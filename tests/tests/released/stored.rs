@@ -4,13 +4,13 @@ use crate::lists::{assert_kept, compare, field_lines, parsed, released, restore_
 use serde_json::json;
 use std::path::Path;
 use std::process::Command;
-use trimtab_policy::cluster::peer::HostId;
-use trimtab_policy::cluster::summary::Admission;
-use trimtab_policy::sample::CpuGroups;
-use trimtab_policy::topology::CpuSet;
-use trimtab_policy::units::{GuestId, UnixMs};
+use trimtab_base::topology::CpuSet;
+use trimtab_base::units::{GuestId, UnixMs};
+use trimtab_cluster::peer::HostId;
+use trimtab_cluster::summary::Admission;
 use trimtab_store::{DecisionFilter, Options, Store};
 use trimtab_tests::trimtab::program;
+use trimtab_tuner::sample::CpuGroups;
 use trimtabd::cluster::member::{Host, Member, MemberFiles as _};
 use trimtabd::journal;
 use trimtabd::libvirt::{held, metadata};

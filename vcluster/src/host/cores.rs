@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use trimtab_client::host::topology;
-use trimtab_policy::layout::start::{self, Size, Wish};
+use trimtab_tuner::layout::start::{self, Size, Wish};
 
 /// What a host has for nodes.
 #[derive(Debug)]

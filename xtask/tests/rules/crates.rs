@@ -17,12 +17,14 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("trimtab-cli", &[]),
     ("trimtab-version", &[]),
     ("trimtab-embed", &[]),
-    ("trimtab-client", &["trimtab-policy", "trimtab-cli"]),
+    ("trimtab-client", &["trimtab-base", "trimtab-cluster", "trimtab-tuner", "trimtab-cli"]),
     (
         "trimtabd",
         &[
             "trimtab-client",
-            "trimtab-policy",
+            "trimtab-base",
+            "trimtab-cluster",
+            "trimtab-tuner",
             "trimtab-store",
             "trimtab-stats",
             "trimtab-cli",
@@ -31,13 +33,26 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ),
     ("trimtab-link", &["trimtab-cluster", "trimtab-version"]),
     ("trimtab-lab", &["trimtab-tuner", "trimtab-stats", "trimtab-cli", "trimtab-version", "trimtab-embed"]),
-    ("trimtab-vc", &["trimtab-client", "trimtab-policy", "trimtab-cli", "trimtab-version", "trimtab-embed"]),
+    (
+        "trimtab-vc",
+        &[
+            "trimtab-client",
+            "trimtab-base",
+            "trimtab-cluster",
+            "trimtab-tuner",
+            "trimtab-cli",
+            "trimtab-version",
+            "trimtab-embed",
+        ],
+    ),
     ("trimtab-bench", &["trimtab-store", "trimtab-stats", "trimtab-cli", "trimtab-version"]),
     ("trimtab-portable", &["trimtab-version"]),
     (
         "trimtab-tests",
         &[
-            "trimtab-policy",
+            "trimtab-base",
+            "trimtab-cluster",
+            "trimtab-tuner",
             "trimtab-store",
             "trimtab-stats",
             "trimtab-client",
@@ -48,12 +63,12 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ),
     ("trimtab-measure", &["trimtab-tests", "trimtab-store", "trimtab-stats", "trimtab-vc"]),
     ("trimtab-pmu", &["trimtab-base"]),
-    ("trimtab-sim", &["trimtab-policy", "trimtab-stats", "trimtab-vc"]),
+    ("trimtab-sim", &["trimtab-base", "trimtab-cluster", "trimtab-stats", "trimtab-vc"]),
     ("xtask", &["trimtab-stats"]),
 ];
 
 /// The crates of policy/.
-const PURE: [&str; 4] = ["trimtab-base", "trimtab-tuner", "trimtab-cluster", "trimtab-policy"];
+const PURE: [&str; 3] = ["trimtab-base", "trimtab-tuner", "trimtab-cluster"];
 
 /// Libraries that they may use: serialisation, errors, ciphers, seeded randomness and a sans-I/O membership
 /// protocol. None accesses the operating system.
@@ -117,7 +132,7 @@ fn violations(all: &[(String, String, String)]) -> Vec<String> {
 #[test]
 fn crates_depend_only_on_what_they_may() {
     let all = dependencies(&metadata());
-    assert!(all.iter().any(|(krate, dependency, _)| krate == "trimtabd" && dependency == "trimtab-policy"));
+    assert!(all.iter().any(|(krate, dependency, _)| krate == "trimtabd" && dependency == "trimtab-tuner"));
     tree::none(&violations(&all), "dependencies between crates (xtask/tests/rules/crates.rs)");
 }
 
@@ -163,8 +178,8 @@ fn a_forbidden_dependency_is_found() {
     let one = |a: &str, b: &str, kind: &str| violations(&[(a.into(), b.into(), kind.into())]).len();
     assert_eq!(one("trimtabd", "trimtab-store", ""), 0);
     assert_eq!(one("trimtab-bench", "trimtab-bench", "dev"), 0);
-    assert_eq!(one("trimtab-store", "trimtab-policy", "dev"), 1);
-    assert_eq!(one("trimtab-policy", "tokio", ""), 1);
+    assert_eq!(one("trimtab-store", "trimtab-tuner", "dev"), 1);
+    assert_eq!(one("trimtab-tuner", "tokio", ""), 1);
     assert_eq!(one("trimtab-tuner", "trimtab-cluster", ""), 1);
     assert_eq!(one("newcomer", "serde", ""), 1);
 }

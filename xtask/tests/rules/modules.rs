@@ -49,7 +49,7 @@ const MAY_SEE: &[(&str, Option<&[&str]>)] = &[
 /// The parts of this workspace that trimtabctl may use: besides trimtab-client, the planner, the rule checker, recordings
 /// and the checkup, which need no daemon.
 const CONTROL_PROGRAM: [&[&str]; 4] = [
-    &["trimtab_policy", "cluster", "plan"],
+    &["trimtab_cluster", "plan"],
     &["trimtabd", "check", "rules"],
     &["trimtabd", "recording"],
     &["trimtabd", "checkup"],
@@ -82,10 +82,12 @@ fn check(file: &str, text: &str, below_libvirt: &[String]) -> Vec<String> {
 fn check_control_program(file: &str, text: &str) -> Vec<String> {
     let mut findings = Vec::new();
     for named in paths::named(text, &["main".to_owned()]) {
-        let internal = named
-            .path
-            .first()
-            .is_some_and(|name| matches!(name.as_str(), "trimtabd" | "trimtab_policy" | "trimtab_store"));
+        let internal = named.path.first().is_some_and(|name| {
+            matches!(
+                name.as_str(),
+                "trimtabd" | "trimtab_base" | "trimtab_cluster" | "trimtab_tuner" | "trimtab_store"
+            )
+        });
         let allowed = CONTROL_PROGRAM.iter().any(|path| named.path.iter().take(path.len()).eq(*path));
         if internal && !allowed {
             findings.push(format!(
@@ -144,11 +146,11 @@ fn a_forbidden_view_is_found() {
         Vec::<String>::new()
     );
     assert_eq!(
-        check_control_program("main.rs", "use trimtab_policy::cluster::plan::MovePlan;"),
+        check_control_program("main.rs", "use trimtab_cluster::plan::MovePlan;"),
         Vec::<String>::new()
     );
     assert_eq!(check_control_program("main.rs", "use trimtabd::handle::View;").len(), 1);
-    assert_eq!(check_control_program("main.rs", "use trimtab_policy::units;").len(), 1);
+    assert_eq!(check_control_program("main.rs", "use trimtab_base::units;").len(), 1);
 }
 
 /// Knob families that only a few files may name: their own, the fake libvirt, the translation of shares between cgroup versions, and the
@@ -187,5 +189,5 @@ fn only_a_familys_own_files_name_it() {
         &findings,
         "families of knobs are named by their own files alone (xtask/tests/rules/modules.rs)",
     );
-    assert_eq!(families_named("use trimtab_policy::family::{FAMILIES, placement::EMULATOR};").len(), 1);
+    assert_eq!(families_named("use trimtab_tuner::family::{FAMILIES, placement::EMULATOR};").len(), 1);
 }

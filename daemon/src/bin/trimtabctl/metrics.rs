@@ -225,7 +225,7 @@ impl std::fmt::Display for Families {
 mod tests {
     use super::*;
     use std::collections::BTreeSet;
-    use trimtab_policy::metrics::{Get, METRICS, Metric};
+    use trimtab_tuner::metrics::{Get, METRICS, Metric};
 
     /// As the daemon tells it.
     fn catalogue() -> Vec<(String, String, String)> {

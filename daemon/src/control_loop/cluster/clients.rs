@@ -3,9 +3,9 @@
 use crate::handle::{Reply, RequestError};
 use std::collections::BTreeMap;
 use tokio::sync::oneshot;
-use trimtab_policy::cluster::controller::{Client, CommandError, Response};
-use trimtab_policy::cluster::plan::MovePlan;
-use trimtab_policy::cluster::wire::Message;
+use trimtab_cluster::controller::{Client, CommandError, Response};
+use trimtab_cluster::plan::MovePlan;
+use trimtab_cluster::wire::Message;
 
 /// The channel to a client, by the kind of [`Response`] that it expects.
 pub(in crate::control_loop) enum Waiting {

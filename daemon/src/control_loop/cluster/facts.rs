@@ -1,11 +1,11 @@
 //! Translates the tuner's samples and rates for the cluster's controller.
 
 use crate::control_loop::guests::TrackedGuest;
-use trimtab_policy::cluster::controller::{GuestFacts, GuestLoad, Interval};
-use trimtab_policy::family::network::copy_limit_bps;
-use trimtab_policy::host::Host;
-use trimtab_policy::rates::{GuestRates, Rates, RoleRates};
-use trimtab_policy::units::GuestId;
+use trimtab_base::units::GuestId;
+use trimtab_cluster::controller::{GuestFacts, GuestLoad, Interval};
+use trimtab_tuner::family::network::copy_limit_bps;
+use trimtab_tuner::host::Host;
+use trimtab_tuner::rates::{GuestRates, Rates, RoleRates};
 
 pub(super) fn guest(id: GuestId, guest: &TrackedGuest) -> GuestFacts<'_> {
     let (sample, meta) = (&guest.next, &guest.next.meta);

@@ -4,7 +4,7 @@ use super::{A, Rig, has};
 use crate::control_loop::Work;
 use crate::control_loop::guests::GuestQuery;
 use crate::sensors::{Sensors, SensorsConfig};
-use trimtab_policy::units::{MonoNs, UnixMs};
+use trimtab_base::units::{MonoNs, UnixMs};
 
 /// Twenty seconds of a vCPU on CPU 1 that is in guest mode for a tenth of the time and polls for 0.8. Returns the polling that is shown.
 fn polling(isolated: &str) -> Option<f64> {

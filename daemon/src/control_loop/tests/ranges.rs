@@ -9,8 +9,8 @@ use crate::setup::loop_options;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
-use trimtab_policy::sample::GuestState;
-use trimtab_policy::trial::max_pairs;
+use trimtab_tuner::sample::GuestState;
+use trimtab_tuner::trial::max_pairs;
 
 /// The ends that ask for no change on this host: its gain is below 100 %, and no guest loses all of its speed.
 const NO_TRIAL: [&str; 2] = ["policy.arbiter.min_gain_pct = 100", "policy.identify.contention_pct = 100"];

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::libvirt::Metadata;
-use trimtab_policy::family::placement::vcpu;
-use trimtab_policy::sample::CpuGroups;
+use trimtab_tuner::family::placement::vcpu;
+use trimtab_tuner::sample::CpuGroups;
 
 const B: GuestId = GuestId([2; 16]);
 

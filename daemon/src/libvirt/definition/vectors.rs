@@ -2,7 +2,7 @@
 
 use super::child;
 use roxmltree::Node;
-use trimtab_policy::sample::Vectors;
+use trimtab_tuner::sample::Vectors;
 
 /// The beginnings of the names of CPU models, from libvirt's src/cpu_map/x86_*.xml. Of other models nothing is assumed.
 const WITHOUT_AVX2: [&str; 14] = [

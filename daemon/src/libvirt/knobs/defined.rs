@@ -5,11 +5,11 @@ use super::{disk, network, placement};
 use crate::absent::cpu_quota;
 use roxmltree::Node;
 use std::path::Path;
-use trimtab_policy::family::gang::{NO_LIMIT, PERIOD_US, QUOTA};
-use trimtab_policy::family::placement::{EMULATOR, iothread, vcpu};
-use trimtab_policy::family::priority::{SHARES, usual};
-use trimtab_policy::knob::{Knob, KnobValue};
-use trimtab_policy::sample::{CpuGroups, ThreadRole, ThreadSample};
+use trimtab_tuner::family::gang::{NO_LIMIT, PERIOD_US, QUOTA};
+use trimtab_tuner::family::placement::{EMULATOR, iothread, vcpu};
+use trimtab_tuner::family::priority::{SHARES, usual};
+use trimtab_tuner::knob::{Knob, KnobValue};
+use trimtab_tuner::sample::{CpuGroups, ThreadRole, ThreadSample};
 
 /// The affinities of the threads of the process `pid`.
 pub(crate) fn affinities(pid: i32, threads: &[ThreadSample]) -> impl Iterator<Item = (Knob, KnobValue)> {

@@ -6,9 +6,9 @@ use super::super::proxies::AFFECT_LIVE;
 use super::{Answer, KnobIo, Target, refused};
 use roxmltree::Node;
 use std::collections::HashMap;
-use trimtab_policy::family::Family;
-use trimtab_policy::family::disk::{Disk, Limit, NO_LIMIT, target};
-use trimtab_policy::knob::{Knob, KnobValue};
+use trimtab_tuner::family::Family;
+use trimtab_tuner::family::disk::{Disk, Limit, NO_LIMIT, target};
+use trimtab_tuner::knob::{Knob, KnobValue};
 use zbus::Variant;
 
 /// libvirt's names of the limits.

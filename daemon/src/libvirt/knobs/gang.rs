@@ -5,9 +5,9 @@ use super::super::stats::number;
 use super::{Answer, KnobIo, Parameters, Target, refused};
 use crate::absent::cpu_quota;
 use std::collections::HashMap;
-use trimtab_policy::family::Family;
-use trimtab_policy::family::gang::{Gang, NO_LIMIT, PERIOD_US, QUOTA};
-use trimtab_policy::knob::{Knob, KnobValue};
+use trimtab_tuner::family::Family;
+use trimtab_tuner::family::gang::{Gang, NO_LIMIT, PERIOD_US, QUOTA};
+use trimtab_tuner::knob::{Knob, KnobValue};
 use zbus::Variant;
 
 /// libvirt's names of the parameters.

@@ -7,9 +7,9 @@ use super::super::proxies::AFFECT_LIVE;
 use super::{Answer, KnobIo, Target, refused};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-use trimtab_policy::family::Family;
-use trimtab_policy::family::memory::{KNOB, Memory};
-use trimtab_policy::knob::{Knob, KnobValue};
+use trimtab_tuner::family::Family;
+use trimtab_tuner::family::memory::{KNOB, Memory};
+use trimtab_tuner::knob::{Knob, KnobValue};
 
 /// A balloon normally reaches its target within 1.3 s.
 const DEFLATE_TIMEOUT: Duration = Duration::from_secs(2);

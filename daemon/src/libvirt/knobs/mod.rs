@@ -19,8 +19,8 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 use std::pin::Pin;
 use tokio::sync::OnceCell;
-use trimtab_policy::family::{FAMILIES, Family};
-use trimtab_policy::knob::{Knob, KnobValue};
+use trimtab_tuner::family::{FAMILIES, Family};
+use trimtab_tuner::knob::{Knob, KnobValue};
 use zbus::OwnedVariant;
 
 /// One entry per family. The length makes a missing entry a compile error.

@@ -5,10 +5,10 @@ use super::super::proxies::AFFECT_LIVE;
 use super::{Answer, KnobIo, Target, refused};
 use roxmltree::Node;
 use std::collections::HashMap;
-use trimtab_policy::family::Family;
-use trimtab_policy::family::network::{NO_LIMIT, Network, knob};
-use trimtab_policy::identify::network::Direction;
-use trimtab_policy::knob::{Knob, KnobValue};
+use trimtab_tuner::family::Family;
+use trimtab_tuner::family::network::{NO_LIMIT, Network, knob};
+use trimtab_tuner::identify::network::Direction;
+use trimtab_tuner::knob::{Knob, KnobValue};
 use zbus::Variant;
 
 /// libvirt's names of each direction, its rate and its burst.

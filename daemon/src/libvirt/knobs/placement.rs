@@ -7,11 +7,11 @@ use super::{Answer, KnobIo, Target, refused};
 use crate::libvirt::{online_cpus, qemu_pid};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use trimtab_policy::family::Family;
-use trimtab_policy::family::placement::{EMULATOR, Placement, iothread, role, vcpu};
-use trimtab_policy::knob::{Knob, KnobValue};
-use trimtab_policy::sample::ThreadRole;
-use trimtab_policy::topology::CpuSet;
+use trimtab_base::topology::CpuSet;
+use trimtab_tuner::family::Family;
+use trimtab_tuner::family::placement::{EMULATOR, Placement, iothread, role, vcpu};
+use trimtab_tuner::knob::{Knob, KnobValue};
+use trimtab_tuner::sample::ThreadRole;
 
 /// Reads and writes the placement family's knobs.
 pub(super) struct PlacementIo;

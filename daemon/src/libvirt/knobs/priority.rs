@@ -4,9 +4,9 @@ use super::super::proxies::AFFECT_LIVE;
 use super::nice::Nice;
 use super::{Answer, KnobIo, Target, refused};
 use std::collections::HashMap;
-use trimtab_policy::family::Family;
-use trimtab_policy::family::priority::{NICE, Priority, SHARES};
-use trimtab_policy::knob::{Knob, KnobValue};
+use trimtab_tuner::family::Family;
+use trimtab_tuner::family::priority::{NICE, Priority, SHARES};
+use trimtab_tuner::knob::{Knob, KnobValue};
 use zbus::Variant;
 
 /// libvirt's name of the parameter.

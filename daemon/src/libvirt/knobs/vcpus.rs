@@ -5,9 +5,9 @@
 use super::super::definition;
 use super::super::proxies::AFFECT_LIVE;
 use super::{Answer, KnobIo, Target, refused};
-use trimtab_policy::family::Family;
-use trimtab_policy::family::vcpus::{KNOB, Vcpus};
-use trimtab_policy::knob::{Knob, KnobValue};
+use trimtab_tuner::family::Family;
+use trimtab_tuner::family::vcpus::{KNOB, Vcpus};
+use trimtab_tuner::knob::{Knob, KnobValue};
 
 /// Reads and writes the vcpus family's knob.
 pub(super) struct VcpusIo;

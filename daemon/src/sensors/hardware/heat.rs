@@ -6,7 +6,7 @@
 use super::super::files::{children, file_name, text};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use trimtab_policy::health::{Kind, Reading};
+use trimtab_cluster::health::{Kind, Reading};
 
 /// The least time between two readings.
 const ROUND_S: u64 = 10;

@@ -1,8 +1,8 @@
 //! `/proc/stat`, `/proc/cpuinfo`, the statistics of ZFS, pressure files.
 
 use super::{fields, lines, number, whole_number};
-use trimtab_policy::cluster::summary::hash;
-use trimtab_policy::sample::{CpuTimes, Psi};
+use trimtab_cluster::summary::hash;
+use trimtab_tuner::sample::{CpuTimes, Psi};
 
 /// Calls `each` for every valid `cpuN` line of `/proc/stat`, with times in ns. Returns whether the text continues after those lines, which
 /// shows that the buffer was large enough.

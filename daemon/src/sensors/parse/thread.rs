@@ -1,7 +1,7 @@
 //! `/proc/PID/task/TID/{schedstat,stat,io,comm,cgroup}`.
 
 use super::{fields, lines, number, whole_number};
-use trimtab_policy::sample::ThreadRole;
+use trimtab_tuner::sample::ThreadRole;
 
 /// `schedstat`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use perf_event::events::{Cache, CacheId, CacheOp, CacheResult, Hardware, Raw, So
 use perf_event::{Builder, Counter, ReadFormat};
 use std::io;
 use std::path::Path;
-use trimtab_policy::sample::PerfEvents;
+use trimtab_tuner::sample::PerfEvents;
 
 /// Largest group: instructions, cycles, LLC misses, L2 misses.
 const MAX_EVENTS: usize = 4;

@@ -20,8 +20,8 @@ pub use scale::Scaler;
 use events::Group;
 use std::io;
 use std::path::{Path, PathBuf};
-use trimtab_policy::sample::PerfEvents;
-use trimtab_policy::topology::CpuSet;
+use trimtab_base::topology::CpuSet;
+use trimtab_tuner::sample::PerfEvents;
 
 /// The status while the PMU is left to the guests.
 const MEDIATED: &str = "software: the PMU is left to the guests (KVM's enable_mediated_pmu), which hardware counters would keep from starting";

@@ -4,7 +4,7 @@ use super::events::{CpuModel, Event, Group, l2_misses, llc_misses};
 use std::hint::black_box;
 use std::io;
 use std::path::Path;
-use trimtab_policy::sample::PerfEvents;
+use trimtab_tuner::sample::PerfEvents;
 
 /// Prefetchers do not cross a boundary of this many bytes.
 const PAGE: usize = 4096;

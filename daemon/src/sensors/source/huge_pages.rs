@@ -5,8 +5,8 @@ use crate::sensors::SensorsConfig;
 use crate::sensors::cgroup::{Hierarchies, memory_dir};
 use std::collections::BTreeMap;
 use std::path::Path;
-use trimtab_policy::knob::Name;
-use trimtab_policy::metrics::{Get, Metric};
+use trimtab_tuner::knob::Name;
+use trimtab_tuner::metrics::{Get, Metric};
 
 const HUGE_PAGES: Name = Name::new("huge_pages");
 

@@ -3,8 +3,8 @@
 use super::Source;
 use std::collections::BTreeMap;
 use std::path::Path;
-use trimtab_policy::knob::Name;
-use trimtab_policy::metrics::{Get, Metric};
+use trimtab_tuner::knob::Name;
+use trimtab_tuner::metrics::{Get, Metric};
 
 const RESIDENT: Name = Name::new("resident_kib");
 

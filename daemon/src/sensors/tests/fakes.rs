@@ -2,8 +2,8 @@
 
 use super::fake_host::FakeHost;
 use crate::sensors::{Sensors, SensorsConfig};
-use trimtab_policy::sample::CpuGroups;
-use trimtab_policy::sample::{HostSample, Psi, PsiSet, ThreadRole, ThreadSample};
+use trimtab_tuner::sample::CpuGroups;
+use trimtab_tuner::sample::{HostSample, Psi, PsiSet, ThreadRole, ThreadSample};
 
 const PSI: &str =
     "some avg10=0.00 avg60=0.00 avg300=0.00 total=11\nfull avg10=0.00 avg60=0.00 avg300=0.00 total=5\n";

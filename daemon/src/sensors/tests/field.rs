@@ -3,7 +3,7 @@
 use super::fake_host::FakeHost;
 use crate::sensors::Sensors;
 use std::collections::BTreeMap;
-use trimtab_policy::sample::{CpuGroups, Wanted};
+use trimtab_tuner::sample::{CpuGroups, Wanted};
 
 /// Intel's hybrid CPUs, Arm's big.LITTLE (canonical/lxd 16404).
 #[test]

@@ -6,7 +6,7 @@ use crate::sensors::{Sensors, SensorsConfig};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use trimtab_policy::sample::{PsiSet, ThreadRole, ThreadSample};
+use trimtab_tuner::sample::{PsiSet, ThreadRole, ThreadSample};
 
 fn sensors(descriptors: Option<usize>) -> Sensors {
     Sensors::new(SensorsConfig { descriptors, ..SensorsConfig::default() }).unwrap()
@@ -125,7 +125,7 @@ fn this_host() {
     assert!(!b.topology.cpus.is_empty() && !b.topology.nodes.is_empty());
     assert!(std::sync::Arc::ptr_eq(&a.topology, &b.topology), "nothing changed: the same topology");
     assert!(b.topology.cpus.iter().all(|cpu| b.cpus.contains_key(&cpu.cpu)));
-    let sum = |host: &trimtab_policy::sample::HostSample| {
+    let sum = |host: &trimtab_tuner::sample::HostSample| {
         host.cpus.values().map(|t| t.user_ns + t.system_ns + t.idle_ns + t.iowait_ns).sum::<u64>()
     };
     assert!(sum(&b) > sum(&a));

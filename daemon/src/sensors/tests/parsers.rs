@@ -5,7 +5,7 @@ use crate::sensors::parse::*;
 use crate::sensors::perf::CpuModel;
 use proptest::prelude::*;
 use trimtab_client::host::parse::cpu_list;
-use trimtab_policy::sample::{CpuTimes, Psi, ThreadRole};
+use trimtab_tuner::sample::{CpuTimes, Psi, ThreadRole};
 
 #[test]
 fn schedstat_is_three_numbers() {

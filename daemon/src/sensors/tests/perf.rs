@@ -6,7 +6,7 @@ use crate::sensors::perf::{CpuModel, Level, Scaler, l2_misses, probe_levels};
 use crate::sensors::{Sensors, SensorsConfig};
 use proptest::prelude::*;
 use std::io;
-use trimtab_policy::sample::{PerfEvents, ThreadRole};
+use trimtab_tuner::sample::{PerfEvents, ThreadRole};
 
 fn probe(hardware: Option<i32>, software: Option<i32>) -> (Level, String, Vec<Level>) {
     let mut tried = Vec::new();

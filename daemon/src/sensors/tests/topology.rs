@@ -3,7 +3,7 @@
 use super::fake_host::FakeHost;
 use crate::sensors::topology::{online, read};
 use std::sync::Arc;
-use trimtab_policy::topology::{Cpu, CpuSet, Topology};
+use trimtab_base::topology::{Cpu, CpuSet, Topology};
 
 fn topology(name: &str) -> Topology {
     let host = FakeHost::with_topology(name);

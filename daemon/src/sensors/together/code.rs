@@ -2,7 +2,7 @@
 //!
 //! An address is reduced to the number of a bin as soon as it is read. Only counts leave this module.
 
-use trimtab_policy::spin::SpinSample;
+use trimtab_tuner::spin::SpinSample;
 
 /// The number of bins is 2 to this power.
 const BIN_BITS: u32 = 11;

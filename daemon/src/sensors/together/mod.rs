@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 use switches::Switches;
-use trimtab_policy::sample::{ThreadRole, ThreadSample, Wanted};
-use trimtab_policy::spin::SpinSample;
+use trimtab_tuner::sample::{ThreadRole, ThreadSample, Wanted};
+use trimtab_tuner::spin::SpinSample;
 
 /// Minimum observation time for a usable mean.
 const MIN_OBSERVED: Duration = Duration::from_millis(200);

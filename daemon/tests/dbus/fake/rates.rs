@@ -2,8 +2,8 @@
 
 use super::{WRITER, id};
 use std::collections::BTreeMap;
-use trimtab_policy::rates::{GuestRates, HostRates, Pressure, Rates, RoleRates};
-use trimtab_policy::sample::{PerfEvents, ThreadRole};
+use trimtab_tuner::rates::{GuestRates, HostRates, Pressure, Rates, RoleRates};
+use trimtab_tuner::sample::{PerfEvents, ThreadRole};
 
 /// What was sensed of the host and of the writer; of the burner nothing.
 pub(super) fn rates() -> Rates {

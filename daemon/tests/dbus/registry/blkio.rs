@@ -1,8 +1,8 @@
 //! The policy half of the example family: block I/O weights.
 
-use trimtab_policy::family::{Family, Kind, Plan, Spec, Tried, Undo, neediest, step};
-use trimtab_policy::host::{Guest, Host};
-use trimtab_policy::knob::{Knob, KnobValue, Name};
+use trimtab_tuner::family::{Family, Kind, Plan, Spec, Tried, Undo, neediest, step};
+use trimtab_tuner::host::{Guest, Host};
+use trimtab_tuner::knob::{Knob, KnobValue, Name};
 
 pub(super) const WEIGHT: Knob = Name::new("blkio.weight");
 

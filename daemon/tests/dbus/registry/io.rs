@@ -2,8 +2,8 @@
 
 use super::blkio::{Blkio, WEIGHT};
 use std::collections::HashMap;
-use trimtab_policy::family::Family;
-use trimtab_policy::knob::{Knob, KnobValue};
+use trimtab_tuner::family::Family;
+use trimtab_tuner::knob::{Knob, KnobValue};
 use trimtabd::libvirt::knobs::{Answer, KnobIo, Target, refused};
 use zbus::{OwnedVariant, Variant};
 

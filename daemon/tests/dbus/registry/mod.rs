@@ -14,7 +14,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 use trimtab_client::{Client, HistoryQuery};
-use trimtab_policy::family::Families;
+use trimtab_tuner::family::Families;
 use trimtabd::cli::Cli;
 use trimtabd::setup::{Registry, read_config, run_daemon};
 

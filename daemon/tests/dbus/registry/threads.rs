@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use trimtab_policy::knob::Name;
-use trimtab_policy::metrics::{Get, Metric};
+use trimtab_tuner::knob::Name;
+use trimtab_tuner::metrics::{Get, Metric};
 use trimtabd::sensors::source::Source;
 
 static METRICS: [Metric; 1] = [Metric {

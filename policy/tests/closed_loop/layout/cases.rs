@@ -5,12 +5,12 @@ use crate::world::host::{Constants, Load};
 use crate::world::ram::Ram;
 use crate::world::{EMULATOR, World, vcpu};
 use std::collections::BTreeSet;
-use trimtab_policy::decision::{Mode, Verdict};
-use trimtab_policy::engine::Command;
-use trimtab_policy::knob::KnobValue;
-use trimtab_policy::sample::{GuestMeta, ThreadRole};
-use trimtab_policy::topology::CpuSet;
-use trimtab_policy::units::GuestId;
+use trimtab_base::topology::CpuSet;
+use trimtab_base::units::GuestId;
+use trimtab_tuner::decision::{Mode, Verdict};
+use trimtab_tuner::engine::Command;
+use trimtab_tuner::knob::KnobValue;
+use trimtab_tuner::sample::{GuestMeta, ThreadRole};
 
 fn host(numa_balancing: f64) -> World {
     let shape = Shape { cpus: 32, threads_per_core: 2, cores_per_cache: 4, nodes: 2 };

@@ -2,8 +2,8 @@
 
 use crate::world::host::Draw;
 use std::collections::BTreeSet;
-use trimtab_policy::layout::{Cell, Misfit, Pins, Site, compute};
-use trimtab_policy::topology::{Cpu, CpuSet, Numa, Topology};
+use trimtab_base::topology::{Cpu, CpuSet, Numa, Topology};
+use trimtab_tuner::layout::{Cell, Misfit, Pins, Site, compute};
 
 fn domains(topology: &Topology, cpus: &CpuSet, of: fn(&Cpu) -> u32) -> BTreeSet<u32> {
     topology.cpus.iter().filter(|it| cpus.contains(it.cpu)).map(of).collect()

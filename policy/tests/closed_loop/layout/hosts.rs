@@ -3,8 +3,8 @@
 use crate::hosts::{self, Shape};
 use crate::world::World;
 use crate::world::host::{Constants, Draw, Load, Traits, numa};
-use trimtab_policy::sample::GuestMeta;
-use trimtab_policy::units::GuestId;
+use trimtab_base::units::GuestId;
+use trimtab_tuner::sample::GuestMeta;
 
 const BYTES_PER_VCPU: u64 = 2 << 30;
 

@@ -10,7 +10,7 @@ use crate::world::World;
 use crate::world::host::{Changes, Constants, Draw, Load, Phases, Traits, Truth};
 use hosts::Site;
 use std::ops::Range;
-use trimtab_policy::engine::Command;
+use trimtab_tuner::engine::Command;
 
 impl World {
     /// Leaves the placement to the recipes that have trials.

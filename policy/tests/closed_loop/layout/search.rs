@@ -4,9 +4,9 @@
 use crate::world::host::{Constants, Draw, Guest, Load, numa};
 use crate::world::{World, vcpu};
 use std::collections::BTreeMap;
-use trimtab_policy::knob::KnobValue;
-use trimtab_policy::sample::ThreadRole;
-use trimtab_policy::topology::CpuSet;
+use trimtab_base::topology::CpuSet;
+use trimtab_tuner::knob::KnobValue;
+use trimtab_tuner::sample::ThreadRole;
 
 const STEPS: u32 = 6_000;
 

@@ -12,17 +12,17 @@ pub(crate) use large::{Changes, Constants, Large, Phases, Program, Traits, Truth
 use super::ram::Ram;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use trimtab_policy::decision::Holdings;
-use trimtab_policy::family::disk;
-use trimtab_policy::family::gang::{NO_LIMIT, PERIOD_US, QUOTA};
-use trimtab_policy::family::placement::{self, EMULATOR, iothread, vcpu};
-use trimtab_policy::family::priority::{NICE, SHARES};
-use trimtab_policy::family::{memory, vcpus};
-use trimtab_policy::knob::{Knob, KnobValue, Name};
-use trimtab_policy::sample::{GuestMeta, GuestState, Numa, PerfEvents, ThreadRole};
-use trimtab_policy::topology::{CpuSet, Topology};
-use trimtab_policy::tuners::Tuner;
-use trimtab_policy::units::GuestId;
+use trimtab_base::topology::{CpuSet, Topology};
+use trimtab_base::units::GuestId;
+use trimtab_tuner::decision::Holdings;
+use trimtab_tuner::family::disk;
+use trimtab_tuner::family::gang::{NO_LIMIT, PERIOD_US, QUOTA};
+use trimtab_tuner::family::placement::{self, EMULATOR, iothread, vcpu};
+use trimtab_tuner::family::priority::{NICE, SHARES};
+use trimtab_tuner::family::{memory, vcpus};
+use trimtab_tuner::knob::{Knob, KnobValue, Name};
+use trimtab_tuner::sample::{GuestMeta, GuestState, Numa, PerfEvents, ThreadRole};
+use trimtab_tuner::tuners::Tuner;
 
 /// Stages of one request of the writer and its device time, in nanoseconds; some 590 KiB, so 146 MB/s alone.
 const STAGES: [(ThreadRole, u64); 3] =

@@ -2,14 +2,14 @@
 
 use super::host::{Host, Priorities};
 use std::collections::{BTreeMap, BTreeSet};
-use trimtab_policy::decision::{Decision, DecisionId, Effect, Holdings, Mode, Step, Turn, Verdict};
-use trimtab_policy::family::Families;
-use trimtab_policy::family::Undo;
-use trimtab_policy::family::priority::{NICE, SHARES};
-use trimtab_policy::family::{disk, gang, memory, service_cores, vcpus};
-use trimtab_policy::knob::{FamilyName, Knob, KnobValue};
-use trimtab_policy::sample::GuestState;
-use trimtab_policy::units::GuestId;
+use trimtab_base::units::GuestId;
+use trimtab_tuner::decision::{Decision, DecisionId, Effect, Holdings, Mode, Step, Turn, Verdict};
+use trimtab_tuner::family::Families;
+use trimtab_tuner::family::Undo;
+use trimtab_tuner::family::priority::{NICE, SHARES};
+use trimtab_tuner::family::{disk, gang, memory, service_cores, vcpus};
+use trimtab_tuner::knob::{FamilyName, Knob, KnobValue};
+use trimtab_tuner::sample::GuestState;
 
 /// The family that a knob belongs to.
 pub(crate) fn family(knob: Knob) -> FamilyName {
@@ -90,7 +90,7 @@ impl Lint {
             self.decided_ns.push(host.now_ns);
             let recent = self.decided_ns.iter().filter(|&&t| host.now_ns - t < 60_000_000_000).count();
             self.check(recent <= per_min as usize, || format!("{recent} decisions within a minute"));
-            let told = d.recipe == trimtab_policy::family::soft_scaling::RECIPE
+            let told = d.recipe == trimtab_tuner::family::soft_scaling::RECIPE
                 || d.knob == memory::SPEC.name
                 || d.guests.iter().any(|speed| speed.guest == d.guest);
             self.check(told, || format!("not a word on what it means to {}: {d:?}", d.guest_name));

@@ -10,23 +10,23 @@ use host::{Host, Large, Load};
 use lint::Lint;
 use ram::Ram;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use trimtab_policy::config::PolicyConfig;
-use trimtab_policy::decision::{Decision, Effect, Lesson, Mode, Outcome, Step, Turn, Verdict};
-use trimtab_policy::engine::{Command, Engine, Start, Tick};
-use trimtab_policy::family::memory;
-use trimtab_policy::family::placement;
-use trimtab_policy::family::priority;
-use trimtab_policy::knob::{FamilyName, Knob, KnobValue};
-use trimtab_policy::rules::Rules;
-use trimtab_policy::sample::{GuestMeta, Sample};
-use trimtab_policy::units::{GuestId, MonoNs, UnixMs};
+use trimtab_base::units::{GuestId, MonoNs, UnixMs};
+use trimtab_tuner::config::PolicyConfig;
+use trimtab_tuner::decision::{Decision, Effect, Lesson, Mode, Outcome, Step, Turn, Verdict};
+use trimtab_tuner::engine::{Command, Engine, Start, Tick};
+use trimtab_tuner::family::memory;
+use trimtab_tuner::family::placement;
+use trimtab_tuner::family::priority;
+use trimtab_tuner::knob::{FamilyName, Knob, KnobValue};
+use trimtab_tuner::rules::Rules;
+use trimtab_tuner::sample::{GuestMeta, Sample};
 
 pub(crate) use host::Priorities;
 pub(crate) use lint::family;
 pub(crate) use tape::Tape;
-pub(crate) use trimtab_policy::family::gang::QUOTA;
-pub(crate) use trimtab_policy::family::placement::{EMULATOR, iothread, vcpu};
-pub(crate) use trimtab_policy::family::priority::SHARES;
+pub(crate) use trimtab_tuner::family::gang::QUOTA;
+pub(crate) use trimtab_tuner::family::placement::{EMULATOR, iothread, vcpu};
+pub(crate) use trimtab_tuner::family::priority::SHARES;
 
 pub(crate) const PLACEMENT: FamilyName = placement::SPEC.name;
 pub(crate) const PRIORITY: FamilyName = priority::SPEC.name;
@@ -219,7 +219,7 @@ impl World {
         if let Some(watts) = self.watts_per_cpu {
             let pins =
                 self.host.guests.values().flat_map(|guest| guest.knobs.values().filter_map(KnobValue::cpus));
-            let awake: BTreeSet<u32> = pins.flat_map(trimtab_policy::topology::CpuSet::iter).collect();
+            let awake: BTreeSet<u32> = pins.flat_map(trimtab_base::topology::CpuSet::iter).collect();
             self.joules += 100.0 + watts * awake.len() as f64 + 4.0 * self.host.random();
             sample.host.cpu_joules = Some(self.joules);
         }
@@ -376,7 +376,7 @@ impl World {
         let host = &self.host;
         self.lint.admins.retain(|(id, knob)| {
             let Some(guest) = host.guests.get(id) else { return false };
-            let told = |held: &trimtab_policy::decision::HeldKnob| {
+            let told = |held: &trimtab_tuner::decision::HeldKnob| {
                 let value = &guest.knobs[knob];
                 ![Some(&held.set), held.restore_to.as_ref(), Some(&held.original)].contains(&Some(value))
             };

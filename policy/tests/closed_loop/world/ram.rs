@@ -1,6 +1,6 @@
 //! The memory of a simulated guest: kernel, processes, page cache and an auto-deflating balloon.
 
-use trimtab_policy::sample::MemoryStats;
+use trimtab_tuner::sample::MemoryStats;
 
 /// What the kernel and the daemons of a guest take, KiB.
 const KERNEL: u64 = 40 << 10;

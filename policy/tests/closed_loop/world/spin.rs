@@ -1,7 +1,7 @@
 //! What samples of the vCPUs' instruction pointers would show.
 
 use super::host::{Draw, Guest, Load};
-use trimtab_policy::spin::{Hits, SpinSample};
+use trimtab_tuner::spin::{Hits, SpinSample};
 
 /// The usable samples in a second of run time, and those of each kind that the sensor learns first.
 const PER_S: f64 = 750.0;

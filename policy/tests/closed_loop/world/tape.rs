@@ -1,10 +1,10 @@
 //! Records a world's engine and replays each entry at once, after a trip through MessagePack.
 
-use trimtab_policy::decision::{Decision, Effect};
-use trimtab_policy::engine::recording::{Entry, Recorder};
-use trimtab_policy::engine::replay::Replay;
-use trimtab_policy::engine::{Engine, Tick};
-use trimtab_policy::sample::Sample;
+use trimtab_tuner::decision::{Decision, Effect};
+use trimtab_tuner::engine::recording::{Entry, Recorder};
+use trimtab_tuner::engine::replay::Replay;
+use trimtab_tuner::engine::{Engine, Tick};
+use trimtab_tuner::sample::Sample;
 
 /// A recording in progress, and its replay.
 pub(crate) struct Tape {

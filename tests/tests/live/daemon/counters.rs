@@ -8,7 +8,7 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
-use trimtab_policy::topology::CpuSet;
+use trimtab_base::topology::CpuSet;
 use trimtab_tests::testbed::proc;
 use trimtab_tests::{Guest, Host};
 

@@ -1,7 +1,7 @@
 //! CPUs disappear and come back, as when an admin shrinks the host's cpuset.
 
 use super::stage::{Ask, NONE, endless_trial};
-use trimtab_policy::topology::CpuSet;
+use trimtab_base::topology::CpuSet;
 use trimtab_tests::promise_eq;
 
 #[test]

@@ -2,11 +2,11 @@
 
 use super::{PATIENCE, allowed, client, cpus, id, run, turn};
 use std::time::{Duration, Instant};
-use trimtab_policy::decision::Outcome;
-use trimtab_policy::family::placement::vcpu;
 use trimtab_tests::outcome::can_migrate;
 use trimtab_tests::trimtab::{Start, command};
 use trimtab_tests::{GuestSpec, Site, live};
+use trimtab_tuner::decision::Outcome;
+use trimtab_tuner::family::placement::vcpu;
 use trimtabd::actuators::Actuator;
 use trimtabd::libvirt::Hypervisor;
 

@@ -8,8 +8,8 @@ use std::fmt::Display;
 use std::path::Path;
 use toml::Spanned;
 use trimtab_cli::toml_file::{self, FileError};
-use trimtab_policy::cluster::plan::names::{self, Lookup};
-use trimtab_policy::cluster::plan::{Constraints, Guest, Hold, Host};
+use trimtab_cluster::plan::names::{self, Lookup};
+use trimtab_cluster::plan::{Constraints, Guest, Hold, Host};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]

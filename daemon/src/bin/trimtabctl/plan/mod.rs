@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use trimtab_client::Client;
 use trimtab_client::bus::Bus;
 use trimtab_client::records::{MoveRecord, PlanRecord};
-use trimtab_policy::cluster::plan::{self, Guest, Move, MovePlan, Rejected};
+use trimtab_cluster::plan::{self, Guest, Move, MovePlan, Rejected};
 
 /// Fixed, so that the same file always gives the same plan.
 const SEED: u64 = 0;

@@ -27,7 +27,7 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use steady::requests;
 use tenant::{Setting, Tenant};
-use trimtab_policy::topology::CpuSet;
+use trimtab_base::topology::CpuSet;
 
 /// What a guest has only on a host that is simulated by its steady state.
 #[derive(Default)]

@@ -2,14 +2,14 @@
 
 use super::{Guest, Host, Priorities, Ram, numa};
 use std::sync::Arc;
-use trimtab_policy::family::memory;
-use trimtab_policy::figure::{Figure, FigureKind};
-use trimtab_policy::knob::KnobValue;
-use trimtab_policy::sample::{
+use trimtab_base::units::{MonoNs, UnixMs};
+use trimtab_tuner::family::memory;
+use trimtab_tuner::figure::{Figure, FigureKind};
+use trimtab_tuner::knob::KnobValue;
+use trimtab_tuner::sample::{
     BlockSample, CpuGroups, CpuTimes, Definition, DiskPlace, GuestSample, HostSample, NetSample, Sample,
     ThreadRole, ThreadSample, VirtualCell,
 };
-use trimtab_policy::units::{MonoNs, UnixMs};
 
 impl Host {
     pub(crate) fn sample(&mut self, with_knobs: bool) -> Sample {

@@ -2,9 +2,9 @@
 
 use super::{Host, Load, Priorities};
 use std::sync::Arc;
-use trimtab_policy::sample::ThreadRole;
-use trimtab_policy::topology::CpuSet;
-use trimtab_policy::units::GuestId;
+use trimtab_base::topology::CpuSet;
+use trimtab_base::units::GuestId;
+use trimtab_tuner::sample::ThreadRole;
 
 impl Host {
     fn allowed(&self, id: GuestId, thread: usize) -> &CpuSet {

@@ -2,7 +2,7 @@
 
 use super::mask::{Mask, members};
 use std::collections::BTreeMap;
-use trimtab_policy::topology::{CpuSet, Topology};
+use trimtab_base::topology::{CpuSet, Topology};
 
 /// CPUs of one cache that are in the same affinities, as are their SMT siblings.
 #[derive(Default)]

@@ -4,8 +4,8 @@ use super::constants::Constants;
 use super::tenant::{Setting, Tenant};
 use crate::world::host::{Guest, Host, Load};
 use std::collections::{BTreeMap, BTreeSet};
-use trimtab_policy::sample::{Numa, ThreadRole};
-use trimtab_policy::topology::CpuSet;
+use trimtab_base::topology::CpuSet;
+use trimtab_tuner::sample::{Numa, ThreadRole};
 
 /// The bytes on each node.
 pub(crate) type Memory = BTreeMap<u32, u64>;

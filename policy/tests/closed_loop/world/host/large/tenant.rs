@@ -2,9 +2,9 @@
 
 use crate::world::host::{DISK, Guest, Host};
 use std::collections::{BTreeMap, BTreeSet};
-use trimtab_policy::knob::KnobValue;
-use trimtab_policy::sample::ThreadRole;
-use trimtab_policy::topology::CpuSet;
+use trimtab_base::topology::CpuSet;
+use trimtab_tuner::knob::KnobValue;
+use trimtab_tuner::sample::ThreadRole;
 
 /// What the kernel and qemu make of a guest's knobs.
 #[derive(Clone, PartialEq)]

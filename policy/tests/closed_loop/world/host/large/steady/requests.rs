@@ -4,7 +4,7 @@ use super::{Flow, Solver};
 use crate::world::host::large::mask::members;
 use crate::world::host::large::share::{Steady, ThreadShare};
 use crate::world::host::{Guest, Host};
-use trimtab_policy::sample::ThreadRole;
+use trimtab_tuner::sample::ThreadRole;
 
 /// The stages of a request, each with its part of the CPU time.
 pub(super) const STAGES: [(ThreadRole, f64); 3] =

@@ -200,7 +200,8 @@ fn annotate(xml: &str, doc: &str, out: &mut dyn Write) -> std::fmt::Result {
 }
 
 fn annotation(out: &mut dyn Write, indent: usize, doc: &str) -> std::fmt::Result {
-    let value = doc.trim().replace('&', "&amp;").replace('<', "&lt;").replace('"', "&quot;");
+    // People read this XML, so apostrophes stay as they are.
+    let value = quick_xml::escape::minimal_escape(doc.trim()).replace('"', "&quot;");
     writeln!(out, "{:indent$}<annotation name=\"org.gtk.GDBus.DocString\" value=\"{value}\"/>", "")
 }
 

@@ -144,9 +144,7 @@ pub fn to_xml(holdings: &Holdings, online: &CpuSet, groups: CpuGroups) -> String
 /// Serializes an unrecognized element without its namespace, so that it can be written back.
 fn reserialize(element: roxmltree::Node<'_, '_>) -> String {
     let name = element.tag_name().name();
-    let attribute = |a: roxmltree::Attribute<'_, '_>| {
-        format!(" {}=\"{}\"", a.name(), escape(a.value()).replace('"', "&quot;"))
-    };
+    let attribute = |a: roxmltree::Attribute<'_, '_>| format!(" {}=\"{}\"", a.name(), escape(a.value()));
     let attributes: String = element.attributes().map(attribute).collect();
     format!("<{name}{attributes}>{}</{name}>", escape(element.text().unwrap_or_default()))
 }
@@ -154,7 +152,7 @@ fn reserialize(element: roxmltree::Node<'_, '_>) -> String {
 /// Escapes XML text and drops control characters, most of which XML cannot represent.
 fn escape(text: &str) -> String {
     let plain: String = text.chars().filter(|c| !c.is_control()).collect();
-    plain.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
+    quick_xml::escape::escape(plain).into_owned()
 }
 
 struct Reader<'a> {

@@ -3,6 +3,7 @@
 pub use trimtab_client::metadata::{MAX_JOB_CHARS, MAX_MEMORY_MIB, MAX_WEIGHT, MetaError, NAMESPACE, parse};
 
 use super::{Metadata, definition, disks, managers};
+use quick_xml::escape::escape;
 use std::path::Path;
 use trimtab_client::metadata::{NAMED_BY_USER, NODE_NAMESPACE};
 use trimtab_tuner::sample::{Definition, Origin};
@@ -60,7 +61,7 @@ fn standalone(element: roxmltree::Node<'_, '_>, text: &str) -> String {
         let attribute =
             namespace.name().map_or_else(|| "xmlns".to_owned(), |prefix| format!("xmlns:{prefix}"));
         if !start.contains(&format!("{attribute}=")) {
-            let uri = namespace.uri().replace('&', "&amp;").replace('<', "&lt;").replace('"', "&quot;");
+            let uri = escape(namespace.uri());
             declared.push_str(&format!(" {attribute}=\"{uri}\""));
         }
     }

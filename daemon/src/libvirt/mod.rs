@@ -53,11 +53,6 @@ pub(crate) fn online_cpus(sys_root: &Path) -> Option<CpuSet> {
     std::fs::read_to_string(sys_root.join("devices/system/cpu/online")).ok()?.parse().ok()
 }
 
-/// Makes a text fit for an XML element, or for an attribute in single quotes.
-fn escape(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('\'', "&apos;")
-}
-
 /// One active domain.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GuestRef {

@@ -3,6 +3,7 @@
 //! libvirt writes `NAME.pid`, with the name XML-escaped, to /run/libvirt/qemu or $XDG_RUNTIME_DIR/libvirt/qemu/run. The daemon has to
 //! share libvirtd's PID namespace. A file may be stale and its PID reused, so the process's command line is checked too.
 
+use quick_xml::escape::escape;
 use std::path::Path;
 
 /// The PID of the qemu that runs the guest `name`, if there is one.
@@ -21,12 +22,9 @@ pub(crate) fn qemu_pid_in(proc_root: &Path, pid_dir: &Path, name: &str) -> Optio
     runs_guest(&command_line, name).then_some(pid)
 }
 
-/// Escapes a name like libvirt's `virBufferEscapeString`.
+/// Escapes a name like libvirt's `virBufferEscapeString`, which leaves carriage returns as they are.
 fn escaped(name: &str) -> String {
-    // `&` goes first, because the other replacements contain it.
-    [("&", "&amp;"), ("<", "&lt;"), (">", "&gt;"), ("\"", "&quot;"), ("'", "&apos;")]
-        .into_iter()
-        .fold(name.to_owned(), |name, (from, to)| name.replace(from, to))
+    name.split('\r').map(escape).collect::<Vec<_>>().join("\r")
 }
 
 /// libvirt starts qemu with `-name guest=NAME,debug-threads=on`, commas within the name doubled.
@@ -60,7 +58,8 @@ mod tests {
 
     #[test]
     fn odd_names_are_found() {
-        for name in ["g1", "s 1ö", "a,b", "x.pid", ".hidden", "guest=g1", "-S", "%s", "new\nline"] {
+        for name in ["g1", "s 1ö", "a,b", "x.pid", ".hidden", "guest=g1", "-S", "%s", "new\nline", "a\r\tb"]
+        {
             let argument = format!("guest={},debug-threads=on", name.replace(',', ",,"));
             assert_eq!(found(name, "77", &argument, name), Some(77), "{name}");
         }

@@ -1,7 +1,7 @@
 //! Points a domain's XML at the files that the target of a move has chosen.
 
 use super::definition::child;
-use super::escape;
+use quick_xml::escape::escape;
 use roxmltree::{Document, Node};
 use std::ops::Range;
 use trimtab_cluster::safety::{Passage, Source};
@@ -37,7 +37,10 @@ pub(super) fn relocated(xml: &str, passage: &Passage) -> Option<String> {
             _ if !path.rsplit('/').next().is_some_and(|name| name.starts_with(uuid)) => {}
             Some(source) => changes.extend(set(source, "file", path)),
             None => changes.extend(
-                nvram.first_child().filter(|it| it.text() != Some(path)).map(|it| (it.range(), escape(path))),
+                nvram
+                    .first_child()
+                    .filter(|it| it.text() != Some(path))
+                    .map(|it| (it.range(), escape(path).into_owned())),
             ),
         }
     }

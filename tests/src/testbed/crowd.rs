@@ -1,8 +1,8 @@
 //! Dummy guests for scale tests. Each is a real libvirt domain whose CPU halts at the first instruction, so hundreds of them cost little.
 
-use super::domain::escape;
 use super::util::{mkdir, write};
 use super::{Error, Host, Result};
+use quick_xml::escape::escape;
 use std::path::PathBuf;
 
 /// A worst-case guest name, with markup, a control character and a right-to-left override. It is as long as libvirt's escaped file names

@@ -2,6 +2,7 @@
 
 use super::Accel;
 use super::image::HEARTBEAT;
+use quick_xml::escape::escape;
 use std::collections::hash_map::DefaultHasher;
 use std::hash::{Hash, Hasher};
 use std::path::{Path, PathBuf};
@@ -156,7 +157,7 @@ impl GuestSpec {
         self.devices += &format!(
             "<disk type='file' device='disk'><driver name='qemu' type='raw'/><source file='{}'/>\
              <target dev='{name}' bus='virtio'/><readonly/></disk>",
-            escape(&image.display().to_string())
+            escape(image.display().to_string())
         );
         self
     }
@@ -194,7 +195,7 @@ impl GuestSpec {
             format!(
                 "<disk type='file' device='disk'><driver name='qemu' type='raw' cache='{cache}' io='threads'{iothread}/>\
                  <source file='{}'/><target dev='{name}' bus='virtio'/></disk>",
-                escape(&inside.display().to_string())
+                escape(inside.display().to_string())
             )
         };
         let disks: String = self.disks().zip(caches).map(disk).collect();
@@ -202,7 +203,7 @@ impl GuestSpec {
             format!(
                 "<disk type='network' device='disk'><driver name='qemu' type='raw' cache='none'/><source protocol='nbd'>\
                  <host transport='unix' socket='{}'/></source><target dev='vda' bus='virtio'/></disk>",
-                escape(&socket.display().to_string())
+                escape(socket.display().to_string())
             )
         });
         disks + &nbd
@@ -267,7 +268,7 @@ impl GuestSpec {
             mem = self.mem_mib,
             vcpus = self.vcpus,
             max_vcpus = self.max_vcpus.max(self.vcpus),
-            guest = escape(&work.join("guest").display().to_string()),
+            guest = escape(work.join("guest").display().to_string()),
             load = escape(&self.load),
         )
     }
@@ -282,10 +283,6 @@ pub(crate) fn uuid(words: &[&str]) -> String {
     };
     let hex = format!("{:016x}{:016x}", half(1), half(2));
     format!("{}-{}-4{}-8{}-{}", &hex[..8], &hex[8..12], &hex[13..16], &hex[17..20], &hex[20..])
-}
-
-pub(super) fn escape(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('\'', "&apos;").replace('"', "&quot;")
 }
 
 #[cfg(test)]

@@ -305,8 +305,7 @@ pub(super) fn allow_data(count: usize) -> String {
 }
 
 fn escape(text: impl AsRef<OsStr>) -> String {
-    let text = text.as_ref().to_string_lossy();
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('\'', "&apos;")
+    quick_xml::escape::escape(text.as_ref().to_string_lossy()).into_owned()
 }
 
 #[cfg(test)]

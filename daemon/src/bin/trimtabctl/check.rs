@@ -5,6 +5,7 @@
 
 use crate::exit::Failure;
 use crate::output::Output;
+use quick_xml::escape::escape;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -193,7 +194,7 @@ fn test_guest_xml(name: &str, route: &Route, disk: Option<&str>) -> String {
     // RDMA locks the guest's memory, which libvirt allows only up to a stated limit.
     let limit = if route.is_rdma() { "<memtune><hard_limit unit='GiB'>2</hard_limit></memtune>" } else { "" };
     let disk = disk.map_or_else(String::new, |path| {
-        let path = path.replace('&', "&amp;").replace('<', "&lt;").replace('\'', "&apos;");
+        let path = escape(path);
         format!("<disk type='file'><driver type='raw'/><source file='{path}'/><target dev='vda' bus='virtio'/></disk>")
     });
     format!(

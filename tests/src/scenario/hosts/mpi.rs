@@ -54,7 +54,7 @@ fn spec(host: &Host, tools: &Path, (name, address): (&str, u32)) -> Result<Guest
         format!(
             "<disk type='file' device='disk'><driver name='qemu' type='raw' cache='{cache}'{thread}/><source file='{}'/>\
              <target dev='{target}' bus='{bus}'/>{more}</disk>",
-            file.display().to_string().replace('&', "&amp;").replace('\'', "&apos;")
+            quick_xml::escape::escape(file.to_string_lossy())
         )
     };
     spec.devices = disk(tools, "vda", "virtio", "none", "<readonly/>");

@@ -152,25 +152,10 @@ fn ranks(values: &[f64]) -> Vec<f64> {
     values.iter().map(rank).collect()
 }
 
-/// 97.5 % quantile of Student's t. Exact to 3 digits for 1 to 4 degrees (table), the Cornish-Fisher expansion above.
+/// 97.5 % quantile of Student's t. Between 1 and 1.5 degrees of freedom it is up to 18 % too large, which only widens an interval.
 fn t_975(degrees: f64) -> f64 {
-    const SMALL: [f64; 5] = [12.706, 12.706, 4.303, 3.182, 2.776];
-    if degrees < 5.0 {
-        let low = degrees.floor().max(1.0);
-        let at = low as usize;
-        let next = if at < 4 { SMALL[at + 1] } else { cornish_fisher(5.0) };
-        return SMALL[at] + (next - SMALL[at]) * (degrees - low).max(0.0);
-    }
-    cornish_fisher(degrees)
-}
-
-fn cornish_fisher(v: f64) -> f64 {
-    let z = 1.959_964_f64;
-    let (z3, z5, z7) = (z.powi(3), z.powi(5), z.powi(7));
-    let g1 = (z3 + z) / 4.0;
-    let g2 = (5.0 * z5 + 16.0 * z3 + 3.0 * z) / 96.0;
-    let g3 = (3.0 * z7 + 19.0 * z5 + 17.0 * z3 - 15.0 * z) / 384.0;
-    z + g1 / v + g2 / v.powi(2) + g3 / v.powi(3)
+    // Rounding can leave Welch's degrees just below 1, where the library has no answer.
+    distrs::StudentsT::ppf(0.975, degrees.max(1.0))
 }
 
 #[cfg(test)]
@@ -181,10 +166,15 @@ mod tests {
 
     #[test]
     fn t_quantiles_match_the_printed_table() {
-        for (degrees, t) in
-            [(1.0, 12.706), (2.0, 4.303), (4.0, 2.776), (5.0, 2.571), (10.0, 2.228), (30.0, 2.042)]
-        {
-            assert!((t_975(degrees) - t).abs() < 0.004, "{degrees}: {} != {t}", t_975(degrees));
+        for (degrees, t) in [
+            (1.0 - f64::EPSILON, 12.706),
+            (2.0, 4.303),
+            (4.0, 2.776),
+            (5.0, 2.571),
+            (10.0, 2.228),
+            (30.0, 2.042),
+        ] {
+            assert!((t_975(degrees) - t).abs() < 0.001, "{degrees}: {} != {t}", t_975(degrees));
         }
     }
 

@@ -198,48 +198,9 @@ fn variance(values: &[f64]) -> Option<f64> {
     Some(values.iter().map(|x| (x - m).powi(2)).sum::<f64>() / (values.len() - 1) as f64)
 }
 
-/// Quantile of Student's t with (real) `df >= 1` degrees of freedom for `p` in 0.5..1 (Hill 1970, CACM algorithm 396).
+/// Quantile of Student's t with (real) `df >= 1` degrees of freedom.
 pub(crate) fn t_quantile(p: f64, df: f64) -> f64 {
-    let two_tailed = 2.0 * (1.0 - p);
-    if (df - 1.0).abs() < 1e-9 {
-        let x = two_tailed * std::f64::consts::FRAC_PI_2;
-        return x.cos() / x.sin();
-    }
-    if (df - 2.0).abs() < 1e-9 {
-        return (2.0 / (two_tailed * (2.0 - two_tailed)) - 2.0).sqrt();
-    }
-    let a = 1.0 / (df - 0.5);
-    let b = 48.0 / (a * a);
-    let mut c = ((20_700.0 * a / b - 98.0) * a - 16.0) * a + 96.36;
-    let d = ((94.5 / (b + c) - 3.0) / b + 1.0) * (a * std::f64::consts::FRAC_PI_2).sqrt() * df;
-    let mut x = d * two_tailed;
-    let mut y = x.powf(2.0 / df);
-    if y > 0.05 + a {
-        x = normal_quantile(two_tailed * 0.5);
-        y = x * x;
-        if df < 5.0 {
-            c += 0.3 * (df - 4.5) * (x + 0.6);
-        }
-        c += (((0.05 * d * x - 5.0) * x - 7.0) * x - 2.0) * x + b;
-        y = (((((0.4 * y + 6.3) * y + 36.0) * y + 94.5) / c - y - 3.0) / b + 1.0) * x;
-        y = a * y * y;
-        y = if y > 0.002 { y.exp() - 1.0 } else { 0.5 * y * y + y };
-    } else {
-        y = ((1.0 / (((df + 6.0) / (df * y) - 0.089 * d - 0.822) * (df + 2.0) * 3.0) + 0.5 / (df + 4.0)) * y
-            - 1.0)
-            * (df + 1.0)
-            / (df + 2.0)
-            + 1.0 / y;
-    }
-    (df * y).sqrt()
-}
-
-/// Quantile of the standard normal for small `p` (negative result), Abramowitz and Stegun 26.2.23, error < 4.5e-4.
-fn normal_quantile(p: f64) -> f64 {
-    let t = (-2.0 * p.ln()).sqrt();
-    let numerator = 2.515_517 + t * (0.802_853 + t * 0.010_328);
-    let denominator = 1.0 + t * (1.432_788 + t * (0.189_269 + t * 0.001_308));
-    -(t - numerator / denominator)
+    distrs::StudentsT::ppf(p, df)
 }
 
 #[cfg(test)]
@@ -270,7 +231,7 @@ mod tests {
             (0.9, 30.0, 1.310),
         ] {
             let got = t_quantile(p, df);
-            assert!((got - expected).abs() < 0.01, "t({p}, {df}) = {got}, tables say {expected}");
+            assert!((got - expected).abs() < 0.001, "t({p}, {df}) = {got}, tables say {expected}");
         }
     }
 

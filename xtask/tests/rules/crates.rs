@@ -70,10 +70,10 @@ const MAY_USE: &[(&str, &[&str])] = &[
 /// The crates of policy/.
 const PURE: [&str; 3] = ["trimtab-base", "trimtab-tuner", "trimtab-cluster"];
 
-/// Libraries that they may use: serialisation, errors, ciphers, seeded randomness and a sans-I/O membership
+/// Libraries that they may use: serialisation, errors, ciphers, seeded randomness, Student's t, wildcards and a sans-I/O membership
 /// protocol. None accesses the operating system.
-const POLICY_LIBRARIES: [&str; 8] =
-    ["chacha20poly1305", "foca", "postcard", "rand", "serde", "serde_json", "thiserror", "toml"];
+const POLICY_LIBRARIES: [&str; 9] =
+    ["chacha20poly1305", "distrs", "foca", "postcard", "rand", "serde", "serde_json", "thiserror", "toml"];
 
 fn metadata() -> Value {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());

@@ -75,21 +75,7 @@ fn numbers(list: &str) -> Result<Vec<String>, Invalid> {
 
 /// Whether `pattern`, with `*` for any text and `?` for one character, is this name.
 pub(crate) fn matches(pattern: &str, name: &str) -> bool {
-    // For each length, whether the pattern so far is that much of the name.
-    let name: Vec<char> = name.chars().collect();
-    let mut is_match: Vec<bool> = (0..=name.len()).map(|length| length == 0).collect();
-    for wanted in pattern.chars() {
-        if wanted == '*' {
-            let first = is_match.iter().position(|it| *it).unwrap_or(is_match.len());
-            is_match[first..].fill(true);
-        } else {
-            for (at, found) in name.iter().enumerate().rev() {
-                is_match[at + 1] = is_match[at] && (wanted == '?' || wanted == *found);
-            }
-            is_match[0] = false;
-        }
-    }
-    is_match[name.len()]
+    wildmatch::WildMatch::new(pattern).matches(name)
 }
 
 #[cfg(test)]

@@ -72,8 +72,18 @@ const PURE: [&str; 3] = ["trimtab-base", "trimtab-tuner", "trimtab-cluster"];
 
 /// Libraries that they may use: serialisation, errors, ciphers, seeded randomness, Student's t, wildcards and a sans-I/O membership
 /// protocol. None accesses the operating system.
-const POLICY_LIBRARIES: [&str; 9] =
-    ["chacha20poly1305", "distrs", "foca", "postcard", "rand", "serde", "serde_json", "thiserror", "toml"];
+const POLICY_LIBRARIES: [&str; 10] = [
+    "chacha20poly1305",
+    "distrs",
+    "foca",
+    "postcard",
+    "rand",
+    "serde",
+    "serde_json",
+    "thiserror",
+    "toml",
+    "wildmatch",
+];
 
 fn metadata() -> Value {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());

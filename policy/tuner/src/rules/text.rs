@@ -6,6 +6,7 @@ use crate::rates::{GuestRates, HostRates};
 use std::fmt;
 use std::str::FromStr;
 use trimtab_base::serde_as_text;
+use wildmatch::WildMatch;
 
 /// The maximum pattern length in bytes, which is also that of a guest name.
 const PATTERN_MAX: usize = 255;
@@ -17,22 +18,15 @@ const DAY_MIN: u16 = 24 * 60;
 pub struct BadText(String);
 
 /// A glob for guest names, such as `db*`. The only wildcard is `*`.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Pattern(String);
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Pattern(WildMatch);
+
+impl Eq for Pattern {}
 
 impl Pattern {
     /// Whether the name matches.
     pub fn matches(&self, name: &str) -> bool {
-        let mut parts = self.0.split('*');
-        let Some(mut rest) = parts.next().and_then(|first| name.strip_prefix(first)) else { return false };
-        let Some(last) = parts.next_back() else { return rest.is_empty() };
-        for part in parts {
-            match rest.find(part) {
-                Some(at) => rest = &rest[at + part.len()..],
-                None => return false,
-            }
-        }
-        rest.ends_with(last)
+        self.0.matches(name)
     }
 }
 
@@ -43,7 +37,7 @@ impl FromStr for Pattern {
             1..=PATTERN_MAX if text.contains(['?', '[', ']', '{', '}', ',']) => Err(BadText(format!(
                 "'{text}': only * stands for other characters, and there is one pattern"
             ))),
-            1..=PATTERN_MAX => Ok(Self(text.to_owned())),
+            1..=PATTERN_MAX => Ok(Self(WildMatch::new(text))),
             n => Err(BadText(format!("has {n} bytes, not 1 to {PATTERN_MAX}"))),
         }
     }
@@ -51,7 +45,7 @@ impl FromStr for Pattern {
 
 impl fmt::Display for Pattern {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        self.0.fmt(f)
     }
 }
 
@@ -199,9 +193,15 @@ mod tests {
     #[test]
     fn a_star_is_any_text() {
         let matches = |pattern: &str, name: &str| pattern.parse::<Pattern>().unwrap().matches(name);
-        for (pattern, name) in
-            [("db*", "db"), ("*", ""), ("*", "x"), ("a*b*c", "abbc"), ("*7", "n17"), ("ä*", "äö")]
-        {
+        for (pattern, name) in [
+            ("db*", "db"),
+            ("*", ""),
+            ("*", "x"),
+            ("a*b*c", "abbc"),
+            ("*7", "n17"),
+            ("ä*", "äö"),
+            (r"a\*", r"a\b"),
+        ] {
             assert!(matches(pattern, name), "{pattern} {name}");
         }
         for (pattern, name) in [("db", "db1"), ("db*", "a-db"), ("a*b*b", "ab"), ("a*a", "a"), ("*7", "n71")]

@@ -3,12 +3,12 @@
 //! whatever reason, and so does `trimtab-lab restore`.
 
 use crate::json::unquoted;
-use crate::remote::quoted;
 use crate::spec::file::{Arm, Patterns};
 use crate::spec::{Experiment, Invalid, Node};
 use indexmap::IndexMap;
 use serde_json::Value;
 use std::fmt::Write as _;
+use trimtab_cli::shell::quote;
 
 /// Where the restoring scripts are. Like live settings, they do not survive a reboot.
 const DIRECTORY: &str =
@@ -61,7 +61,7 @@ pub(crate) type KnobValue<'a> = (&'a Node, &'a str, &'a Value);
 pub(crate) fn turn(settings: &[KnobValue<'_>]) -> String {
     let mut script = format!("set -e\n{DIRECTORY}\n{}", include_str!("knobs/save.sh"));
     for (guest, knob, value) in settings {
-        let domain = quoted(&guest.domain);
+        let domain = quote(&guest.domain);
         let turned = match (*knob, unquoted(value)) {
             // A shell function, since the CPUs depend on the guests before this one.
             ("vcpus", value) => format!("vcpus {domain} {value}"),
@@ -99,7 +99,7 @@ pub(crate) fn persistent_commands(settings: &[KnobValue<'_>]) -> Vec<String> {
     let cpu = |before: &str| format!("$((({before}vcpu) % $(grep -c ^processor /proc/cpuinfo)))");
     let (mut commands, mut spread) = (Vec::new(), String::new());
     for (guest, knob, value) in settings {
-        let domain = quoted(&guest.domain);
+        let domain = quote(&guest.domain);
         let value = match unquoted(value).as_str() {
             "free" => continue,
             "one-to-one" => cpu(""),
@@ -153,9 +153,8 @@ pub(crate) fn in_order(scripts: &[String]) -> String {
 
 /// Starts these guests of a host and shuts those down.
 pub(crate) fn power(on: &[&Node], off: &[&Node]) -> String {
-    let names = |nodes: &[&Node]| {
-        quoted(&nodes.iter().map(|node| node.domain.as_str()).collect::<Vec<_>>().join(" "))
-    };
+    let names =
+        |nodes: &[&Node]| quote(&nodes.iter().map(|node| node.domain.as_str()).collect::<Vec<_>>().join(" "));
     format!("{DIRECTORY}\non={} off={}\n{}", names(on), names(off), include_str!("knobs/power.sh"))
 }
 

@@ -3,13 +3,14 @@
 use super::attempt::Runner;
 use super::processes::{BatchError, Job, Role};
 use crate::failure::Failure;
-use crate::remote::{Stop, quoted};
+use crate::remote::Stop;
 use crate::spec::{Experiment, Node};
 use crate::store::{self, Broken};
 use crate::{knobs, overhead, plan};
 use indexmap::{IndexMap, IndexSet};
 use std::path::Path;
 use std::time::Duration;
+use trimtab_cli::shell::quote;
 
 /// How long to wait for a lost node: a server takes minutes to boot.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(300);
@@ -154,7 +155,7 @@ pub(super) fn facts(runner: &mut Runner<'_>) -> Result<IndexMap<String, Facts>, 
     let tools = tools(runner.experiment);
     let job = |node: &Node| {
         let tools: Vec<String> =
-            tools.get(&node.name).into_iter().flatten().map(|tool| quoted(tool)).collect();
+            tools.get(&node.name).into_iter().flatten().map(|tool| quote(tool)).collect();
         let command = FACTS.replace("TOOLS", &tools.join(" "));
         Job { node: node.name.clone(), role: Role::Facts, run: None, tool: None, command }
     };

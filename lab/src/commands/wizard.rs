@@ -6,6 +6,7 @@ use crate::spec::Experiment;
 use crate::spec::file::{Patterns, Plot};
 use inquire::{InquireError, MultiSelect, Select, Text};
 use std::fmt::Write as _;
+use trimtab_cli::shell::quote;
 
 /// Asks the user which charts to draw. The first choice is always those of the experiment file.
 pub(super) fn ask(experiment: &Experiment, batch: i64, usual: Vec<Plot>) -> Result<Vec<Plot>, Failure> {
@@ -62,9 +63,7 @@ fn arm(experiment: &Experiment) -> Option<String> {
 
 /// What draws the same picture next time: the command, and the section for the file.
 fn how_to_repeat(plot: &Plot, batch: i64) -> String {
-    let y = plot.y.0.join(",");
-    let is_plain = y.chars().all(|c| c.is_alphanumeric() || ",._-".contains(c));
-    let y = if is_plain { y } else { crate::remote::quoted(&y) };
+    let y = plot.y.0.iter().map(|metric| quote(metric)).collect::<Vec<_>>().join(",");
     let mut text = format!("trimtab-lab plot {batch} --x {} --y {y}", plot.x);
     let mut section = format!("[[plot]]\nx = {:?}\ny = {:?}\n", plot.x, plot.y.0);
     if let Some(line) = &plot.line {

@@ -2,7 +2,6 @@
 
 use crate::identify;
 use crate::records::{self, Rows};
-use crate::remote::quoted;
 use crate::spec::Node;
 use crate::spec::tables::Table;
 use crate::tools;
@@ -11,6 +10,7 @@ use rusqlite::types::Value;
 use rusqlite::{Connection, OptionalExtension, Result};
 use serde::Deserialize;
 use std::collections::BTreeMap;
+use trimtab_cli::shell::quote;
 
 /// The flags of /proc/cpuinfo that dense arithmetic depends on, on x86-64 and aarch64.
 const VECTOR_FLAGS: [&str; 6] = ["avx", "avx2", "fma", "avx512f", "sve", "sve2"];
@@ -19,7 +19,7 @@ const OFTEN: f64 = 0.25;
 
 /// The script that tells the host's facts about a guest.
 pub(crate) fn script(guest: &Node) -> String {
-    format!("domain={}\n{}", quoted(&guest.domain), include_str!("guest.sh"))
+    format!("domain={}\n{}", quote(&guest.domain), include_str!("guest.sh"))
 }
 
 /// What `batch::nodes` has stored about a node.

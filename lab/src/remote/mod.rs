@@ -8,7 +8,7 @@ use crate::spec::Node;
 use crate::store::Writer;
 pub(crate) use message::{End, Message};
 use rustix::process::{Pid, Signal};
-pub(crate) use session::{Event, UNKNOWN_KEY, quoted};
+pub(crate) use session::{Event, UNKNOWN_KEY};
 use std::collections::HashMap;
 use std::io::{self, Write};
 use std::process::{Child, ChildStdin};

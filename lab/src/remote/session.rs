@@ -11,6 +11,7 @@ use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::sync::mpsc::Sender;
+use trimtab_cli::shell::quote;
 
 /// The agent's program, made by build.rs.
 const AGENT: &[u8] = include_bytes!(env!("AGENT"));
@@ -77,16 +78,11 @@ pub(crate) fn open(
     Ok(child)
 }
 
-/// Quotes a text for `sh`.
-pub(crate) fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\'', r"'\''"))
-}
-
 fn script(lab: &str, after: &str) -> String {
     let script = include_str!("start.sh").replace("HASH", concat!("agent-", env!("AGENT_HASH")));
     let script =
         script.replace("SIZE", &AGENT.len().to_string()).replace("KIB", &(AGENT.len() >> 10).to_string());
-    script.replace("LAB", &quoted(lab)).replace("AFTER", &quoted(after))
+    script.replace("LAB", &quote(lab)).replace("AFTER", &quote(after))
 }
 
 /// The target of the ssh command, or else the node's address.

@@ -317,7 +317,7 @@ fn kernel_fault(console: &str) -> Option<&str> {
 
 /// The text as one word of a shell.
 pub(super) fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\'', r"'\''"))
+    shlex::try_quote(text).expect("scripts have no NUL").into_owned()
 }
 
 #[cfg(test)]

@@ -4,11 +4,12 @@ use crate::cli::UpArgs;
 use crate::client::{Client, age, parked_text, restarted_text, time_left};
 use crate::job;
 use crate::output::{Failure, Output};
-use crate::ssh::{Ssh, logged_in, quoted};
+use crate::ssh::{Ssh, logged_in};
 use nix::unistd::User;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io::IsTerminal as _;
+use trimtab_cli::shell;
 use trimtab_cli::table::table;
 use trimtab_client::bus::Bus;
 use trimtab_vc::record::{Record, Stage};
@@ -108,7 +109,7 @@ pub(crate) async fn ssh(
     let mut login = ssh.command(address, std::io::stdin().is_terminal());
     let what = match command {
         [] => "exec \"$SHELL\" -l".to_owned(),
-        words => quoted(words.iter().map(|word| word.to_string_lossy())),
+        words => shell::command(words.iter().map(|word| word.to_string_lossy())),
     };
     login.arg(logged_in(&what));
     let status = tokio::select! {

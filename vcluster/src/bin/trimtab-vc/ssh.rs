@@ -81,22 +81,3 @@ fn memfd(text: &str) -> Result<File, Failure> {
     };
     make().map_err(|error| format!("no memory for a key: {error}").into())
 }
-
-/// Quotes arguments for a POSIX shell.
-pub(crate) fn quoted<S: AsRef<str>>(args: impl IntoIterator<Item = S>) -> String {
-    let quote = |word: S| format!("'{}'", word.as_ref().replace('\'', "'\\''"));
-    args.into_iter().map(quote).collect::<Vec<_>>().join(" ")
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn quoting_survives_a_shell() {
-        let args = ["a b", "it's", "$HOME", "", "\n;"];
-        let reply = std::process::Command::new("sh")
-            .arg("-c")
-            .arg(format!("printf '[%s]' {}", super::quoted(args)))
-            .output();
-        assert_eq!(String::from_utf8(reply.unwrap().stdout).unwrap(), "[a b][it's][$HOME][][\n;]");
-    }
-}

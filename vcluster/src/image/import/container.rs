@@ -7,6 +7,7 @@ use std::io;
 use std::os::unix::fs::{FileExt as _, symlink};
 use std::path::Path;
 use std::process::{Command, Stdio};
+use trimtab_cli::shell::quote;
 
 /// A root has at least one of these, and cannot do without those that it has.
 pub(super) const ESSENTIAL: [&str; 4] = ["bin", "etc", "lib", "usr"];
@@ -82,7 +83,7 @@ fn exports(config: &[u8]) -> io::Result<String> {
         .into_iter()
         .flatten()
         .filter_map(|it| it.as_str()?.split_once('='));
-    let export = |(name, value): (&str, &str)| format!("export {name}='{}'\n", value.replace('\'', r"'\''"));
+    let export = |(name, value): (&str, &str)| format!("export {name}={}\n", quote(value));
     Ok(all.filter(|(name, _)| is_name(name)).map(export).collect())
 }
 

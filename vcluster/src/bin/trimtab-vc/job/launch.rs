@@ -9,12 +9,13 @@ use super::stdin::Stdin;
 use super::{agent, alarm, finish, hints, spool};
 use crate::cli::RunArgs;
 use crate::output::Failure;
-use crate::ssh::{AS_ROOT, PROFILE, logged_in, quoted};
+use crate::ssh::{AS_ROOT, PROFILE, logged_in};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use std::ffi::{OsStr, OsString};
 use std::io::{self, BufWriter, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use trimtab_cli::shell::quote;
 use trimtab_vc::agent::PROGRAM;
 use trimtab_vc::archive::format::{Entry, Header, write_bytes};
 use trimtab_vc::device::Device;
@@ -114,7 +115,7 @@ impl<'a> Launch<'a> {
             ("ranks", number(|it| it.per_node)),
             ("cpus", number(|it| it.cpus_each)),
         ];
-        all.map(|(name, value)| format!("job_{name}={}\n", quoted([value]))).concat().into_bytes()
+        all.map(|(name, value)| format!("job_{name}={}\n", quote(&value))).concat().into_bytes()
     }
 
     /// Copies to each node what the job needs there. `shared` is the user's directory, if the job runs in place.
@@ -172,9 +173,9 @@ impl<'a> Launch<'a> {
         let may_be_there = shared.is_some() || !self.word.contains('/');
         let must_be_there = self.local.is_none() && self.word.contains('/');
         if self.local.is_some() && may_be_there || must_be_there {
-            let (dir, word) = (quoted([shared.unwrap_or(DIR)]), quoted([self.word]));
+            let (dir, word) = (quote(shared.unwrap_or(DIR)), quote(self.word));
             let path =
-                self.settings.path().map(|it| format!("PATH={}:$PATH;", quoted([it]))).unwrap_or_default();
+                self.settings.path().map(|it| format!("PATH={}:$PATH;", quote(it))).unwrap_or_default();
             let look = logged_in(&format!("cd {dir} 2>/dev/null; {path} command -v {word}; echo \" $?\""));
             if nodes.ask(nodes.first()?, &look).await?.ends_with(b" 0\n") {
                 return Ok(None);
@@ -192,7 +193,7 @@ impl<'a> Launch<'a> {
         shared: Option<&str>,
         stdin: &Stdin,
     ) -> Result<(), Failure> {
-        let arguments = quoted([shared.unwrap_or(DIR), stdin.send(nodes).await?]);
+        let arguments = [shared.unwrap_or(DIR), stdin.send(nodes).await?].map(quote).join(" ");
         alarm::set(nodes, self.grace_s).await?;
         nodes.ask(nodes.first()?, &format!("{AS_ROOT} {} {arguments}", spool::script("start"))).await?;
         Ok(())

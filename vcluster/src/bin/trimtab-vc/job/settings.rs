@@ -8,6 +8,7 @@ use rustix::process::{Resource, getrlimit, umask};
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt as _;
+use trimtab_cli::shell::quote_bytes;
 
 /// The variables that configure Open MPI and MPICH, which mpirun needs as well. Others, such as `PMIX_RANK`, describe a running job.
 const OF_MPI: [&str; 6] = ["OMPI_MCA_", "PMIX_MCA_", "PRTE_MCA_", "MPICH_", "MPIR_CVAR_", "HYDRA_"];
@@ -103,14 +104,16 @@ impl Settings {
         text.extend(self.variables());
         // busybox's shell would prefer its own applets to the image's programs.
         text.extend(br#"exec /bin/sh -c 'exec "$0" "$@"'"#);
-        text.extend(command.flat_map(|word| [b" ".to_vec(), quoted(word)].concat()));
+        text.extend(command.flat_map(|word| [b" ".to_vec(), quote_bytes(word.as_bytes())].concat()));
         text
     }
 
     fn exports(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<u8> {
         let wanted = self.variables.iter().filter(|(name, _)| is_wanted(name));
         wanted
-            .flat_map(|(name, value)| [b"export ", name.as_bytes(), b"=", &quoted(value), b"\n"].concat())
+            .flat_map(|(name, value)| {
+                [b"export ", name.as_bytes(), b"=", &quote_bytes(value.as_bytes()), b"\n"].concat()
+            })
             .collect()
     }
 }
@@ -120,12 +123,6 @@ fn to_name(bytes: &[u8]) -> Option<String> {
     let is_name = bytes.first().is_some_and(|first| !first.is_ascii_digit())
         && bytes.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'_');
     is_name.then(|| String::from_utf8_lossy(bytes).into_owned())
-}
-
-/// Quotes a word, which need not be UTF-8.
-fn quoted(word: &OsStr) -> Vec<u8> {
-    let pieces: Vec<&[u8]> = word.as_bytes().split(|byte| *byte == b'\'').collect();
-    [b"'", &pieces.join(&br"'\''"[..])[..], b"'"].concat()
 }
 
 #[cfg(test)]

@@ -5,11 +5,11 @@
 
 use super::nodes::{AT_ONCE, Nodes};
 use crate::output::Failure;
-use crate::ssh::quoted;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
+use trimtab_cli::shell::quote;
 use trimtab_vc::record::NodeRecord;
 
 /// A hard NFS mount waits for its server for ever.
@@ -20,7 +20,7 @@ pub(crate) async fn check(nodes: Nodes<'_>, dir: &str) -> Result<(), Failure> {
     let probe = tempfile::Builder::new().prefix(".trimtab-vc-").tempfile_in(dir).ok();
     let name = probe.as_ref().and_then(|probe| Path::file_name(probe.path())?.to_str());
     let open = name.map(|name| format!(" && cat {name}")).unwrap_or_default();
-    let line = format!("{{ cd {}{open}; }} 2>&1 || :", quoted([dir]));
+    let line = format!("{{ cd {}{open}; }} 2>&1 || :", quote(dir));
     let by_host: BTreeMap<_, _> = nodes.record.nodes.iter().map(|node| (&node.host, node)).collect();
     stream::iter(by_host.into_values())
         .map(|node| ask(nodes, node, &line, dir))

@@ -3,9 +3,9 @@
 use super::conf::{AtSite, REQUIRED_OPTION, SETTINGS, Setting};
 use super::live::{LiveConfig, Version};
 use super::{PARTITION, PROGRAMS, field};
-use crate::ssh::quoted;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
+use trimtab_cli::shell::quote;
 
 /// A setting that differs from what virtual nodes need or would benefit from.
 #[derive(Debug, PartialEq, Eq, Serialize)]
@@ -140,7 +140,7 @@ fn check_tree_width(present: &LiveConfig, version: Version) -> Option<Finding> {
 /// A shell script that passes our partition's nodes to our hook `name` and all others to `site`. If none of ours are involved, `site`
 /// is called exactly as Slurm would call it.
 pub(crate) fn wrapper(name: &str, site: &str) -> String {
-    let site = quoted([site]);
+    let site = quote(site);
     if name == "ready" {
         // A prolog gets no node list: the site's runs for every job, and ours waits for virtual nodes only.
         return format!("#!/bin/sh\n{site} || exit\n[ ! -x {PROGRAMS}/ready ] || exec {PROGRAMS}/ready\n");

@@ -1,7 +1,8 @@
 //! What Trimtab's programs share on the command line: output, errors, tables, bounded reads and durable writes, shell quoting,
-//! positions in TOML files, man pages and completions.
+//! durations, positions in TOML files, man pages and completions.
 
 pub mod arguments;
+pub mod duration;
 pub mod exit;
 pub mod file;
 pub mod manual;

@@ -7,8 +7,7 @@ use std::time::Duration;
 /// `1s`, `2h 30m`, `500ms`.
 pub(super) fn duration<'de, D: Deserializer<'de>>(from: D) -> Result<Duration, D::Error> {
     let text = String::deserialize(from)?;
-    let span = text.parse::<jiff::SignedDuration>().ok().and_then(|span| span.try_into().ok());
-    span.filter(|span: &Duration| !span.is_zero()).ok_or_else(|| {
+    trimtab_cli::duration::parse(&text).filter(|span| !span.is_zero()).ok_or_else(|| {
         Error::custom(format!("{text:?} is not a duration such as \"1s\", \"10m\" or \"2h 30m\""))
     })
 }

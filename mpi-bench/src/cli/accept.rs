@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use jiff::{Span, SpanRelativeTo};
 
 use super::args::parse_percent;
 use crate::accept::{self, Limits};
@@ -54,9 +53,7 @@ pub(super) struct AcceptOptions {
 }
 
 fn parse_duration(text: &str) -> Result<Duration, String> {
-    let signed = text.parse().and_then(|span: Span| span.to_duration(SpanRelativeTo::days_are_24_hours()));
-    let duration = signed.ok().and_then(|it| Duration::try_from(it).ok());
-    duration
+    trimtab_cli::duration::parse(text)
         .filter(|it| (Duration::from_secs(1)..=MAX_BURN_IN).contains(it))
         .ok_or_else(|| "expected 1s to 30d, with a unit: 90s, 10m, 1h30m, 2d".to_owned())
 }

@@ -39,9 +39,8 @@ pub(crate) struct RecordArgs {
 }
 
 pub(crate) fn parse_length(text: &str) -> Result<Duration, String> {
-    let days = jiff::SpanRelativeTo::days_are_24_hours();
-    let length = text.parse::<jiff::Span>().and_then(|span| Duration::try_from(span.to_duration(days)?));
-    let length = length.ok().filter(|length| (Duration::from_secs(1)..=LONGEST).contains(length));
+    let length = trimtab_cli::duration::parse(text)
+        .filter(|length| (Duration::from_secs(1)..=LONGEST).contains(length));
     length.ok_or_else(|| "want a duration from 1s to 24h, such as 90s or 10m".to_owned())
 }
 

@@ -421,12 +421,12 @@ fn megabits(text: &str) -> Result<u32, ParseError> {
     Ok(mbit.try_into().unwrap_or(u32::MAX))
 }
 
+/// Parses whole seconds above zero. As with sizes, the unit may be a capital letter.
 fn seconds(text: &str) -> Result<u64, ParseError> {
-    with_unit(
-        text,
-        &[('s', 1), ('m', 60), ('h', 3600), ('d', 86_400)],
-        "a time with a unit, such as 30m or 8h",
-    )
+    trimtab_cli::duration::parse(&text.to_ascii_lowercase())
+        .filter(|time| !time.is_zero() && time.subsec_nanos() == 0)
+        .map(|time| time.as_secs())
+        .ok_or_else(|| ParseError::new(text, "a time with a unit, such as 30m or 1h30m"))
 }
 
 fn grace(text: &str) -> Result<u64, ParseError> {
@@ -451,6 +451,18 @@ mod tests {
         assert_eq!((mebibytes("512M"), mebibytes("4g"), seconds("8h")), (Ok(512), Ok(4096), Ok(28_800)));
         for bad in ["", "1", "M", "0G", "-1G", "99999999999999999999G", "1é"] {
             assert!(mebibytes(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn a_time_may_have_several_units() {
+        let times =
+            ["90s", "30M", "1h30m", "1h 30m", "1.5h", "2d", "36500d"].map(|text| seconds(text).unwrap());
+        assert_eq!(times, [90, 1800, 5400, 5400, 5400, 172_800, 3_153_600_000]);
+        for bad in
+            ["", "30", "h", "0s", "-1h", "1h ago", "500ms", "1.5s", "1mo", "99999999999999999999d", "1é"]
+        {
+            assert!(seconds(bad).is_err(), "{bad}");
         }
     }
 

@@ -1,12 +1,17 @@
 //! The host's mounts and NFS exports, by which the daemon and `trimtabctl cluster check` tell local storage from a share.
 
+use procfs_core::process::MountInfo;
 use std::path::Path;
 use trimtab_cluster::safety;
 
 /// The file system on which a path is, as the process `1` or `self` sees it. Its number is only the device's.
 pub fn mount_of(process: &str, path: &Path) -> Option<safety::Mount> {
-    let table = std::fs::read_to_string(format!("/proc/{process}/mountinfo")).ok()?;
-    mount_in(&table, &std::fs::read_to_string("/etc/fstab").unwrap_or_default(), path)
+    mount_in(&read_table(format!("/proc/{process}/mountinfo")), &read_table("/etc/fstab"), path)
+}
+
+/// Reads a table of mounts or exports; it is empty if the file is unreadable. A name that is not UTF-8 does not hide the other lines.
+pub fn read_table(file: impl AsRef<Path>) -> String {
+    String::from_utf8_lossy(&std::fs::read(file).unwrap_or_default()).into_owned()
 }
 
 /// Under a mount point of `fstab` that is not mounted, the type is none that counts as local: mounting it would hide a copy.
@@ -22,13 +27,12 @@ fn mount_in(table: &str, fstab: &str, path: &Path) -> Option<safety::Mount> {
 
 /// Whether the host's own mount of a path is read-only. In the sandbox, all are.
 pub fn is_mounted_read_only(path: &Path) -> bool {
-    let table = std::fs::read_to_string("/proc/1/mountinfo").unwrap_or_default();
-    Mount::find(&table, path).is_some_and(|mount| mount.is_read_only)
+    Mount::find(&read_table("/proc/1/mountinfo"), path).is_some_and(|mount| mount.is_read_only)
 }
 
 /// Whether this host's NFS server lets others write to a path, by the table that exportfs(8) keeps.
 pub fn is_exported(path: &Path) -> bool {
-    is_exported_in(&std::fs::read_to_string("/var/lib/nfs/etab").unwrap_or_default(), path)
+    is_exported_in(&read_table("/var/lib/nfs/etab"), path)
 }
 
 fn is_exported_in(table: &str, path: &Path) -> bool {
@@ -38,9 +42,9 @@ fn is_exported_in(table: &str, path: &Path) -> bool {
     })
 }
 
-/// A path from a table of mounts or exports, without its escapes.
+/// A path from a table of mounts or exports, without its escapes, which procfs-core leaves in.
 fn plain(text: &str) -> String {
-    text.replace("\\040", " ").replace("\\011", "\t").replace("\\134", "\\")
+    text.replace("\\040", " ").replace("\\011", "\t").replace("\\012", "\n").replace("\\134", "\\")
 }
 
 /// A line of `mountinfo` (proc_pid_mountinfo(5)).
@@ -72,13 +76,15 @@ impl Mount {
 
     /// Parses a line; `None` if it is malformed.
     pub fn read(line: &str) -> Option<Self> {
-        let (mount, system) = line.split_once(" - ")?;
-        let (mut mount, mut system) = (mount.split(' ').skip(2), system.split(' '));
-        let number = mount.next()?.to_owned();
-        let (root, point) = (plain(mount.next()?), plain(mount.next()?));
-        let (kind, source) = (system.next()?.to_owned(), plain(system.next()?));
-        let is_read_only = mount.take(1).chain(system).any(|options| options.split(',').next() == Some("ro"));
-        Some(Self { number, root, point, kind, source, is_read_only })
+        let info = MountInfo::from_line(line).ok()?;
+        Some(Self {
+            number: info.majmin,
+            root: plain(&info.root),
+            point: plain(info.mount_point.to_str()?),
+            kind: info.fs_type,
+            source: plain(info.mount_source.as_deref().unwrap_or("none")),
+            is_read_only: info.mount_options.contains_key("ro") || info.super_options.contains_key("ro"),
+        })
     }
 }
 
@@ -93,6 +99,20 @@ mod tests {
         let found = ["/a", "/data/a", "/old/a", "/data/my vms/a"]
             .map(|path| mount_in(table, fstab, Path::new(path)).unwrap().is_local());
         assert_eq!(found, [true, true, true, false]);
+    }
+
+    #[test]
+    fn odd_mount_points_are_found_and_hide_no_others() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let lines = b"22 1 8:1 / / ro shared:1 - ext4 /dev/sda1 rw\n\
+            23 22 8:2 / /caf\xe9 rw - xfs /dev/sda2 rw\n\
+            24 22 0:9 / /a\\040b\\012\\134040 rw - nfs4 nas:/my\\040vms ro,vers=4.2\n\
+            25 22 0:8 / /run rw - tmpfs none rw\n";
+        std::fs::write(&file, lines).unwrap();
+        let found = ["/x", "/a b\n\\040/x", "/run/x"]
+            .map(|path| Mount::find(&read_table(&file), Path::new(path)).unwrap());
+        assert_eq!(found.each_ref().map(|mount| mount.source.as_str()), ["/dev/sda1", "nas:/my vms", "none"]);
+        assert_eq!(found.map(|mount| mount.is_read_only), [true, true, false]);
     }
 
     #[test]

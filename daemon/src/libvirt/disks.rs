@@ -8,7 +8,7 @@ use roxmltree::Node;
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Component, Path, PathBuf};
-use trimtab_client::mounts::Mount;
+use trimtab_client::mounts::{Mount, read_table};
 use trimtab_tuner::sample::DiskPlace;
 
 pub(crate) use trimtab_client::mounts::{is_exported, is_mounted_read_only, mount_of};
@@ -201,7 +201,7 @@ impl Host {
 
     /// The backing device of a file, following symlinks on local file systems.
     fn file_device(&self, file: &str, depth: usize) -> String {
-        let mounts = std::fs::read_to_string(self.at("proc/1/mountinfo")).unwrap_or_default();
+        let mounts = read_table(self.at("proc/1/mountinfo"));
         let mounts: Vec<Mount> = mounts.lines().filter_map(Mount::read).collect();
         // The last of several mounts on one directory hides the others.
         let mount_of = |path: &Path| {

@@ -7,6 +7,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use procfs_core::process::MountInfo;
 use rustix::process::{Resource, getrlimit};
 use serde::{Deserialize, Serialize};
 
@@ -115,7 +116,9 @@ impl Version {
 
 /// The limits of this process's cgroups and their ancestors. `root` contains /proc and /sys.
 fn cgroups(root: &Path) -> Vec<Limit> {
-    let read = |name: &str| fs::read_to_string(root.join(name)).unwrap_or_default();
+    // Any mount point may have a name that is not UTF-8.
+    let read =
+        |name: &str| String::from_utf8_lossy(&fs::read(root.join(name)).unwrap_or_default()).into_owned();
     let (own, mounts) = (read("proc/self/cgroup"), read("proc/self/mountinfo"));
     let mut limits = Vec::new();
     for line in own.lines() {
@@ -124,7 +127,7 @@ fn cgroups(root: &Path) -> Vec<Limit> {
         let (Some(controllers), Some(path)) = (words.next(), words.next()) else { continue };
         let version = match controllers {
             "" => V2,
-            list if has_memory(list) => V1,
+            list if list.split(',').any(|word| word == "memory") => V1,
             _ => continue,
         };
         let place = mounts.lines().find_map(|mount| place(mount, controllers.is_empty(), path));
@@ -136,24 +139,18 @@ fn cgroups(root: &Path) -> Vec<Limit> {
     limits
 }
 
-fn has_memory(list: &str) -> bool {
-    list.split(',').any(|word| word == "memory")
-}
-
 /// If this mountinfo line is the memory hierarchy, returns its mount point and the directory of cgroup `path`, both
 /// without the leading slash.
 fn place(mount: &str, is_v2: bool, path: &str) -> Option<(PathBuf, PathBuf)> {
-    let (place, kind) = mount.split_once(" - ")?;
-    let kind: Vec<&str> = kind.split(' ').collect();
-    match (kind.first()?, is_v2) {
-        (&"cgroup2", true) => {}
-        (&"cgroup", false) if has_memory(kind.get(2)?) => {}
+    let mount = MountInfo::from_line(mount).ok()?;
+    match (mount.fs_type.as_str(), is_v2) {
+        ("cgroup2", true) => {}
+        ("cgroup", false) if mount.super_options.contains_key("memory") => {}
         _ => return None,
     }
-    let mut place = place.split(' ').skip(3);
-    let (mounted, top) = (place.next()?, Path::new(place.next()?.trim_start_matches('/')));
+    let top = mount.mount_point.strip_prefix("/").ok()?;
     // In a container the mount's root is its own cgroup, and `path` may lie outside it.
-    let below = Path::new(path).strip_prefix(mounted).ok().filter(|_| !path.contains("/.."));
+    let below = Path::new(path).strip_prefix(&mount.root).ok().filter(|_| !path.contains("/.."));
     Some((top.into(), top.join(below.unwrap_or(Path::new("")))))
 }
 

@@ -7,7 +7,7 @@ use crate::record::Shape;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
-use trimtab_client::host::topology;
+use trimtab_client::host::{parse, topology};
 use trimtab_tuner::layout::start::{self, Size, Wish};
 
 /// What a host has for nodes.
@@ -33,11 +33,8 @@ impl Hardware {
         // The service and its guests may be restricted to a subset of the CPUs.
         let cpus = std::thread::available_parallelism()
             .map_or(cores.count, |most| cores.count.min(usize::from(most) as u32));
-        let text = std::fs::read_to_string("/proc/meminfo").context("/proc/meminfo")?;
-        let total = text
-            .lines()
-            .find_map(|line| line.strip_prefix("MemTotal:")?.split_whitespace().next()?.parse().ok());
-        let total_kib: u64 = total.ok_or(io::ErrorKind::NotFound).context("MemTotal in /proc/meminfo")?;
+        let total = parse::mem_info(&std::fs::read("/proc/meminfo").context("/proc/meminfo")?).total_kib;
+        let total_kib = total.ok_or(io::ErrorKind::NotFound).context("MemTotal in /proc/meminfo")?;
         let vcpus = (f64::from(cpus) * config.vcpus_per_cpu) as u32;
         Ok(Self { cores, limit: Shape { vcpus, memory_mib: total_kib / 1024 * 9 / 10 } })
     }

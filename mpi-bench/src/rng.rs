@@ -1,5 +1,8 @@
 //! A small seeded generator for reproducible choices, such as the Single rank or random rings. Benchmark data come from
-//! the originals' own generators.
+//! the originals' own generators. Ranges and shuffles are not rand's, which may give other results for a seed in its next release.
+
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{Rng as _, SeedableRng as _};
 
 /// Spreads a small number over 64 bits (the finaliser of splitmix64).
 #[inline]
@@ -11,19 +14,18 @@ pub(crate) fn mix(x: u64) -> u64 {
 
 /// splitmix64: passes BigCrush, one multiply chain, any seed is good.
 #[derive(Debug, Clone)]
-pub struct Rng(u64);
+pub struct Rng(SplitMix64);
 
 impl Rng {
     /// Seeds the generator.
     #[must_use]
     pub fn new(seed: u64) -> Self {
-        Self(seed)
+        Self(SplitMix64::seed_from_u64(seed))
     }
 
     /// Next 64 random bits.
     pub fn next_u64(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        mix(self.0)
+        self.0.next_u64()
     }
 
     /// Uniform in `0..bound` (bound at least 1), by the multiply-shift method; its bias is below 2^-32 for small bounds.
@@ -43,6 +45,15 @@ impl Rng {
 #[cfg(test)]
 mod tests {
     use super::Rng;
+
+    /// Runs of different releases are compared.
+    #[test]
+    fn a_seed_always_gives_the_same_numbers() {
+        let (mut rng, mut items) = (Rng::new(1), [0, 1, 2, 3, 4, 5, 6, 7]);
+        assert_eq!((rng.next_u64(), rng.below(1000)), (10_451_216_379_200_822_465, 745));
+        rng.shuffle(&mut items);
+        assert_eq!(items, [5, 0, 1, 4, 6, 2, 3, 7]);
+    }
 
     #[test]
     fn below_stays_below_and_reaches_all() {

@@ -10,7 +10,6 @@ mod machine;
 pub mod perf;
 
 use std::io;
-use trimtab_base::topology;
 
 mod sample {
     #[derive(Clone, Copy, Debug, Default)]

@@ -99,7 +99,8 @@ signal_ranks() {
   [ "$is_left" ]
 }
 
-is_script() { grep -q "^job_is_script='true'" plan.sh; }
+# shellcheck disable=SC1091,SC2154 # launch.rs writes plan.sh, which sets the variable
+is_script() ( . ./plan.sh; "$job_is_script" )
 
 # Signals a script, and those of its processes that catch the signal. With a `tee` behind mpirun, the ranks would die, too.
 signal_script() {

@@ -15,6 +15,7 @@
 
 pub mod chart;
 pub mod page;
+pub mod pairs;
 pub mod row;
 pub mod sample;
 pub mod svg;

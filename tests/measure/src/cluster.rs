@@ -2,7 +2,7 @@
 //!
 //! It knows nothing of the wire format, except for nng's handshake.
 
-use crate::sheet::{Bound, Sheet, finish};
+use crate::sheet::{Bound, Sheet};
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -34,7 +34,7 @@ const DEAD_CPU: &str = "100 dead peers: CPU more than without a cluster";
 const FLOOD_CPU: &str = "10000 frames/s from a stranger: CPU of link and daemon";
 const FLOOD_RSS: &str = "10000 frames/s from a stranger: memory more";
 
-fn sheet() -> Sheet {
+pub(crate) fn sheet() -> Sheet {
     use Bound::AtMost;
     Sheet::default()
         .with(JOIN, AtMost(2.0), "s")
@@ -50,15 +50,7 @@ fn sheet() -> Sheet {
         .with(FLOOD_RSS, AtMost(4.0), "MiB")
 }
 
-/// Runs the benchmark. Returns whether all bounds are met.
-pub(crate) fn run(json: Option<&Path>) -> Result<bool> {
-    let progress = Progress::new(Duration::from_secs(600));
-    let mut sheet = sheet();
-    let failed = measure(&progress, &mut sheet).err();
-    finish(&progress, &sheet, failed.as_ref(), json)
-}
-
-fn measure(progress: &Progress, sheet: &mut Sheet) -> Result<()> {
+pub(crate) fn measure(progress: &Progress, sheet: &mut Sheet) -> Result<()> {
     progress.step("starting three private libvirt hosts");
     let site = Site::of(3).start()?;
     let links: Vec<Process> = site.hosts().iter().map(link).collect::<Result<_, _>>()?;

@@ -1,32 +1,32 @@
 //! The cluster benchmark's `health` parts: how soon a failing host is emptied, and what watching the hardware costs.
 
-use crate::sheet::{Bound, Sheet, finish};
-use std::path::Path;
+use crate::sheet::{Bound, Sheet};
 use std::time::Duration;
 use trimtab_tests::scenario::Result;
 use trimtab_tests::scenario::machines::health::{cost_percent, play};
 use trimtab_tests::scenario::progress::Progress;
 
-/// Runs the scenario as a benchmark. Returns whether all bounds are met.
-pub(crate) fn bench(json: Option<&Path>) -> Result<bool> {
-    let rows = ["weak signs of every kind: cordoned for the last", "strong signs: 3 guests moved"];
-    let progress = Progress::new(Duration::from_secs(60));
-    let (mut sheet, seconds) = (Sheet::default(), play());
-    for (at, row) in rows.into_iter().enumerate() {
-        sheet = sheet.with(row, Bound::AtMost(30.0), "s");
-        sheet.fill(row, seconds.as_ref().ok().map(|seconds| seconds[at]));
-    }
-    let sheet = sheet.figure("health.emptied", rows[1]);
-    finish(&progress, &sheet, seconds.err().as_ref(), json)
+const WEAK: &str = "weak signs of every kind: cordoned for the last";
+const STRONG: &str = "strong signs: 3 guests moved";
+const COST: &str = "24 DIMMs, 32 PCIe devices: CPU more than without health";
+/// Includes one scan for new devices.
+const WATCH: Duration = Duration::from_secs(300);
+
+pub(crate) fn sheet() -> Sheet {
+    let sheet = Sheet::default().with(WEAK, Bound::AtMost(30.0), "s");
+    sheet.with(STRONG, Bound::AtMost(30.0), "s").figure("health.emptied", STRONG)
 }
 
-/// Measures two idle hosts side by side, of which one watches its hardware. Returns whether the bound is met.
-pub(crate) fn cost(json: Option<&Path>) -> Result<bool> {
-    const ROW: &str = "24 DIMMs, 32 PCIe devices: CPU more than without health";
-    /// Includes one scan for new devices.
-    const WATCH: Duration = Duration::from_secs(300);
-    let progress = Progress::new(WATCH);
-    let mut sheet = Sheet::default().with(ROW, Bound::AtMost(0.02), "% core");
-    sheet.fill(ROW, cost_percent(WATCH)?);
-    finish(&progress, &sheet, None, json)
+pub(crate) fn measure(_: &Progress, sheet: &mut Sheet) -> Result<()> {
+    [WEAK, STRONG].iter().zip(play()?).for_each(|(row, seconds)| sheet.fill(row, seconds));
+    Ok(())
+}
+
+pub(crate) fn cost_sheet() -> Sheet {
+    Sheet::default().with(COST, Bound::AtMost(0.02), "% core")
+}
+
+/// Measures two idle hosts side by side, of which one watches its hardware.
+pub(crate) fn cost(_: &Progress, sheet: &mut Sheet) -> Result<()> {
+    cost_percent(WATCH).map(|percent| sheet.fill(COST, percent))
 }

@@ -1,13 +1,14 @@
 //! The benchmark of jobs on several hosts, and of a full link.
 
-use crate::sheet::{Bound, Sheet, finish};
-use std::path::Path;
+use crate::sheet::{Bound, Sheet};
 use std::time::Duration;
-use trimtab_stats::sample::median;
+use trimtab_stats::pairs::Order;
+use trimtab_stats::row::Estimate;
+use trimtab_stats::sample::mean;
 use trimtab_tests::scenario::job::Stage;
 use trimtab_tests::scenario::job::link::Link;
 use trimtab_tests::scenario::progress::Progress;
-use trimtab_tests::scenario::{Result, ScenarioError};
+use trimtab_tests::scenario::{Result, ScenarioError, paired};
 
 const ROUNDS: usize = 5;
 const BLOCK: Duration = Duration::from_secs(4);
@@ -25,59 +26,45 @@ const TRIP: &str = "the same: with `policy.network.share`";
 const SENDER: &str = "the same: throughput of the sender";
 const AFTERWARDS: &str = "the same: once the other is silent";
 
-/// The parts of the benchmark.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Part {
-    /// An MPI job on two hosts beside burners
-    Turns,
-    /// Small messages beside a sender that fills the link
-    Link,
+fn sheet(rows: &[(&'static str, &str, Bound, &'static str)]) -> Sheet {
+    rows.iter().fold(Sheet::default(), |sheet, &(id, name, bound, unit)| {
+        sheet.with(name, bound, unit).figure(id, name)
+    })
 }
 
-/// Measures the given parts, or both. Returns whether every bound was met.
-pub(crate) fn run(json: Option<&Path>, parts: &[Part]) -> Result<bool> {
-    let is_wanted = |part| parts.is_empty() || parts.contains(&part);
-    let mut rows = Vec::new();
-    if is_wanted(Part::Turns) {
-        rows.extend([
-            ("job.faster", FASTER, Bound::AtLeast(1.4), "1"),
-            ("job.of_alone", OF_ALONE, Bound::Reported, "1"),
-            ("job.burners", BURNERS, Bound::AtLeast(0.9), "1"),
-            ("job.delay", DELAY, Bound::AtMost(50.0), "ms"),
-            ("job.verdict", VERDICT, Bound::Reported, "s"),
-            ("job.unasked", UNASKED, Bound::AtMost(0.0), "decisions"),
-            ("job.alone", ALONE, Bound::AtLeast(0.98), "1"),
-        ]);
-    }
-    if is_wanted(Part::Link) {
-        rows.extend([
-            ("link.named", NAMED, Bound::AtLeast(9.0), "times"),
-            ("link.queued", QUEUED, Bound::Reported, "1"),
-            ("link.trip", TRIP, Bound::AtMost(3.0), "1"),
-            ("link.sender", SENDER, Bound::AtLeast(0.85), "1"),
-            ("link.afterwards", AFTERWARDS, Bound::AtLeast(0.97), "1"),
-        ]);
-    }
-    let progress = Progress::new(Duration::from_secs(80 * rows.len() as u64));
-    let add = |sheet: Sheet, (id, name, bound, unit)| sheet.with(name, bound, unit).figure(id, name);
-    let mut sheet = rows.into_iter().fold(Sheet::default(), add);
-    let turns = if is_wanted(Part::Turns) { turns(&progress, &mut sheet) } else { Ok(()) };
-    let link = if is_wanted(Part::Link) { link(&progress, &mut sheet) } else { Ok(()) };
-    finish(&progress, &sheet, turns.and(link).err().as_ref(), json)
+pub(crate) fn turns_sheet() -> Sheet {
+    sheet(&[
+        ("job.faster", FASTER, Bound::AtLeast(1.4), "1"),
+        ("job.of_alone", OF_ALONE, Bound::Reported, "1"),
+        ("job.burners", BURNERS, Bound::AtLeast(0.9), "1"),
+        ("job.delay", DELAY, Bound::AtMost(50.0), "ms"),
+        ("job.verdict", VERDICT, Bound::Reported, "s"),
+        ("job.unasked", UNASKED, Bound::AtMost(0.0), "decisions"),
+        ("job.alone", ALONE, Bound::AtLeast(0.98), "1"),
+    ])
 }
 
-fn turns(progress: &Progress, sheet: &mut Sheet) -> Result<()> {
+pub(crate) fn link_sheet() -> Sheet {
+    sheet(&[
+        ("link.named", NAMED, Bound::AtLeast(9.0), "times"),
+        ("link.queued", QUEUED, Bound::Reported, "1"),
+        ("link.trip", TRIP, Bound::AtMost(3.0), "1"),
+        ("link.sender", SENDER, Bound::AtLeast(0.85), "1"),
+        ("link.afterwards", AFTERWARDS, Bound::AtLeast(0.97), "1"),
+    ])
+}
+
+/// An MPI job on two hosts beside burners.
+pub(crate) fn turns(progress: &Progress, sheet: &mut Sheet) -> Result<()> {
     progress.step("starting two hosts and the job");
     let mut stage = Stage::start(true)?;
     progress.step("the job alone");
     stage.mode("enforce")?;
     stage.measure(Duration::from_secs(30))?;
-    let mut sums = [0.0; 2];
-    for block in 0..30 {
-        let enforces = matches!(block % 4, 1 | 2);
-        stage.mode(if enforces { "enforce" } else { "observe" })?;
-        sums[usize::from(enforces)] += stage.measure(BLOCK / 2)?[0];
-    }
+    let alone = paired::run(progress, "the job alone", Order::Swapped, 15, |phase| {
+        stage.mode(phase.arm.pick("observe", "enforce"))?;
+        Ok(stage.measure(BLOCK / 2)?[0])
+    })?;
     let mut kept = 0.0;
     for daemon in &stage.site.daemons {
         for decision in daemon.decisions()? {
@@ -86,7 +73,7 @@ fn turns(progress: &Progress, sheet: &mut Sheet) -> Result<()> {
         }
     }
     sheet.fill(UNASKED, Some(kept));
-    sheet.fill(ALONE, Some(sums[1] / sums[0]));
+    sheet.fill(ALONE, alone.ratio_of_means());
     let mut rounds = Vec::new();
     for round in 1..=ROUNDS {
         progress.step(format!("beside burners, round {round} of {ROUNDS}"));
@@ -98,21 +85,30 @@ fn turns(progress: &Progress, sheet: &mut Sheet) -> Result<()> {
             .ok_or_else(|| ScenarioError::Failed(format!("nothing was kept\n{}", stage.site.logs())))?;
         let seconds = stage.course.now() - begun;
         progress.say(&format!("    {}", kept[0].outcome));
-        let [off, on] = stage.alternate(&kept, 4, |stage| stage.measure(BLOCK))?.means();
-        let [[plain_ms], [tuned_ms]] =
-            stage.alternate(&kept, 1, |stage| Ok([stage.worst_delay_ms()?]))?.means();
+        let speeds = stage.alternate(progress, &kept, 4, |stage| stage.measure(BLOCK))?;
+        let delay_ms = stage.alternate(progress, &kept, 1, |stage| stage.worst_delay_ms())?.0[0];
         stage.burn(false)?;
         let [alone, _] = stage.measure(BLOCK)?;
-        rounds.push([on[0] / off[0], on[0] / alone, on[1] / off[1], tuned_ms - plain_ms, seconds]);
+        let [Some(job), Some(burners)] = [0, 1].map(|at| speeds.of(|speeds| speeds[at]).by_arm(mean)) else {
+            return Err(ScenarioError::Failed("no pair was measured".to_owned()));
+        };
+        rounds.push([
+            job.ratio(),
+            job.changed / alone,
+            burners.ratio(),
+            delay_ms.changed - delay_ms.base,
+            seconds,
+        ]);
         progress.say(&format!("    {:.2?}", rounds[round - 1]));
     }
     for (at, row) in [FASTER, OF_ALONE, BURNERS, DELAY, VERDICT].into_iter().enumerate() {
-        sheet.fill(row, median(&rounds.iter().map(|round| round[at]).collect::<Vec<_>>()));
+        sheet.fill(row, Estimate::median(&rounds.iter().map(|round| round[at]).collect::<Vec<_>>()));
     }
     Ok(())
 }
 
-fn link(progress: &Progress, sheet: &mut Sheet) -> Result<()> {
+/// Small messages beside a sender that fills the link.
+pub(crate) fn link(progress: &Progress, sheet: &mut Sheet) -> Result<()> {
     progress.step("starting two hosts with a slow link");
     let link = Link::start(true)?;
     if link.make_up_for_modules()? {
@@ -151,7 +147,7 @@ fn link(progress: &Progress, sheet: &mut Sheet) -> Result<()> {
     }
     sheet.fill(NAMED, Some(named));
     for (at, row) in [QUEUED, TRIP, SENDER, AFTERWARDS].into_iter().enumerate() {
-        sheet.fill(row, median(&rounds.iter().map(|round| round[at]).collect::<Vec<_>>()));
+        sheet.fill(row, Estimate::median(&rounds.iter().map(|round| round[at]).collect::<Vec<_>>()));
     }
     Ok(())
 }

@@ -2,8 +2,7 @@
 //!
 //! trimtabd does all the moving, except in the comparison with `virsh migrate`.
 
-use crate::sheet::{Bound, Sheet, finish};
-use std::path::Path;
+use crate::sheet::{Bound, Sheet};
 use std::time::Duration;
 use trimtab_stats::sample::median;
 use trimtab_tests::scenario::Result;
@@ -24,25 +23,22 @@ const TOOK: &str = "the same: median duration";
 const DOWNTIME: &str = "20 moves: downtime more than by virsh migrate, difference of medians";
 const BY_HAND: &str = "20 moves by virsh migrate: downtime, median";
 
-/// Runs the `moves` part. Returns whether all bounds are met.
-pub(crate) fn moves(json: Option<&Path>) -> Result<bool> {
-    let progress = Progress::new(Duration::from_secs(400));
-    let mut sheet = Sheet::default()
+pub(crate) fn sheet() -> Sheet {
+    Sheet::default()
         .with(ERROR, Bound::AtMost(25.0), "%")
         .with(STILL_ERROR, Bound::AtMost(25.0), "%")
         .with(TOOK, Bound::Reported, "s")
         .with(DOWNTIME, Bound::AtMost(300.0), "ms")
         .figure("move.downtime", DOWNTIME)
-        .with(BY_HAND, Bound::Reported, "ms");
-    let mut measure = || -> Result<()> {
-        progress.step("starting two private libvirt hosts");
-        let site = Site::of(2).cluster(SHARED).start()?;
-        compare(&progress, &site, &mut sheet)?;
-        predict(&progress, &site, &mut sheet)?;
-        Ok(site.down()?)
-    };
-    let failed = measure().err();
-    finish(&progress, &sheet, failed.as_ref(), json)
+        .with(BY_HAND, Bound::Reported, "ms")
+}
+
+pub(crate) fn measure(progress: &Progress, sheet: &mut Sheet) -> Result<()> {
+    progress.step("starting two private libvirt hosts");
+    let site = Site::of(2).cluster(SHARED).start()?;
+    compare(progress, &site, sheet)?;
+    predict(progress, &site, sheet)?;
+    Ok(site.down()?)
 }
 
 /// Compares downtimes: trimtabd moves a guest to the second host, and `virsh migrate` moves it back.

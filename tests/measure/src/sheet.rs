@@ -2,14 +2,10 @@
 //!
 //! A row that is never filled counts as a missed bound.
 
-use std::path::Path;
 pub(crate) use trimtab_stats::row::Bound;
-use trimtab_stats::row::Row;
-use trimtab_tests::scenario::progress::Progress;
-use trimtab_tests::scenario::{Result, ScenarioError, report};
-use trimtab_tests::testbed::interrupt;
+use trimtab_stats::row::{Estimate, Row};
 
-/// The rows of one step.
+/// The rows of one part.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Sheet(Vec<Row>);
 
@@ -29,8 +25,8 @@ impl Sheet {
     }
 
     /// Sets the value of a declared row; `None` means it could not be measured.
-    pub(crate) fn fill(&mut self, name: &str, value: Option<f64>) {
-        self.declared(name).value = value;
+    pub(crate) fn fill(&mut self, name: &str, value: impl Into<Estimate>) {
+        self.declared(name).set(value);
     }
 
     /// # Panics
@@ -41,29 +37,9 @@ impl Sheet {
     }
 
     /// The rows with their current values.
-    pub(crate) fn rows(&self) -> impl Iterator<Item = Row> {
-        self.0.iter().cloned()
+    pub(crate) fn rows(self) -> Vec<Row> {
+        self.0
     }
-}
-
-/// Prints a sheet's rows and writes them as JSON. Returns whether all bounds are met.
-pub(crate) fn finish(
-    progress: &Progress,
-    sheet: &Sheet,
-    failed: Option<&ScenarioError>,
-    json: Option<&Path>,
-) -> Result<bool> {
-    if let Some(why) = failed {
-        interrupt::wait_if_interrupted();
-        progress.say(&format!("  not all could be measured: {why}"));
-    }
-    let rows: Vec<Row> = sheet.rows().collect();
-    rows.iter().for_each(|row| progress.say(&row.to_string()));
-    if let Some(file) = json {
-        let text = serde_json::to_string_pretty(&rows).map_err(|e| ScenarioError::Failed(e.to_string()))?;
-        report::write(file, &(text + "\n"))?;
-    }
-    Ok(rows.iter().all(Row::passes))
 }
 
 #[cfg(test)]
@@ -77,7 +53,7 @@ mod tests {
             .with("b", Bound::Reported, "s")
             .figure("x.b", "b");
         sheet.fill("a", Some(2.0));
-        let rows: Vec<Row> = sheet.rows().collect();
+        let rows = sheet.rows();
         assert!(rows[0].passes() && !rows[1].passes());
         let row = serde_json::to_value(&rows[1]).unwrap();
         assert!(row["value"].is_null() && row["id"] == "x.b" && row["name"] == "b" && row["pass"] == false);

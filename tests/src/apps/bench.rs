@@ -1,20 +1,22 @@
 //! The benchmark `apps`: each mix in alternating phases of `observe` and `enforce`.
 
+use super::gains::Gains;
 use super::hold;
 use super::image::Image;
 use super::mix::Mix;
-use super::pairs::Pairs;
-use super::rows::{self, Estimate};
+use super::rows;
 use super::stage::Stage;
 use super::statics::{self, Static};
-use crate::scenario::arms::observe;
+use crate::scenario::paired::{self, observe, switch_mode};
 use crate::scenario::progress::Progress;
-use crate::scenario::{Result, ScenarioError, report};
+use crate::scenario::{Result, report};
 use crate::testbed::image::target_dir;
 use crate::testbed::interrupt;
 use clap::{ValueEnum, value_parser};
 use std::path::PathBuf;
 use std::time::Duration;
+use trimtab_stats::pairs::Order;
+use trimtab_stats::row::Row;
 
 /// What to measure.
 #[derive(Debug, clap::Args)]
@@ -71,17 +73,13 @@ pub fn run(options: &Options) -> Result<bool> {
         let new = measured.unwrap_or_else(|why| {
             interrupt::wait_if_interrupted();
             progress.say(&format!("{} could not be measured: {why}", mix.name()));
-            rows::of_guests(mix, &Pairs::of(mix.members()))
+            rows::of_guests(mix, &Gains::of(mix.members()))
         });
         new.iter().for_each(|row| progress.say(&row.to_string()));
         rows.extend(new);
-        if let Some(file) = &options.json {
-            let text =
-                serde_json::to_string_pretty(&rows).map_err(|e| ScenarioError::Failed(e.to_string()))?;
-            report::write(file, &(text + "\n"))?;
-        }
+        report::json(options.json.as_deref(), &rows)?;
     }
-    Ok(has_succeeded && rows.iter().all(|it| it.row.passes()))
+    Ok(has_succeeded && rows.iter().all(Row::passes))
 }
 
 impl Options {
@@ -94,22 +92,18 @@ impl Options {
         Duration::from_secs((40 + self.pairs * (self.enforce + (1 + statics) * (self.observe + 4))).into())
     }
 
-    fn measure(&self, stage: &mut Stage) -> Result<Vec<Estimate>> {
+    fn measure(&self, stage: &mut Stage) -> Result<Vec<Row>> {
         let mix = stage.mix;
-        let mut enforced = Pairs::of(mix.members());
-        for pair in 1..=self.pairs {
-            stage.progress.step(format!("{}: pair {pair} of {}", mix.name(), self.pairs));
-            if pair > 1 {
-                observe(&stage.trimtab)?;
-            }
-            let untouched = stage.measure(&format!("observe-{pair}"), self.observe)?;
-            stage.trimtab.ctl(&["mode", "enforce"])?;
-            enforced.phases.push([untouched, stage.measure(&format!("enforce-{pair}"), self.enforce)?]);
-        }
+        let pairs = paired::run(stage.progress, &mix.name(), Order::BaseFirst, self.pairs, |phase| {
+            switch_mode(&stage.trimtab, phase)?;
+            let (mode, seconds) = phase.arm.pick(("observe", self.observe), ("enforce", self.enforce));
+            stage.measure(&format!("{mode}-{}", phase.pair), seconds)
+        })?;
+        let enforced = Gains { members: mix.members(), pairs };
         let mut rows = rows::of_guests(mix, &enforced);
         if self.has_statics(mix) {
             observe(&stage.trimtab)?;
-            let mut all = Static::of(mix).map(|setting| (setting, Pairs::of(mix.members())));
+            let mut all = Static::of(mix).map(|setting| (setting, Gains::of(mix.members())));
             for round in 1..=self.pairs {
                 stage.progress.step(format!(
                     "{}: static settings, round {round} of {}",

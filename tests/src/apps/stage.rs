@@ -1,9 +1,9 @@
 //! A running mix on a host of its own, with a daemon in its default configuration. It is measured in phases.
 
+use super::gains::{Figures, Measured};
 use super::image::Image;
 use super::log::{Log, unix_s};
 use super::mix::Mix;
-use super::pairs::{Measured, Phase};
 use super::qemu::Knobs;
 use super::tenant::Tenant;
 use crate::scenario::others::{BUSY_CPUS, Others};
@@ -93,7 +93,7 @@ impl<'a> Stage<'a> {
     }
 
     /// Measures from now on for some seconds, and prints the figures.
-    pub(super) fn measure(&mut self, name: &str, seconds: u32) -> Result<Phase> {
+    pub(super) fn measure(&mut self, name: &str, seconds: u32) -> Result<Figures> {
         self.measure_until(name, |_, second| Ok(second >= seconds))
     }
 
@@ -102,7 +102,7 @@ impl<'a> Stage<'a> {
         &mut self,
         name: &str,
         mut is_over: impl FnMut(&Self, u32) -> Result<bool>,
-    ) -> Result<Phase> {
+    ) -> Result<Figures> {
         let first = self.log.sample(&self.tenants, BETWEEN)?;
         let others = Others::watch(self.site.host(0))?;
         let (mut second, mut turned) = (0, 0);

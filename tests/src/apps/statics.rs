@@ -1,10 +1,11 @@
 //! Static settings that an admin who knows a mix would try, as a yardstick for the tuner.
 
+use super::gains::Gains;
 use super::mix::Mix;
-use super::pairs::Pairs;
 use super::stage::{DISK_BYTES_PER_S, Stage};
-use crate::scenario::arms::SETTLE;
+use crate::scenario::paired::SETTLE;
 use crate::scenario::{Result, rig};
+use trimtab_stats::pairs::Pair;
 
 /// What is done for a mix's first guest. Every setting also gives a service `BOOST` times the shares.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,16 +37,15 @@ impl Static {
 }
 
 /// Measures the guests untouched, and then under each setting. This has to come after `enforce`, since Trimtab yields to an admin.
-pub(super) fn round(stage: &mut Stage, round: u32, seconds: u32, all: &mut [(Static, Pairs)]) -> Result<()> {
+pub(super) fn round(stage: &mut Stage, round: u32, seconds: u32, all: &mut [(Static, Gains)]) -> Result<()> {
     apply(stage, None)?;
     let untouched = stage.measure(&format!("untouched-{round}"), seconds)?;
     for place in 0..all.len() {
         // Each round begins with another, so that none is always furthest from its untouched phase.
-        let (setting, pairs) = &mut all[(place + round as usize) % all.len()];
+        let (setting, gains) = &mut all[(place + round as usize) % all.len()];
         apply(stage, Some(*setting))?;
-        pairs
-            .phases
-            .push([untouched.clone(), stage.measure(&format!("{}-{round}", setting.name()), seconds)?]);
+        let changed = stage.measure(&format!("{}-{round}", setting.name()), seconds)?;
+        gains.pairs.0.push(Pair { base: untouched.clone(), changed });
     }
     Ok(())
 }

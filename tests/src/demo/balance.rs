@@ -2,7 +2,7 @@
 
 use crate::scenario::balance::{Balance, MEASURED, PATIENCE, Watched};
 use crate::scenario::progress::Progress;
-use crate::scenario::{Result, ScenarioError, report};
+use crate::scenario::{Result, report};
 use std::fmt::Write;
 use std::path::Path;
 use std::time::Duration;
@@ -37,11 +37,7 @@ pub fn run(json: Option<&Path>, report_file: &Path) -> Result<bool> {
     }
     let blocks = vec![Block::Text(text.clone()), Block::Chart(watched.chart(&moves))];
     let page = Page { title: "A host that is short of CPU gives a guest to another one".to_owned(), blocks };
-    if let Some(file) = json {
-        let text =
-            serde_json::to_string_pretty(&balance).map_err(|e| ScenarioError::Failed(e.to_string()))?;
-        report::write(file, &(text + "\n"))?;
-    }
+    report::json(json, &balance)?;
     report::write(report_file, &page.html())?;
     watched.site.down()?;
     progress.say(&format!("\n{text}\n\nReport: {}", report_file.display()));

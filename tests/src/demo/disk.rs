@@ -4,12 +4,15 @@ use super::shown::{Compared, NoGain, Shown, Story};
 use crate::scenario::others::Others;
 use crate::scenario::progress::Progress;
 use crate::scenario::writers::{NAMES, WEIGHTS, Writers, off};
-use crate::scenario::{Result, rig};
+use crate::scenario::{Result, report, rig};
 use crate::trimtab::{Decision, Start, Trimtab};
 use std::path::Path;
 use std::time::{Duration, Instant};
 use trimtab_stats::chart::{Axis, Line, Panel};
+use trimtab_stats::page::Block;
+use trimtab_stats::pairs::{Pair, Pairs};
 
+const TITLE: &str = "Three writers on a disk that is too slow for all";
 /// Length of one measurement.
 const WINDOW: Duration = Duration::from_secs(10);
 /// Longest wait for a decision that stays. It allows for the longest trial.
@@ -27,10 +30,10 @@ pub fn run(json: Option<&Path>, report_file: &Path) -> Result<bool> {
     let site = rig::two_cpus()?;
     let mut writers = Writers::start(site.host(0))?;
     let others = Others::watch(site.host(0))?;
-    let mut parts = vec![(writers.course.now(), "untouched")];
+    writers.course.part("untouched");
     progress.step("untouched");
     let untouched = writers.measure(WINDOW)?;
-    parts.push((writers.course.now(), "Trimtab"));
+    writers.course.part("Trimtab");
     progress.step("Trimtab looks, limits and keeps");
     let trimtab = Trimtab::start(site.host(0), &Start::mode("enforce"))?;
     let start = Instant::now();
@@ -39,12 +42,12 @@ pub fn run(json: Option<&Path>, report_file: &Path) -> Result<bool> {
     }
     let seen = NAMES.iter().map(|name| trimtab.held_back(name)).collect::<Result<_, _>>()?;
     let tuned = writers.measure(WINDOW)?;
-    parts.push((writers.course.now(), "one idles"));
+    writers.course.part("one idles");
     progress.step("one of them goes idle, and comes back");
     writers.guests[0].load("idle")?;
     writers.measure(WINDOW)?;
     writers.guests[0].load("io")?;
-    parts.push((writers.course.now(), "it is back"));
+    writers.course.part("it is back");
     writers.measure(WINDOW)?;
     let mut decisions = trimtab.decisions()?;
     decisions.reverse();
@@ -72,24 +75,14 @@ pub fn run(json: Option<&Path>, report_file: &Path) -> Result<bool> {
         NoGain::unless(off_after <= OFF * off_before && left >= USED, missing, seen, others.taken());
     let line =
         |i: usize| Line { name: format!("{} ({})", NAMES[i], WEIGHTS[i]), points: writers.course.line(i) };
-    let story = Story {
-        title: "Three writers on a disk that is too slow for all",
-        text,
-        picture: None,
-        chart: "What each writes, and each decision from its trial to its verdict",
-        panels: vec![Panel { y: Axis::linear("MB/s"), lines: (0..3).map(line).collect() }],
-        course: &writers.course,
-        parts: &parts,
-    };
-    let compared = |i: usize| Compared {
-        name: NAMES[i],
-        unit: "MB/s",
-        untouched: untouched[i],
-        trimtab: tuned[i],
-        alone: None,
-    };
+    let panels = vec![Panel { y: Axis::linear("MB/s"), lines: (0..3).map(line).collect() }];
+    let more = vec![Block::Chart(writers.course.timeline(panels, &decisions))];
+    // The disk's speed is fixed, so one pair is enough.
+    let pairs = Pairs(vec![Pair { base: untouched, changed: tuned }]);
+    let compared = |i: usize| Compared::of(NAMES[i], "MB/s", &pairs.of(|rates| rates[i]));
     let shown = Shown { guests: (0..3).map(compared).collect(), decisions, no_gain };
-    let gained = shown.tell(&progress, story, json, report_file)?;
+    report::json(json, &shown)?;
+    let gained = shown.tell(&progress, Story { name: "disk", title: TITLE, text, more }, report_file)?;
     writers.end()?;
     Ok(gained)
 }

@@ -1,14 +1,15 @@
 //! The demonstration `gang`: an MPI guest beside a busy neighbour, untouched and under Trimtab.
 
 use super::shown::{Compared, NoGain, Shown, Story};
+use crate::scenario::gang::{Gang, NAMES};
 use crate::scenario::others::Others;
-use crate::scenario::pair::{NAMES, Pair};
 use crate::scenario::progress::Progress;
-use crate::scenario::{Result, paired, rig};
+use crate::scenario::{Result, report, rig};
 use crate::trimtab::HeldBack;
 use std::path::Path;
 use std::time::Duration;
 use trimtab_stats::chart::{Axis, Line, Panel};
+use trimtab_stats::page::Block;
 
 const TITLE: &str = "An MPI guest beside a busy neighbour on two cores";
 /// How long the guests are shown untouched, under Trimtab, and the MPI guest alone.
@@ -28,59 +29,41 @@ pub fn run(json: Option<&Path>, report_file: &Path) -> Result<bool> {
     let progress = Progress::new(PLANNED);
     progress.step("starting a private libvirt host with an MPI guest and a busy neighbour");
     let site = rig::two_cpus()?;
-    let mut pair = Pair::start(site.host(0), "cpu:2", 2)?;
+    let mut gang = Gang::start(site.host(0), "cpu:2", 2)?;
     let others = Others::watch(site.host(0))?;
-    let mut parts = vec![(pair.course.now(), "untouched")];
+    gang.course.part("untouched");
     progress.step("untouched");
-    pair.measure(WINDOW)?;
-    parts.push((pair.course.now(), "Trimtab"));
+    gang.measure(WINDOW)?;
+    gang.course.part("Trimtab");
     progress.step("Trimtab looks, tries and keeps");
-    let mut tuned = pair.under_trimtab("trimtab-gang", PATIENCE, WINDOW)?;
-    parts.push((pair.course.now(), "its setting, off and on"));
-    progress.step("what Trimtab has kept is switched off and on");
-    let pairs = pair.alternate(&tuned.setting, PAIRS)?;
-    let [untouched, kept] = pairs.means();
-    parts.push((pair.course.now(), "alone"));
+    let (_, setting, mut tuned) = gang.under_trimtab("trimtab-gang", PATIENCE, WINDOW)?;
+    gang.course.part("its setting, off and on");
+    let pairs = gang.alternate(&progress, &setting, PAIRS)?;
+    gang.course.part("alone");
     progress.step("the MPI guest alone");
-    let alone = pair.alone(WINDOW)?;
+    let alone = gang.alone(WINDOW)?;
     tuned.decisions.reverse();
-    let guests = [0, 1].map(|i| Compared {
-        name: NAMES[i],
-        unit: pair.works[i].unit(),
-        untouched: untouched[i],
-        trimtab: kept[i],
-        alone: (i == 0).then_some(alone),
-    });
-    let gain = |i: usize| guests[i].trimtab / guests[i].untouched;
+    let [job, neighbour] =
+        [0, 1].map(|i| Compared::of(NAMES[i], gang.works[i].unit(), &pairs.of(|speeds| speeds[i])));
     let text = format!(
         "The MPI guest is {:.1} times as fast under Trimtab as untouched: with half of the CPU time it does {:.0} % of what it does alone. \
          Its neighbour keeps {:.0} % of its CPU time.",
-        gain(0),
-        100.0 * kept[0] / alone,
-        gain(1) * 100.0
+        job.ratio,
+        100.0 * job.trimtab / alone,
+        100.0 * neighbour.ratio
     );
     let panel = |i: usize| Panel {
-        y: Axis::linear(format!("{}, {}", NAMES[i], pair.works[i].unit())),
-        lines: vec![Line { name: NAMES[i].to_owned(), points: pair.course.line(i) }],
+        y: Axis::linear(format!("{}, {}", NAMES[i], gang.works[i].unit())),
+        lines: vec![Line { name: NAMES[i].to_owned(), points: gang.course.line(i) }],
     };
-    let story = Story {
-        title: TITLE,
-        text,
-        picture: Some(paired::chart(
-            "gang",
-            TITLE,
-            pairs.bars(["speed of the job", "CPU time of the neighbour"]),
-        )),
-        chart: "Speed of both guests, and each decision from its trial to its verdict",
-        panels: vec![panel(0), panel(1)],
-        course: &pair.course,
-        parts: &parts,
-    };
+    let more = vec![Block::Chart(gang.course.timeline(vec![panel(0), panel(1)], &tuned.decisions))];
     // Without a decision both settings are the same, and any difference is noise.
-    let job = if tuned.first_kept.is_some() { gain(0) } else { 1.0 };
-    let no_gain = verdict(job, gain(1), tuned.seen, others.taken());
-    let shown = Shown { guests: guests.to_vec(), decisions: tuned.decisions, no_gain };
-    shown.tell(&progress, story, json, report_file)
+    let gain = if tuned.first_kept.is_some() { job.ratio } else { 1.0 };
+    let no_gain = verdict(gain, neighbour.ratio, tuned.seen, others.taken());
+    let guests = vec![Compared { alone: Some(alone), ..job }, neighbour];
+    let shown = Shown { guests, decisions: tuned.decisions, no_gain };
+    report::json(json, &shown)?;
+    shown.tell(&progress, Story { name: "gang", title: TITLE, text, more }, report_file)
 }
 
 /// Explains why there was no gain, if there was none. `job` and `neighbour` are speeds under Trimtab, relative to untouched.
@@ -97,7 +80,6 @@ fn verdict(job: f64, neighbour: f64, seen: Vec<HeldBack>, others_cpus: Option<f6
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::scenario::course::Course;
     use crate::scenario::exit_status;
 
     #[test]
@@ -111,25 +93,18 @@ mod tests {
     #[test]
     fn without_a_gain_the_demo_says_why_and_exits_with_1() {
         const WHY: &str = "Trimtab is paused.";
-        let (page, course) = (tempfile::NamedTempFile::new().unwrap(), Course::<2>::default());
+        let dir = tempfile::tempdir().unwrap();
         for (job, neighbour, status) in [(2.5, 1.0, 0), (1.3, 0.8, 0), (1.2, 1.0, 1), (2.5, 0.7, 1)] {
             let (name, bottleneck) = ("mpi".to_owned(), "cpu".to_owned());
-            let seen = vec![HeldBack { name, speed: None, bottleneck, why_nothing: Some(WHY.to_owned()) }];
+            let seen =
+                vec![HeldBack { name, speed: Some(0.25), bottleneck, why_nothing: Some(WHY.to_owned()) }];
             let no_gain = verdict(job, neighbour, seen, Some(0.05));
             let shown = Shown { guests: Vec::new(), decisions: Vec::new(), no_gain };
-            let story = Story {
-                title: "",
-                text: String::new(),
-                picture: None,
-                chart: "",
-                panels: Vec::new(),
-                course: &course,
-                parts: &[],
-            };
-            let result = shown.tell(&Progress::new(PLANNED), story, None, page.path());
+            let story = Story { name: "gang", title: TITLE, text: String::new(), more: Vec::new() };
+            let result = shown.tell(&Progress::new(PLANNED), story, &dir.path().join("page.html"));
             assert_eq!(exit_status(&result), status, "{job}, {neighbour}: {result:?}");
-            let text = shown.text();
-            for part in ["No gain: ", "at least 1.3 times as fast", "mpi: bottleneck cpu", WHY] {
+            let text = shown.table();
+            for part in ["No gain: ", "at least 1.3 times as fast", "mpi: bottleneck cpu, 25 %", WHY] {
                 assert_eq!(text.contains(part), status == 1, "{part} in {text}");
             }
         }

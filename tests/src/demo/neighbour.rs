@@ -3,22 +3,21 @@
 mod render;
 
 use super::budget::{self, Budget};
-use super::shown::NoGain;
+use super::shown::{Compared, NoGain, Shown};
 use super::timeline::{Recorder, Timeline};
-use crate::scenario::arms::{Pass, Patience, Search, Solo, Tried, Tuned, refine, screen, under_trimtab};
+use crate::scenario::arms::{Pass, Rounds, Search, Solo, Tried, refine, screen};
 use crate::scenario::others::Others;
-use crate::scenario::paired::{self, Paired};
 use crate::scenario::progress::Progress;
 use crate::scenario::report;
 use crate::scenario::rig::{NAMES, Rig, VCPUS, WEIGHTED, Window};
 use crate::scenario::setting::Setting;
+use crate::scenario::tuning::Patience;
 use crate::scenario::{Result, ScenarioError};
 use crate::trimtab::Decision;
 use serde::Serialize;
 use std::path::Path;
 use std::time::{Duration, Instant};
-use trimtab_stats::chart::Chart;
-use trimtab_stats::sample::median;
+use trimtab_stats::pairs::{Order, Pair};
 
 /// Number of rounds, each measuring untouched and under Trimtab.
 const ROUNDS: usize = 3;
@@ -124,10 +123,8 @@ struct Stage<'a> {
 }
 
 /// What has been measured so far.
-#[derive(Default)]
 struct Measured {
-    untouched: Vec<Window>,
-    tuned: Vec<Tuned>,
+    rounds: Rounds,
     solo_windows: Vec<[Window; 3]>,
     /// The best static configuration that harms nobody, if there is one.
     oracle: Option<Tried>,
@@ -139,6 +136,18 @@ struct Measured {
 }
 
 impl Measured {
+    fn new(alone: [Window; 3]) -> Self {
+        Self {
+            // A closing untouched window would not fit before the first table is due.
+            rounds: Rounds::new(Order::BaseFirst, ROUNDS as u32),
+            solo_windows: vec![alone],
+            oracle: None,
+            tried: Vec::new(),
+            timeline: Timeline::default(),
+            others_cpus: None,
+        }
+    }
+
     /// Runs a round with up to `longest` for tuning. Returns the round's duration excluding tuning.
     fn round(&mut self, stage: &mut Stage<'_>, longest: Duration) -> Result<Duration> {
         let Stage { rig, progress, recorder } = stage;
@@ -147,21 +156,17 @@ impl Measured {
         let verdict = Duration::from_secs(20);
         let patience =
             Patience { tuning: longest.saturating_sub(verdict), quiet: Duration::from_secs(6), verdict };
-        let round = self.untouched.len() + 1;
-        recorder.part("untouched");
-        progress.step(format!("round {round}: untouched"));
-        self.untouched.push(rig.measure(WINDOW)?);
-        recorder.part("Trimtab");
-        let tuned = under_trimtab(rig, progress, round, (patience, WINDOW))?;
-        let rest = start.elapsed().saturating_sub(tuned.waited);
-        self.tuned.push(tuned);
-        Ok(rest)
+        self.rounds
+            .add(rig, progress, patience, WINDOW, |arm| recorder.part(arm.pick("untouched", "Trimtab")))?;
+        Ok(start
+            .elapsed()
+            .saturating_sub(self.rounds.tuned.last().map_or(Duration::ZERO, |tuned| tuned.waited)))
     }
 
     /// Searches for the best static configuration, finishing by `until` on the demo's clock.
     fn search(&mut self, stage: &mut Stage<'_>, solo: &Solo, until: Duration) -> Result<()> {
         let Stage { rig, progress, recorder } = stage;
-        let Some(untouched) = &Window::mean(&self.untouched) else { return Ok(()) };
+        let Some(Pair { base: untouched, .. }) = &self.rounds.mean() else { return Ok(()) };
         recorder.part("static configurations");
         let left = until.saturating_sub(progress.elapsed());
         let screening = left.saturating_sub(SECOND_PASS * (BEST as u32 + 1));
@@ -174,24 +179,22 @@ impl Measured {
         Ok(())
     }
 
-    fn picture(&self) -> Chart {
-        let pairs =
-            self.untouched.iter().zip(&self.tuned).map(|(it, tuned)| [it.rates(), tuned.window.rates()]);
-        let bars = Paired(pairs.collect()).bars([
-            "throughput of the writer",
-            "CPU time of burner1",
-            "CPU time of burner2",
-        ]);
-        paired::chart("demo", "A writer with twice the weight beside two busy guests on two cores", bars)
+    /// The part of the result that every demo has.
+    fn shown(&self, demo: &Demo, solo: &Solo) -> Shown {
+        let compared = |i: usize| {
+            let unit = if i == 0 { "MB/s" } else { "CPUs" };
+            Compared {
+                alone: Some(solo.rates[i]),
+                ..Compared::of(NAMES[i], unit, &self.rounds.of(|window| window.rates()[i]))
+            }
+        };
+        let decisions = demo.decisions.iter().map(|result| result.decision.clone()).collect();
+        Shown { guests: (0..3).map(compared).collect(), decisions, no_gain: demo.no_gain.clone() }
     }
 
     fn result(&self, solo: &Solo) -> Result<Demo> {
         let nothing = || ScenarioError::Failed("nothing was measured".to_owned());
-        let untouched = Window::mean(&self.untouched).ok_or_else(nothing)?;
-        let tuned_windows: Vec<Window> = self.tuned.iter().map(|t| t.window).collect();
-        let tuned = Window::mean(&tuned_windows).ok_or_else(nothing)?;
-        let gains: Vec<f64> =
-            self.untouched.iter().zip(&tuned_windows).map(|(u, t)| t.rates()[0] / u.rates()[0]).collect();
+        let Pair { base: untouched, changed: tuned } = self.rounds.mean().ok_or_else(nothing)?;
         let objective = |w: &Window| solo.objective(WEIGHTED, w);
         let alone: [crate::GuestRates; 3] = std::array::from_fn(|i| {
             let windows: Vec<Window> = self.solo_windows.iter().map(|w| w[i]).collect();
@@ -212,11 +215,11 @@ impl Measured {
             );
         arms.push(arm("oracle", objective(&oracle), &oracle.guests));
         arms.push(arm("solo", 1.0, &alone));
-        let writer_gain = median(&gains).unwrap_or(0.0);
-        let nothing_kept = self.tuned.iter().filter(|t| t.in_force.is_empty()).count();
+        let writer_gain = self.rounds.of(|window| window.rates()[0]).median_ratio().value.unwrap_or(0.0);
+        let nothing_kept = self.rounds.nothing_kept();
         let missing = format!("the writer should be at least {FASTER} times as fast under Trimtab");
-        let seen = self.tuned.last().map(|tuned| tuned.seen.clone()).unwrap_or_default();
-        let is_faster = writer_gain >= FASTER && nothing_kept < self.tuned.len();
+        let seen = self.rounds.tuned.last().map(|tuned| tuned.seen.clone()).unwrap_or_default();
+        let is_faster = writer_gain >= FASTER && nothing_kept < self.rounds.tuned.len();
         Ok(Demo {
             no_gain: NoGain::unless(is_faster, missing, seen, self.others_cpus),
             objective_vs_oracle: objective(&tuned) / objective(&oracle),
@@ -227,6 +230,7 @@ impl Measured {
             floor_margin: solo.floor(WEIGHTED, &tuned),
             timeline: self.timeline.clone(),
             decisions: self
+                .rounds
                 .tuned
                 .iter()
                 .enumerate()
@@ -251,7 +255,7 @@ pub fn run(json: Option<&Path>, report_file: &Path) -> Result<bool> {
     let alone = Instant::now();
     let (mut solo, windows) = Solo::measure(&rig, &progress, ALONE)?;
     let alone = alone.elapsed();
-    let mut measured = Measured { solo_windows: vec![windows], ..Measured::default() };
+    let mut measured = Measured::new(windows);
     let longest = budget::first(FIRST, progress.elapsed(), WINDOW + ROUND_END);
     let round = measured.round(&mut stage, longest)?;
     let mut first = measured.result(&solo)?.arms;
@@ -266,7 +270,7 @@ pub fn run(json: Option<&Path>, report_file: &Path) -> Result<bool> {
     let budget = Budget { limit: LIMIT, closing: alone * 5 / 4 + DOWN, round: round * 5 / 4 };
     measured.search(&mut stage, &solo, budget.begin(ROUNDS - 1))?;
     loop {
-        let (rounds, longest) = budget.rounds(progress.elapsed(), ROUNDS - measured.untouched.len());
+        let (rounds, longest) = budget.rounds(progress.elapsed(), ROUNDS - measured.rounds.tuned.len());
         if rounds == 0 {
             break;
         }
@@ -281,21 +285,11 @@ pub fn run(json: Option<&Path>, report_file: &Path) -> Result<bool> {
     let demo = measured.result(&solo)?;
     progress.step("taking the host down");
     drop(rig);
-    if let Some(file) = json {
-        let text = serde_json::to_string_pretty(&demo).map_err(|e| ScenarioError::Failed(e.to_string()))?;
-        report::write(file, &(text + "\n"))?;
-    }
-    report::write(report_file, &render::html(&demo, &measured.tried, &solo))?;
-    progress.say(&format!(
-        "\nAfter {}, {} of {ROUNDS} rounds:\n{}\n{}\nPicture: {}\nReport: {}",
-        of(progress.elapsed(), LIMIT),
-        measured.untouched.len(),
-        render::table(&demo.arms),
-        render::story(&demo),
-        paired::write_picture(&measured.picture(), report_file)?.display(),
-        report_file.display()
-    ));
-    Ok(demo.no_gain.is_none())
+    report::json(json, &demo)?;
+    let (time, rounds) = (of(progress.elapsed(), LIMIT), measured.rounds.tuned.len());
+    progress.say(&format!("\nAfter {time}, {rounds} of {ROUNDS} rounds:\n{}", render::table(&demo.arms)));
+    let shown = measured.shown(&demo, &solo);
+    shown.tell(&progress, render::story(&demo, &shown.decisions, &measured.tried, &solo), report_file)
 }
 
 /// Formats `97 s (promised within 180 s)`.
@@ -307,6 +301,7 @@ fn of(elapsed: Duration, limit: Duration) -> String {
 mod tests {
     use super::*;
     use crate::GuestRates;
+    use crate::scenario::tuning::Tuned;
 
     #[test]
     fn a_gain_needs_a_faster_writer_and_a_kept_decision() {
@@ -319,18 +314,11 @@ mod tests {
         for (mb_per_s, in_force, is_gain) in
             [(200.0, vec![1], true), (110.0, vec![1], false), (200.0, vec![], false)]
         {
-            let tuned = Tuned {
-                window: window(mb_per_s),
-                decisions: Vec::new(),
-                in_force,
-                first_kept: None,
-                waited: Duration::ZERO,
-                seen: Vec::new(),
-            };
-            let measured =
-                Measured { untouched: vec![window(100.0)], tuned: vec![tuned], ..Measured::default() };
+            let mut measured = Measured::new([window(200.0); 3]);
+            measured.rounds.runner.pairs.0.push(Pair { base: window(100.0), changed: window(mb_per_s) });
+            measured.rounds.tuned.push(Tuned { in_force, ..Tuned::default() });
             let demo = measured.result(&Solo { rates: [200.0, 1.0, 1.0], cpu: [1.0; 3] }).unwrap();
-            assert_eq!(demo.no_gain.is_none(), is_gain, "{}", render::story(&demo));
+            assert_eq!(demo.no_gain.is_none(), is_gain, "{demo:?}");
         }
     }
 }

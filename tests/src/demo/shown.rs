@@ -1,38 +1,93 @@
-//! Output of the short demos: a table, the same as JSON, and an HTML page with a timeline.
+//! What a demo makes of its pairs: a table, a picture of it, an HTML page, and the same as JSON.
 
-use crate::scenario::course::{Course, marks};
 use crate::scenario::others::BUSY_CPUS;
 use crate::scenario::progress::Progress;
-use crate::scenario::{Result, ScenarioError, paired, report};
+use crate::scenario::{Result, report};
 use crate::trimtab::{Decision, HeldBack};
 use serde::Serialize;
 use std::fmt::{self, Write};
 use std::path::Path;
-use trimtab_stats::chart::{Axis, Chart, Panel, Plot};
-use trimtab_stats::page::{Block, Page};
+use trimtab_stats::chart::{Axis, Bar, Chart, Group, Plot};
+use trimtab_stats::page::{Block, Page, Table};
+use trimtab_stats::pairs::{Pair, Pairs};
+use trimtab_stats::sample::{mean, paired_ratio};
+use trimtab_stats::svg;
+use trimtab_stats::text::short;
 
 /// How a demo without a gain begins to say that it had competition.
 pub const BUSY: &str = "This machine is busy";
 
-/// One guest, untouched and under Trimtab.
+/// One guest's figure, untouched and under Trimtab: geometric means with 95 % intervals. A figure that was 0 at times has arithmetic means
+/// and no intervals.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Compared {
-    /// Its name.
+    /// The guest.
     pub name: &'static str,
-    /// Unit of the rates.
+    /// The unit of its figure.
     pub unit: &'static str,
-    /// Work rate without Trimtab.
+    /// `more` or `less`.
+    pub better: &'static str,
+    /// The figure without Trimtab.
     pub untouched: f64,
-    /// Work rate under Trimtab.
+    /// Its interval.
+    pub untouched_ci95: Option<[f64; 2]>,
+    /// The figure under Trimtab.
     pub trimtab: f64,
-    /// Work rate with the host to itself, if measured.
+    /// Under Trimtab over untouched.
+    pub ratio: f64,
+    /// Its interval.
+    pub ratio_ci95: Option<[f64; 2]>,
+    /// The figure with the host to itself, if that was measured.
     pub alone: Option<f64>,
+}
+
+impl Compared {
+    /// Sums up the pairs of a figure of which more is better. Without pairs, its values are not numbers.
+    pub fn of(name: &'static str, unit: &'static str, pairs: &Pairs<f64>) -> Self {
+        let geometric = paired_ratio(&pairs.each(|pair| (pair.base, 1.0))).zip(pairs.mean_ratio());
+        let means =
+            geometric.map(|(base, ratio)| Pair { base: base.value, changed: base.value * ratio.value });
+        let means =
+            means.or_else(|| pairs.by_arm(mean)).unwrap_or(Pair { base: f64::NAN, changed: f64::NAN });
+        Self {
+            name,
+            unit,
+            better: "more",
+            untouched: means.base,
+            untouched_ci95: geometric.and_then(|(base, _)| base.ci95),
+            trimtab: means.changed,
+            ratio: means.ratio(),
+            ratio_ci95: geometric.and_then(|(_, ratio)| ratio.ci95),
+            alone: None,
+        }
+    }
+
+    fn line(&self) -> String {
+        let Self { name, unit, better, ratio, .. } = self;
+        let [untouched, trimtab] = [self.untouched, self.trimtab].map(short);
+        let interval =
+            self.ratio_ci95.map_or_else(|| "-".to_owned(), |[low, high]| format!("{low:.2} to {high:.2}"));
+        let alone = self.alone.map(|alone| format!("; alone {}", short(alone))).unwrap_or_default();
+        format!(
+            "{name:<11}{unit:<9}{untouched:>10}{trimtab:>10}{ratio:>8.2}   {interval:<16}{better} is better{alone}\n"
+        )
+    }
+
+    /// Two bars, relative to untouched.
+    fn bars(&self) -> Group {
+        let scatter = self.untouched_ci95.map(|ends| ends.map(|end| end / self.untouched));
+        let bars = [Bar { value: 1.0, ci95: scatter }, Bar { value: self.ratio, ci95: self.ratio_ci95 }];
+        Group {
+            name: format!("{}, {} ({} is better)", self.name, self.unit, self.better),
+            bars: bars.map(Some).into(),
+        }
+    }
 }
 
 /// A demo's result.
 #[derive(Debug, Serialize)]
 pub struct Shown {
-    /// The guests.
+    /// The guests, unless nothing could be compared.
     pub guests: Vec<Compared>,
     /// The daemon's decisions, oldest first.
     pub decisions: Vec<Decision>,
@@ -78,89 +133,89 @@ impl fmt::Display for NoGain {
     }
 }
 
-/// The text and chart of a demo's HTML page.
-pub struct Story<'a, const N: usize> {
-    /// Page title.
-    pub title: &'a str,
-    /// Opening paragraph.
+/// What a demo says besides its result.
+pub struct Story {
+    /// The picture is written as NAME.svg beside the page.
+    pub name: &'static str,
+    /// The title of the page and of the picture.
+    pub title: &'static str,
+    /// The result in words.
     pub text: String,
-    /// Untouched against tuned, if that was measured in pairs. It is also written beside the page.
-    pub picture: Option<Chart>,
-    /// The title of the timeline.
-    pub chart: &'a str,
-    /// The chart's panels.
-    pub panels: Vec<Panel>,
-    /// The recording, whose start is the chart's origin.
-    pub course: &'a Course<N>,
-    /// Start time and name of each phase.
-    pub parts: &'a [(f64, &'a str)],
+    /// What follows the picture on the page, such as a timeline.
+    pub more: Vec<Block>,
 }
 
 impl Shown {
-    /// Prints the table and decisions, and writes the page and optionally JSON. Returns whether there was a gain.
-    pub fn tell<const N: usize>(
-        &self,
-        progress: &Progress,
-        story: Story<'_, N>,
-        json: Option<&Path>,
-        page: &Path,
-    ) -> Result<bool> {
-        if let Some(file) = json {
-            let text =
-                serde_json::to_string_pretty(self).map_err(|e| ScenarioError::Failed(e.to_string()))?;
-            report::write(file, &(text + "\n"))?;
-        }
-        let picture = story.picture.as_ref().map(|it| paired::write_picture(it, page)).transpose()?;
-        let picture = picture.map(|file| format!("Picture: {}\n", file.display())).unwrap_or_default();
-        report::write(page, &self.page(story).html())?;
-        progress.say(&format!("\n{}\n\n{picture}Report: {}", self.text(), page.display()));
+    /// Prints the result, and writes the page and its picture. Returns whether there was a gain.
+    pub fn tell(&self, progress: &Progress, story: Story, page: &Path) -> Result<bool> {
+        let Story { name, title, text, more } = story;
+        let (chart, picture) = (self.chart(name, title), page.with_file_name(format!("{name}.svg")));
+        report::write(&picture, &svg::file(&chart))?;
+        let said = format!("\n{}{text}\n\n{}", self.decision_lines(), self.table());
+        let mut blocks = vec![Block::Text(text), Block::Chart(chart), Block::Code(self.table())];
+        blocks.extend(more);
+        blocks.extend([Block::Heading("Decisions".to_owned()), Block::Table(self.decision_table())]);
+        report::write(page, &Page { title: title.to_owned(), blocks }.html())?;
+        progress.say(&format!("{said}\nPicture: {}\nReport: {}", picture.display(), page.display()));
         Ok(self.no_gain.is_none())
     }
 
-    /// The table, the decisions and, without a gain, the explanation.
-    pub(crate) fn text(&self) -> String {
-        let mut said = table(&self.guests) + "\n";
-        for d in &self.decisions {
-            let _ = write!(said, "\n#{} {} {}: {}\n   {}", d.id, d.verdict, d.knob, d.why, d.outcome);
-        }
-        if let Some(no_gain) = &self.no_gain {
-            let _ = write!(said, "\n\n{no_gain}");
-        }
-        said
+    /// A line for each guest and, without a gain, the explanation.
+    pub(crate) fn table(&self) -> String {
+        let head = format!("{:>30}{:>10}{:>8}   95 % interval\n", "untouched", "Trimtab", "ratio");
+        let head = (!self.guests.is_empty()).then_some(head);
+        let why = self.no_gain.iter().map(|why| format!("\n{why}\n"));
+        head.into_iter().chain(self.guests.iter().map(Compared::line)).chain(why).collect()
     }
 
-    fn page<const N: usize>(&self, story: Story<'_, N>) -> Page {
-        let chart = Chart {
-            name: "timeline".to_owned(),
-            title: story.chart.to_owned(),
-            plot: Plot::Lines {
-                x: Axis::time("time since the guests are up"),
-                panels: story.panels,
-                marks: marks(story.course.begun, story.parts, self.decisions.iter()),
-            },
+    fn chart(&self, name: &str, title: &str) -> Chart {
+        let plot = Plot::Bars {
+            value: Axis::linear("relative to untouched, with 95 % intervals"),
+            series: vec!["untouched".to_owned(), "Trimtab's setting".to_owned()],
+            groups: self.guests.iter().filter(|guest| guest.ratio.is_finite()).map(Compared::bars).collect(),
         };
-        let mut blocks = vec![Block::Text(story.text)];
-        blocks.extend(story.picture.into_iter().chain([chart]).map(Block::Chart));
-        blocks.push(Block::Heading("Decisions".to_owned()));
-        let line = |d: &Decision| Block::Text(format!("#{} {}: {} {}", d.id, d.verdict, d.why, d.outcome));
-        blocks.extend(self.decisions.iter().map(line));
-        Page { title: story.title.to_owned(), blocks }
+        Chart { name: name.to_owned(), title: title.to_owned(), plot }
+    }
+
+    fn decision_lines(&self) -> String {
+        self.decisions.iter().fold(String::new(), |mut lines, d| {
+            let _ = writeln!(lines, "#{} {} {}: {}\n   {}\n", d.id, d.verdict, d.knob, d.why, d.outcome);
+            lines
+        })
+    }
+
+    fn decision_table(&self) -> Table {
+        let number = |value: Option<f64>| value.map_or_else(|| "-".to_owned(), |value| format!("{value:.3}"));
+        let row = |d: &Decision| {
+            vec![
+                d.id.to_string(),
+                d.knob.clone(),
+                d.why.clone(),
+                format!("{} → {}", d.from, d.to),
+                format!("{:+.0} %", d.expected * 100.0),
+                number(d.before),
+                number(d.after),
+                d.verdict.clone(),
+                d.outcome.clone(),
+            ]
+        };
+        let head = ["#", "knob", "why", "change", "expected", "before", "after", "verdict", "because"];
+        Table { head: head.map(str::to_owned).into(), rows: self.decisions.iter().map(row).collect() }
     }
 }
 
-/// Formats a table with one row per guest.
-fn table(guests: &[Compared]) -> String {
-    let with_alone = guests.iter().any(|guest| guest.alone.is_some());
-    let alone = if with_alone { "alone" } else { "" };
-    let mut text = format!("{:<12}{:<10}{:>12}{:>12}{:>10}{alone:>12}", "", "", "untouched", "Trimtab", "");
-    for Compared { name, unit, untouched, trimtab, alone } in guests {
-        let digits = if *untouched >= 20.0 { 0 } else { 2 };
-        let times = trimtab / untouched;
-        let _ =
-            write!(text, "\n{name:<12}{unit:<10}{untouched:>12.digits$}{trimtab:>12.digits$}{times:>8.2} x");
-        if let Some(alone) = alone {
-            let _ = write!(text, "{alone:>12.digits$}");
-        }
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_figure_that_was_0_is_compared_without_an_interval() {
+        let compared = |first: f64| {
+            let pairs = vec![Pair { base: first, changed: 2.0 }, Pair { base: 4.0, changed: 8.0 }];
+            let Compared { untouched, ratio, ratio_ci95, .. } = Compared::of("job", "1/s", &Pairs(pairs));
+            (format!("{untouched:.2} x {ratio:.2}"), ratio_ci95.is_some())
+        };
+        assert_eq!(compared(1.0), ("2.00 x 2.00".to_owned(), true));
+        assert_eq!(compared(0.0), ("2.00 x 2.50".to_owned(), false));
     }
-    text
 }

@@ -43,10 +43,9 @@ pub fn run(json: Option<&Path>, report_file: &Path) -> Result<bool> {
         report_file,
         &Page { title: "An MPI job survives maintenance and preemption".to_owned(), blocks }.html(),
     )?;
-    if let Some(file) = json {
-        let figures = serde_json::json!({"evacuation_s": evacuation_s, "urgent_s": urgent_s, "longest_step_s": longest_s});
-        report::write(file, &format!("{figures:#}\n"))?;
-    }
+    let figures =
+        serde_json::json!({"evacuation_s": evacuation_s, "urgent_s": urgent_s, "longest_step_s": longest_s});
+    report::json(json, &figures)?;
     site.down()?;
     progress.say(&format!("\n{hosts}\n{text}\n\nReport: {}", report_file.display()));
     Ok(true)

@@ -1,16 +1,17 @@
 //! What Trimtab gains for a guest on the booted host, by the guest's own counter.
 //!
-//! Every round measures the guest untouched and under Trimtab, so that drift cancels out.
+//! Each pair measures the guest untouched and then under Trimtab, so that slow drift cancels out.
 
 use super::guest::{BURN, BURNER, Counter, Guest, JOB, LAMMPS, WRITE, WRITER, XZ};
 use super::host::{Host, sleep_s};
 use super::recording::Recording;
 use anyhow::{Result, bail};
 use serde_json::Value;
+use trimtab_stats::pairs::{Arm, Order, Runner};
 use trimtab_stats::row::Bound;
-use trimtab_stats::sample::{mean, paired_ratio};
+use trimtab_stats::sample::mean;
 
-const ROUNDS: usize = 5;
+const PAIRS: u32 = 5;
 /// Length of one measurement.
 const WINDOW_S: u64 = 15;
 /// The pause before it, in which the daemon forgets the load of the commands before.
@@ -93,39 +94,34 @@ fn compare(host: &Host, case: &Case) -> Result<()> {
     let name = case.guest.name;
     sleep_s(SETTLE_S);
     Recording::start(host, name, 25)?.finish()?;
-    let (mut untouched, mut trials, mut tuned) = (Vec::new(), Vec::new(), Vec::new());
-    let last = host.last_decision()?;
-    for round in 1..=ROUNDS {
-        host.run("trimtabctl pause --restore")?;
-        untouched.push(measure(host, case)?);
-        host.run("trimtabctl resume; trimtabctl mode enforce")?;
-        trials.push(await_kept(host)?);
-        // A round in which nothing is kept counts like any other: it is what the guest gets.
-        tuned.push(measure(host, case)?);
-        let [a, b] = [&untouched, &tuned].map(|arm| arm[round - 1].work);
-        println!("  round {round}: untouched {a:.1}, Trimtab {b:.1} {}", case.unit);
-    }
+    let (last, mut trials) = (host.last_decision()?, Vec::new());
+    let pairs = Runner::new(Order::BaseFirst, PAIRS).run(|phase| {
+        host.run(phase.arm.pick("trimtabctl pause --restore", "trimtabctl resume; trimtabctl mode enforce"))?;
+        if phase.arm == Arm::Changed {
+            // A pair in which nothing is kept counts like any other: it is what the guest gets.
+            trials.push(await_kept(host)?);
+        }
+        let arm = phase.arm.pick("untouched", "Trimtab");
+        measure(host, case).inspect(|rates| println!("  {phase}: {arm} {:.1} {}", rates.work, case.unit))
+    })?;
     for decision in host.decisions_after(last)? {
         println!("  {} for {}: {}", decision.knob, decision.guest, decision.outcome);
     }
-    let gain = |of: fn(&Rates) -> f64| {
-        let pairs: Vec<(f64, f64)> = tuned.iter().zip(&untouched).map(|(a, b)| (of(a), of(b))).collect();
-        paired_ratio(&pairs).map(|ratio| ratio.value)
-    };
-    let before: Vec<f64> = untouched.iter().map(|rates| rates.work).collect();
+    let gain = |of: fn(&Rates) -> f64| pairs.of(of).mean_ratio().map(|ratio| ratio.value);
+    let before = pairs.each(|pair| pair.base.work);
     let figure = |what: &str, value, bound, unit| host.figure(&format!("{name}: {what}"), value, bound, unit);
     figure("its own counter, untouched", mean(&before), Bound::Reported, case.unit);
     figure("Trimtab against untouched", gain(|it| it.work), Bound::AtLeast(case.least), "1");
     figure("the burner's CPU time, Trimtab against untouched", gain(|it| it.burner), case.burner, "1");
     let until = |of: fn(&Trials, &Rates) -> f64| {
-        mean(&trials.iter().zip(&untouched).map(|(it, before)| of(it, before)).collect::<Vec<_>>())
+        mean(&trials.iter().zip(&pairs.0).map(|(it, pair)| of(it, &pair.base)).collect::<Vec<_>>())
     };
     figure("time until a change is kept", until(|it, _| it.seconds), Bound::Reported, "s");
     let (of_untouched, of_entitled) =
         (until(|it, before| it.burner / before.burner), until(|it, _| it.burner / it.entitled));
     figure("the burner's CPU time until then, against untouched", of_untouched, Bound::Reported, "1");
     figure("the burner's CPU time until then, against its entitlement", of_entitled, case.burner, "1");
-    let services: Vec<f64> = tuned.iter().map(|rates| rates.services).collect();
+    let services = pairs.each(|pair| pair.changed.services);
     figure("the host's services under Trimtab", mean(&services), Bound::Reported, "CPUs");
     Ok(())
 }

@@ -1,24 +1,15 @@
 //! The arms of the noisy-neighbour scenario, each measured on the same three running guests.
 
 use super::objective::{floor_margin, harmless, weighted_speedup};
+use super::paired::{SETTLE, announce};
 use super::progress::Progress;
 use super::rig::{NAMES, NOISY, Rig, Window};
 use super::setting::Setting;
+use super::tuning::{Patience, Tuned, Tuning};
 use super::{Result, ScenarioError};
-use crate::testbed::wait_for;
-use crate::trimtab::{Decision, HeldBack, Start, Trimtab};
+use crate::trimtab::Trimtab;
 use std::time::{Duration, Instant};
-
-/// Time for throughput to stabilise after a change of loads or knobs.
-pub const SETTLE: Duration = Duration::from_secs(2);
-
-/// Switches to `observe`, and waits until the guests are as they were.
-pub fn observe(trimtab: &Trimtab) -> Result<()> {
-    trimtab.ctl(&["mode", "observe"])?;
-    trimtab.given_back()?;
-    std::thread::sleep(SETTLE);
-    Ok(())
-}
+use trimtab_stats::pairs::{Arm, Order, Pair, Pairs, Runner};
 
 /// Each guest's performance when it runs alone.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -177,150 +168,64 @@ pub fn refine(rig: &Rig, progress: &Progress, search: &Search, first: &[Tried]) 
     Ok(screen(rig, progress, std::slice::from_ref(&winner.setting), pass)?.pop())
 }
 
-/// The result of a run under Trimtab.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Tuned {
-    /// The guests' rates after tuning had settled.
-    pub window: Window,
-    /// All decisions up to the end of the window, newest first.
-    pub decisions: Vec<Decision>,
-    /// Ids of the decisions in force when the window began.
-    pub in_force: Vec<u64>,
-    /// Time from the daemon's start to its first kept decision.
-    pub first_kept: Option<Duration>,
-    /// Time the daemon was given before the measurement.
-    pub waited: Duration,
-    /// The daemon's diagnosis of each guest at that point.
-    pub seen: Vec<HeldBack>,
+/// Pairs of untouched and under Trimtab, with a new daemon in each.
+pub struct Rounds {
+    /// Has the guests' rates.
+    pub runner: Runner<Window>,
+    /// What each pair's daemon has done.
+    pub tuned: Vec<Tuned>,
 }
 
-impl Tuned {
-    /// Describes the decisions in force during the measurement.
-    pub fn in_force(&self) -> String {
-        let named = self.decisions.iter().rev().filter(|d| self.in_force.contains(&d.id)).map(|d| {
-            let until = if d.verdict == "kept" { "" } else { " (taken back within the window)" };
-            format!("#{} {}{until}", d.id, d.to)
-        });
-        let named: Vec<String> = named.collect();
-        if named.is_empty() { "nothing".to_owned() } else { named.join(", ") }
-    }
-}
-
-/// How long the daemon may tune before the result is measured.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Patience {
-    /// Longest wait for decisions.
-    pub tuning: Duration,
-    /// Tuning has settled once a decision is kept and no trial has run for this long.
-    pub quiet: Duration,
-    /// After `tuning`: longest wait for the verdict on a trial that is still open.
-    pub verdict: Duration,
-}
-
-/// Starts a daemon in `enforce` mode with an empty journal, lets it settle, measures, restores the knobs and stops it. The window never
-/// overlaps a trial, so only kept changes count.
-pub fn under_trimtab(
-    rig: &Rig,
-    progress: &Progress,
-    round: usize,
-    (patience, length): (Patience, Duration),
-) -> Result<Tuned> {
-    progress.step(format!("round {round}: Trimtab looks, tries and keeps"));
-    let state = rig.host().dir().join(format!("trimtab-state-{round}"));
-    let start = Instant::now();
-    let trimtab = Trimtab::start(rig.host(), &Start { state_dir: Some(state), ..Start::mode("enforce") })?;
-    let first_kept = settle(&trimtab, start, patience)?;
-    let waited = start.elapsed();
-    let seen = NAMES.iter().map(|name| trimtab.held_back(name)).collect::<Result<_, _>>()?;
-    let in_force = hold_still(&trimtab)?;
-    progress.step(format!("round {round}: under Trimtab"));
-    let window = rig.measure(length)?;
-    let decisions = trimtab.decisions()?;
-    trimtab.restore()?;
-    trimtab.stop()?;
-    rig.apply(&Setting::untouched())?;
-    Ok(Tuned { window, decisions, in_force, first_kept, waited, seen })
-}
-
-fn open(decisions: &[Decision]) -> bool {
-    decisions.iter().any(|d| d.verdict == "pending")
-}
-
-fn kept(decisions: &[Decision]) -> impl Iterator<Item = u64> {
-    decisions.iter().filter(|d| d.verdict == "kept").map(|d| d.id)
-}
-
-/// Waits until tuning has settled or timed out. Returns the time to the first kept decision.
-fn settle(trimtab: &Trimtab, start: Instant, patience: Patience) -> Result<Option<Duration>> {
-    let mut first_kept = None;
-    let mut quiet_since = Instant::now();
-    loop {
-        std::thread::sleep(Duration::from_millis(500));
-        let decisions = trimtab.decisions()?;
-        let waited = start.elapsed();
-        if open(&decisions) {
-            quiet_since = Instant::now();
-        }
-        if first_kept.is_none() && kept(&decisions).next().is_some() {
-            first_kept = Some(waited);
-        }
-        let settled = first_kept.is_some() && quiet_since.elapsed() >= patience.quiet;
-        let tired = waited >= patience.tuning && !open(&decisions);
-        if settled || tired || waited >= patience.tuning + patience.verdict {
-            return Ok(first_kept);
-        }
-    }
-}
-
-/// Pauses the daemon, which reverts any open trial, and returns the ids of the decisions still in force.
-fn hold_still(trimtab: &Trimtab) -> Result<Vec<u64>> {
-    trimtab.ctl(&["pause"])?;
-    let decisions = wait_for("the end of the open trial", Duration::from_secs(20), || {
-        let decisions = trimtab.decisions().map_err(|e| e.to_string())?;
-        if open(&decisions) { Err("a decision is pending".to_owned()) } else { Ok(decisions) }
-    })?;
-    std::thread::sleep(SETTLE);
-    Ok(kept(&decisions).collect())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn decision(id: u64, verdict: &str) -> Decision {
-        Decision {
-            id,
-            time: String::new(),
-            guest: "writer".into(),
-            knob: "priority".into(),
-            from: String::new(),
-            to: format!("cpu.shares={id}"),
-            changes: Vec::new(),
-            why: String::new(),
-            expected: 0.1,
-            before: None,
-            after: None,
-            verdict: verdict.into(),
-            outcome: String::new(),
-            closed: None,
-        }
+impl Rounds {
+    /// None is measured yet.
+    pub fn new(order: Order<Window>, planned: u32) -> Self {
+        Self { runner: Runner::new(order, planned), tuned: Vec::new() }
     }
 
-    #[test]
-    fn in_force_is_what_was_kept_when_the_window_began() {
-        let guests = [crate::GuestRates { cpu_cores: 0.0, write_mb_per_s: 0.0 }; 3];
-        let tuned = |in_force| Tuned {
-            window: Window { guests, errors: [0.0; 3], burners_error: 0.0, capacity: 2.0 },
-            decisions: vec![decision(3, "kept"), decision(2, "reverted"), decision(1, "kept")],
-            in_force,
-            first_kept: None,
-            waited: Duration::ZERO,
-            seen: Vec::new(),
-        };
-        assert_eq!(tuned(vec![]).in_force(), "nothing");
-        assert_eq!(
-            tuned(vec![2, 1]).in_force(),
-            "#1 cpu.shares=1, #2 cpu.shares=2 (taken back within the window)"
-        );
+    /// Measures one more pair, each arm for `length`. `begins` is told of each arm.
+    pub fn add(
+        &mut self,
+        rig: &Rig,
+        progress: &Progress,
+        patience: Patience,
+        length: Duration,
+        mut begins: impl FnMut(Arm),
+    ) -> Result<()> {
+        self.runner.add(|phase| {
+            announce(progress, "the noisy neighbour", phase);
+            begins(phase.arm);
+            if phase.arm == Arm::Base {
+                return rig.measure(length);
+            }
+            let tuning = Tuning::settle(
+                rig.host(),
+                &format!("trimtab-state-{}", phase.pair),
+                &NAMES,
+                patience,
+                || {
+                    std::thread::sleep(Duration::from_millis(500));
+                    Ok(())
+                },
+            )?;
+            let window = rig.measure(length)?;
+            self.tuned.push(tuning.end()?);
+            rig.apply(&Setting::untouched()).map(|()| window)
+        })
+    }
+
+    /// One figure of each window.
+    pub fn of(&self, figure: impl Fn(&Window) -> f64) -> Pairs<f64> {
+        self.runner.pairs.of(figure)
+    }
+
+    /// The mean window of each arm.
+    pub fn mean(&self) -> Option<Pair<Window>> {
+        let mean = |arm: fn(&Pair<Window>) -> Window| Window::mean(&self.runner.pairs.each(arm));
+        Some(Pair { base: mean(|pair| pair.base)?, changed: mean(|pair| pair.changed)? })
+    }
+
+    /// The number of pairs without a kept decision, whose gain is just noise.
+    pub fn nothing_kept(&self) -> usize {
+        self.tuned.iter().filter(|tuned| tuned.in_force.is_empty()).count()
     }
 }

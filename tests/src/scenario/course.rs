@@ -3,14 +3,16 @@
 use super::{Result, ScenarioError, times};
 use crate::trimtab::Decision;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
-use trimtab_stats::chart::{Mark, Tone};
+use trimtab_stats::chart::{Axis, Chart, Mark, Panel, Plot, Tone};
 
 /// The work history of `N` guests.
 #[derive(Debug)]
 pub struct Course<const N: usize> {
     begin: Instant,
     /// The start in seconds since the epoch, for aligning decisions.
-    pub begun: f64,
+    begun: f64,
+    /// When each part of the run began, and its name.
+    parts: Vec<(f64, &'static str)>,
     /// Seconds since `begin`, and each guest's cumulative work.
     seen: Vec<(f64, [f64; N])>,
 }
@@ -18,7 +20,7 @@ pub struct Course<const N: usize> {
 impl<const N: usize> Default for Course<N> {
     fn default() -> Self {
         let begun = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0.0, |t| t.as_secs_f64());
-        Self { begin: Instant::now(), begun, seen: Vec::new() }
+        Self { begin: Instant::now(), begun, parts: Vec::new(), seen: Vec::new() }
     }
 }
 
@@ -26,6 +28,16 @@ impl<const N: usize> Course<N> {
     /// Seconds since the beginning.
     pub fn now(&self) -> f64 {
         self.begin.elapsed().as_secs_f64()
+    }
+
+    /// Marks the start of a part of the run.
+    pub fn part(&mut self, name: &'static str) {
+        self.parts.push((self.now(), name));
+    }
+
+    /// Notes each guest's cumulative work.
+    pub fn look(&mut self, done: [f64; N]) {
+        self.seen.push((self.now(), done));
     }
 
     /// Samples `done`, each guest's cumulative work, once a second until `length` has passed or `enough` returns true.
@@ -37,8 +49,7 @@ impl<const N: usize> Course<N> {
     ) -> Result<()> {
         let start = Instant::now();
         loop {
-            let done = done()?;
-            self.seen.push((self.now(), done));
+            self.look(done()?);
             if start.elapsed() >= length || enough()? {
                 return Ok(());
             }
@@ -71,14 +82,15 @@ impl<const N: usize> Course<N> {
         };
         self.seen.windows(2).filter_map(speed).collect()
     }
+
+    /// The [`timeline`] of this run.
+    pub fn timeline(&self, panels: Vec<Panel>, decisions: &[Decision]) -> Chart {
+        timeline(self.begun, &self.parts, panels, decisions)
+    }
 }
 
-/// Returns chart marks for the phases of a run and for each decision's trial. `begun` is the chart's origin, in seconds since the epoch.
-pub fn marks<'a>(
-    begun: f64,
-    parts: &[(f64, &str)],
-    decisions: impl Iterator<Item = &'a Decision>,
-) -> Vec<Mark> {
+/// Charts speeds over a run, with marks for its parts and for each decision's trial. `begun` is the origin, in seconds since the epoch.
+pub fn timeline(begun: f64, parts: &[(f64, &str)], panels: Vec<Panel>, decisions: &[Decision]) -> Chart {
     let part = |(from, name): &(f64, &str)| Mark {
         from: *from,
         to: None,
@@ -91,5 +103,10 @@ pub fn marks<'a>(
         let to = d.closed.as_deref().and_then(since);
         Some(Mark { from: since(&d.time)?, to, text: format!("#{} {}", d.id, d.verdict), tone })
     };
-    parts.iter().map(part).chain(decisions.filter_map(decision)).collect()
+    let marks = parts.iter().map(part).chain(decisions.iter().filter_map(decision)).collect();
+    Chart {
+        name: "timeline".to_owned(),
+        title: "Speed of each guest, and each decision from its trial to its verdict".to_owned(),
+        plot: Plot::Lines { x: Axis::time("time since the guests are up"), panels, marks },
+    }
 }

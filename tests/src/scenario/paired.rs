@@ -1,74 +1,51 @@
-//! Figures that were measured untouched and tuned in quick succession, and their picture.
+//! The runner of pairs ([`trimtab_stats::pairs`]) on live hosts, where the base is untouched and the changed arm is tuned.
+//!
+//! A scenario gets from one arm to the other in one of three ways:
+//!
+//! - [`switch_mode`] keeps one daemon. The cost of watching cancels, and the cost of trials counts.
+//! - [`Tuning`](super::tuning::Tuning) starts a new daemon for each pair, and measures only what that has kept.
+//! - The scenario switches a kept setting off and on with virsh. Only this fits many pairs into the minutes of a demo.
 
-use super::{Result, report};
-use std::path::{Path, PathBuf};
-use trimtab_stats::chart::{Axis, Bar, Chart, Group, Plot};
-use trimtab_stats::sample::paired_ratio;
-use trimtab_stats::svg;
+use super::Result;
+use super::progress::Progress;
+use crate::trimtab::Trimtab;
+use std::time::Duration;
+use trimtab_stats::pairs::{Arm, Order, Pairs, Phase, Runner};
 
-/// `N` figures in each pair: first untouched, then tuned.
-#[derive(Debug)]
-pub struct Paired<const N: usize>(pub Vec<[[f64; N]; 2]>);
+/// Time for throughput to stabilise after a change of loads or knobs.
+pub const SETTLE: Duration = Duration::from_secs(2);
 
-impl<const N: usize> Paired<N> {
-    /// Measures so many pairs, in alternating order. The argument of `measure` says whether to tune.
-    pub fn measure(pairs: u32, mut measure: impl FnMut(bool) -> Result<[f64; N]>) -> Result<Self> {
-        let pair = |n: u32| {
-            let is_reversed = n % 2 == 1;
-            let (first, second) = (measure(is_reversed)?, measure(!is_reversed)?);
-            Ok(if is_reversed { [second, first] } else { [first, second] })
-        };
-        (0..pairs).map(pair).collect::<Result<_>>().map(Self)
-    }
+/// Measures pairs, and announces each phase as part of `what`.
+pub fn run<T>(
+    progress: &Progress,
+    what: &str,
+    order: Order<T>,
+    pairs: u32,
+    mut measure: impl FnMut(Phase) -> Result<T>,
+) -> Result<Pairs<T>> {
+    Runner::new(order, pairs).run(|phase| {
+        announce(progress, what, phase);
+        measure(phase)
+    })
+}
 
-    /// The mean of each figure, untouched and tuned.
-    pub fn means(&self) -> [[f64; N]; 2] {
-        let mean =
-            |side: usize, at: usize| self.0.iter().map(|it| it[side][at]).sum::<f64>() / self.0.len() as f64;
-        [0, 1].map(|side| std::array::from_fn(|at| mean(side, at)))
-    }
+pub(super) fn announce(progress: &Progress, what: &str, phase: Phase) {
+    progress.step(format!("{what}, {phase}: {}", phase.arm.pick("untouched", "tuned")));
+}
 
-    /// Two bars for each figure, relative to untouched. A figure that was 0 at times has none.
-    pub fn bars(&self, names: [&str; N]) -> Vec<Group> {
-        let group = |(at, name): (usize, &str)| {
-            let untouched = paired_ratio(&Vec::from_iter(self.0.iter().map(|it| (it[0][at], 1.0))))?;
-            let tuned = paired_ratio(&Vec::from_iter(self.0.iter().map(|it| (it[1][at], it[0][at]))))?;
-            let scatter = untouched.ci95.map(|ends| ends.map(|end| end / untouched.value));
-            let bars = [Bar { value: 1.0, ci95: scatter }, Bar { value: tuned.value, ci95: tuned.ci95 }];
-            Some(Group { name: name.to_owned(), bars: bars.map(Some).into() })
-        };
-        names.into_iter().enumerate().filter_map(group).collect()
+/// Puts a daemon that began in `observe` into the mode of a phase.
+pub fn switch_mode(trimtab: &Trimtab, phase: Phase) -> Result<()> {
+    match phase.arm {
+        _ if !phase.is_switch => Ok(()),
+        Arm::Base => observe(trimtab),
+        Arm::Changed => Ok(trimtab.ctl(&["mode", "enforce"]).map(drop)?),
     }
 }
 
-/// The chart of such bars.
-pub fn chart(name: &str, title: &str, groups: Vec<Group>) -> Chart {
-    let plot = Plot::Bars {
-        value: Axis::linear("relative to untouched, with 95 % intervals"),
-        series: vec!["untouched".to_owned(), "Trimtab's setting".to_owned()],
-        groups,
-    };
-    Chart { name: name.to_owned(), title: title.to_owned(), plot }
-}
-
-/// Writes the chart as NAME.svg beside a report, and returns that file.
-pub fn write_picture(chart: &Chart, page: &Path) -> Result<PathBuf> {
-    let file = page.with_file_name(format!("{}.svg", chart.name));
-    report::write(&file, &svg::file(chart)).map(|()| file)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_machine_that_gets_faster_adds_nothing_to_the_gain() {
-        let mut speed = 1.0;
-        let paired = Paired::measure(4, |is_tuned| {
-            speed *= 1.1;
-            Ok([if is_tuned { 2.0 * speed } else { speed }])
-        });
-        let tuned = paired.unwrap().bars(["job"]).remove(0).bars.remove(1).unwrap();
-        assert!((tuned.value - 2.0).abs() < 1e-9 && tuned.ci95.unwrap()[0] < 1.9, "{tuned:?}");
-    }
+/// Switches to `observe`, and waits until the guests are as they were.
+pub fn observe(trimtab: &Trimtab) -> Result<()> {
+    trimtab.ctl(&["mode", "observe"])?;
+    trimtab.given_back()?;
+    std::thread::sleep(SETTLE);
+    Ok(())
 }

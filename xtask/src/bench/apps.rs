@@ -1,6 +1,6 @@
 //! `cargo xtask bench apps`: the tuner with real applications. The scenario program measures them.
 
-use super::cluster::measured;
+use super::Group;
 use crate::setup::{self, Consent, Purpose};
 use crate::{cmd, demo};
 use anyhow::Result;
@@ -26,14 +26,14 @@ pub(super) struct Options {
 }
 
 impl Options {
-    /// Returns the rows and whether every bound is met.
+    /// Measures the mixes, or becomes the program that holds them for a command.
     pub(super) fn run(
         &self,
         mixes: Option<&str>,
         pairs: u32,
         dir: Option<&Path>,
         consent: Consent,
-    ) -> Result<(Vec<Value>, bool)> {
+    ) -> Result<Vec<Value>> {
         setup::ensure(&[Purpose::Host], consent)?;
         let mut program = demo::benchmark("trimtab-scenario", "apps")?;
         program.arg(format!("--pairs={pairs}")).args(mixes.map(|mixes| format!("--part={mixes}")));
@@ -44,7 +44,7 @@ impl Options {
             program.arg("--dir").arg(dir);
         }
         if self.command.is_empty() {
-            return measured(program);
+            return Group::Apps.rows_of(&mut program);
         }
         Err(cmd::become_program(program.arg("--").args(&self.command)))
     }

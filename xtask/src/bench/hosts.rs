@@ -1,8 +1,9 @@
 //! The policy on many simulated hosts (policy/tests/closed_loop, docs/internals/algorithms/simulator.md).
 
+use super::rows::table;
 use crate::workspace;
 use anyhow::{Context, Result, bail, ensure};
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::process::Stdio;
 use trimtab_stats::row::Bound::{self, AtLeast, AtMost};
 use trimtab_stats::row::Row;
@@ -113,19 +114,14 @@ const LARGE_ROWS: [Wanted; 5] = [
     ("large.release", "16 to 128 CPUs: last I/O to last service core, worst", AtMost(10.0), "s"),
 ];
 
-/// Returns the rows and whether every bound is met.
-pub(super) fn run(hosts: u32) -> Result<(Vec<Value>, bool)> {
-    let (mut rows, mut all_met) = (Vec::new(), true);
-    for (name, wanted) in SIMULATIONS {
-        let (more, met) = simulate(name, hosts, wanted)?;
-        rows.extend(more);
-        all_met &= met;
-    }
-    Ok((rows, all_met))
+/// Runs every simulation.
+pub(super) fn run(hosts: u32) -> Result<Vec<Value>> {
+    let rows = SIMULATIONS.iter().map(|(name, wanted)| simulate(name, hosts, wanted));
+    Ok(rows.collect::<Result<Vec<_>>>()?.concat())
 }
 
 /// Runs the simulation test `name` and checks its figures against `wanted`.
-pub(super) fn simulate(name: &str, hosts: u32, wanted: &[Wanted]) -> Result<(Vec<Value>, bool)> {
+pub(super) fn simulate(name: &str, hosts: u32, wanted: &[Wanted]) -> Result<Vec<Value>> {
     let mut test = workspace::cargo();
     test.args(["test", "--release", "--locked", "--quiet", "-p", "trimtab-policy", "--test", "closed_loop"]);
     test.args(["--", "--ignored", "--nocapture", name]);
@@ -141,6 +137,5 @@ pub(super) fn simulate(name: &str, hosts: u32, wanted: &[Wanted]) -> Result<(Vec
     let row =
         |(&(id, name, bound, unit), value): (&Wanted, f64)| Row::new(name, value, bound, unit).figure(id);
     let rows: Vec<Row> = wanted.iter().zip(figures).map(row).collect();
-    rows.iter().for_each(|row| println!("{row}"));
-    Ok((rows.iter().map(|row| json!(row)).collect(), rows.iter().all(Row::passes)))
+    Ok(table(&rows))
 }

@@ -4,7 +4,7 @@
 //! and the result is the median of the per-pair ratios. A result that trimtab-bench could not verify fails its row.
 
 use super::openblas::{Cpu, InstructionSet};
-use super::rows::{Better, Comparison, Sample, alternate, figure, lower_quartiles, tag_with_cpu};
+use super::rows::{Comparison, Figure, figure, tag_with_cpu};
 use crate::{cmd, mpi, workspace};
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
@@ -13,6 +13,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
+use trimtab_stats::pairs::{Arm, Order, Pair, Pairs, Runner};
 
 /// The rank count that the bounds apply to.
 const RANKS: u32 = 2;
@@ -25,7 +26,7 @@ const SHORT_N: u32 = 400;
 /// A figure of the summary section.
 struct Metric {
     name: &'static str,
-    better: Better,
+    compare: fn(&str, Option<f64>, &Pairs<Figure>) -> Comparison,
     /// Minimum ratio with AVX-512 and with AVX2. SSE2 has no bounds.
     bounds: Option<[f64; 2]>,
 }
@@ -42,15 +43,15 @@ impl Metric {
 }
 
 const fn more(name: &'static str, bounds: [f64; 2]) -> Metric {
-    Metric { name, better: Better::More, bounds: Some(bounds) }
+    Metric { name, compare: Comparison::of_rates, bounds: Some(bounds) }
 }
 
 const fn reported(name: &'static str) -> Metric {
-    Metric { name, better: Better::More, bounds: None }
+    Metric { name, compare: Comparison::of_rates, bounds: None }
 }
 
 const fn latency(name: &'static str) -> Metric {
-    Metric { name, better: Better::Less, bounds: Some([0.95; 2]) }
+    Metric { name, compare: Comparison::of_times, bounds: Some([0.95; 2]) }
 }
 
 const METRICS: [Metric; 16] = [
@@ -110,23 +111,20 @@ struct Setting<'a> {
     core: Option<&'static str>,
 }
 
-/// Measures each instruction set that the CPU has, or `only` one, and prints a table for each. Returns the JSON rows and
-/// whether every bound is met.
-pub(super) fn run(scale: Scale, only: Option<&str>) -> Result<(Vec<Value>, bool)> {
+/// Measures each instruction set that the CPU has, or `only` one, and prints a table for each.
+pub(super) fn run(scale: Scale, only: Option<&str>) -> Result<Vec<Value>> {
     let cpu = Cpu::detect(only)?;
     let library = &mpi::LIBRARIES[0];
     let trimtab = build(library)?;
-    let (mut rows, mut all_met) = (Vec::new(), true);
+    let mut rows = Vec::new();
     for &(set, core) in &cpu.sets {
         println!("{}, nothing newer; OPENBLAS_CORETYPE={}", cpu.title(set), core.unwrap_or_default());
         let setting = Setting { library, trimtab: &trimtab, set, core };
         let mut measured = setting.pairs(scale.pairs, scale.n, &METRICS)?;
         measured.extend(setting.pairs(SHORT * scale.pairs, SHORT_N, &LATENCIES)?);
-        let (new, met) = Comparison::table(&measured);
-        rows.extend(tag_with_cpu(&cpu.title(set), new));
-        all_met &= met;
+        rows.extend(tag_with_cpu(&cpu.title(set), Comparison::table(&measured)));
     }
-    Ok((rows, all_met))
+    Ok(rows)
 }
 
 /// Builds trimtab-bench in release mode and returns its path.
@@ -172,30 +170,25 @@ impl Setting<'_> {
     /// Runs `pairs` pairs at matrix order `n` and returns one row per metric.
     fn pairs(&self, pairs: u32, n: u32, metrics: &[Metric]) -> Result<Vec<Comparison>> {
         let dir = workspace::target_dir().join(format!("bench-hpcc/{}-{n}", self.set.name));
-        let mut samples = vec![Vec::new(); metrics.len()];
+        let mut runner = Runner::new(Order::Swapped, pairs);
         for pair in 0..pairs {
             println!("Pair {} of {pairs}: N={n}, NB={NBS:?}, {RANKS} ranks bound to cores", pair + 1);
-            let theirs_dir = fresh(&dir.join(format!("original-{pair}")), n)?;
-            let ours_dir = fresh(&dir.join(format!("trimtab-{pair}")), n)?;
-            let (original, trimtab) =
-                alternate(pair, || self.original(&theirs_dir), || self.trimtab(&ours_dir));
-            let (original, trimtab) = (original?, trimtab?);
-            same_sizes(&original, &trimtab)?;
-            let (original, trimtab) = (Ok(original), Ok(trimtab));
-            for (Metric { name, .. }, samples) in metrics.iter().zip(&mut samples) {
-                let base = name.replace("_tuned", "");
-                samples.push(Sample { original: figure(&original, &base), trimtab: figure(&trimtab, name) });
-            }
+            runner.add(|phase| match phase.arm {
+                Arm::Base => self.original(&fresh(&dir.join(format!("original-{pair}")), n)?),
+                Arm::Changed => self.trimtab(&fresh(&dir.join(format!("trimtab-{pair}")), n)?),
+            })?;
+            runner.pairs.0.last().map_or(Ok(()), |pair| same_sizes(&pair.base, &pair.changed))?;
         }
-        let row = |(metric, samples): (&Metric, &Vec<Sample>)| {
-            let bound = metric.bound(self.set);
-            let row = match metric.better {
-                Better::More => Comparison::new(metric.name, metric.better, bound, samples),
-                Better::Less => Comparison::new(metric.name, metric.better, bound, &lower_quartiles(samples)),
+        let runs = runner.pairs.of(|figures| Ok(figures.clone()));
+        let row = |metric @ Metric { name, compare, .. }: &Metric| {
+            let plain = name.replace("_tuned", "");
+            let both = |pair: &Pair<_>| Pair {
+                base: figure(&pair.base, &plain),
+                changed: figure(&pair.changed, name),
             };
-            row.figure(format!("hpcc.{}", metric.name))
+            compare(name, metric.bound(self.set), &Pairs(runs.each(both))).figure(format!("hpcc.{name}"))
         };
-        Ok(metrics.iter().zip(&samples).map(row).collect())
+        Ok(metrics.iter().map(row).collect())
     }
 
     fn launcher(&self, dir: &Path) -> Command {

@@ -1,6 +1,7 @@
 //! `cargo xtask bench lab [--part NAME]`: builds and runs trimtab-lab's `figures` example, installing ReFrame for
 //! comparison.
 
+use super::Group;
 use crate::setup::Consent;
 use crate::{cmd, workspace};
 use anyhow::Result;
@@ -11,14 +12,12 @@ use std::process::Command;
 /// The PyPI release to compare with.
 const REFRAME: &str = "ReFrame-HPC==4.10.4";
 
-/// Returns the rows and whether every bound is met.
-pub(super) fn run(part: Option<&str>, jube: Option<&Path>, consent: Consent) -> Result<(Vec<Value>, bool)> {
+/// Runs one part, or all.
+pub(super) fn run(part: Option<&str>, jube: Option<&Path>, consent: Consent) -> Result<Vec<Value>> {
     let mut build = workspace::cargo();
     build.args(["build", "--release", "--locked", "-p", "trimtab-lab", "--bins", "--example", "figures"]);
     cmd::shown_ok(&mut build)?;
-    let file = workspace::target_dir().join("bench-lab.json");
     let mut measure = Command::new(workspace::target_dir().join("release/examples/figures"));
-    measure.arg("--json").arg(&file);
     if let Some(part) = part {
         measure.args(["--part", part]);
     }
@@ -31,8 +30,7 @@ pub(super) fn run(part: Option<&str>, jube: Option<&Path>, consent: Consent) -> 
     if let Some(dir) = jube {
         measure.arg("--jube").arg(std::path::absolute(dir)?.join("bin/jube"));
     }
-    let all_met = cmd::shown(&mut measure)?.success();
-    Ok((super::read(&file)?, all_met))
+    Group::Lab.rows_of(&mut measure)
 }
 
 /// The path of `reframe`, installed below target/ on first use.

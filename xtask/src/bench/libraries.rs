@@ -2,13 +2,14 @@
 
 use super::hpcc::run_timed;
 use super::openblas::Cpu;
-use super::rows::{Better, Comparison, Figure, Sample, alternate, best_lap, outcome, tag_with_cpu};
+use super::rows::{Comparison, Figure, best_lap, outcome, tag_with_cpu};
 use crate::{cmd, workspace};
 use anyhow::{Result, bail};
 use serde_json::Value;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
+use trimtab_stats::pairs::{Arm, Order, Runner};
 use trimtab_stats::sample::median;
 
 const BLAS: &[&str] = &["libmkl_rt.so", "libopenblas.so.0", "libblis.so.4"];
@@ -19,8 +20,8 @@ const CASES: [(&str, &str, &str, &[&str], f64); 3] =
 /// The best of them counts.
 const LAPS: &str = "2";
 
-/// Runs `pairs` rounds of each case and prints the table. Returns the JSON rows and whether every bound is met.
-pub(super) fn run(program: &Path, dir: &Path, pairs: u32) -> Result<(Vec<Value>, bool)> {
+/// Runs `pairs` rounds of each case and prints the table.
+pub(super) fn run(program: &Path, dir: &Path, pairs: u32) -> Result<Vec<Value>> {
     let cpu = Cpu::detect(None)?;
     let work = workspace::target_dir().join("bench-libraries");
     let (source, caller) = (work.join("library.c"), work.join("library"));
@@ -56,31 +57,22 @@ pub(super) fn run(program: &Path, dir: &Path, pairs: u32) -> Result<(Vec<Value>,
             let output = run_timed(file, on_one_core(&caller).arg(dir.join(file)).args([kernel, size, LAPS]));
             outcome(output.and_then(|text| Ok(text.trim().parse()?)))
         };
-        let rounds: Vec<(Vec<Figure>, Figure)> = (0..pairs)
-            .map(|pair| {
-                let (theirs, ours) =
-                    alternate(pair, || libraries.iter().map(theirs).collect(), || vec![ours()]);
-                (theirs, ours[0].clone())
-            })
-            .collect();
+        let rounds = Runner::new(Order::Swapped, pairs).run(|phase| match phase.arm {
+            Arm::Base => anyhow::Ok(libraries.iter().map(theirs).collect()),
+            // One run stands against every library.
+            Arm::Changed => Ok(vec![ours(); libraries.len()]),
+        })?;
         // A library that has failed is taken for the best, so that the row fails.
         let typical = |at: usize| {
-            let rates: Result<Vec<f64>, String> =
-                rounds.iter().map(|(theirs, _)| theirs[at].clone()).collect();
+            let rates: Result<Vec<f64>, String> = rounds.0.iter().map(|pair| pair.base[at].clone()).collect();
             rates.ok().and_then(|rates| median(&rates)).unwrap_or(f64::INFINITY)
         };
         let best = (0..libraries.len()).max_by(|a, b| typical(*a).total_cmp(&typical(*b))).unwrap_or(0);
-        let sample = |(theirs, ours): &(Vec<Figure>, Figure)| Sample {
-            original: theirs[best].clone(),
-            trimtab: ours.clone(),
-        };
-        let samples: Vec<Sample> = rounds.iter().map(sample).collect();
+        let rates = rounds.of(|rates: &Vec<Figure>| rates[best].clone());
         let title = format!("{kernel}, {name}={size}, to {}", libraries[best]);
         rows.push(
-            Comparison::new(&title, Better::More, Some(bound), &samples)
-                .figure(format!("libraries.{kernel}.{size}")),
+            Comparison::of_rates(&title, Some(bound), &rates).figure(format!("libraries.{kernel}.{size}")),
         );
     }
-    let (rows, all_met) = Comparison::table(&rows);
-    Ok((tag_with_cpu(&cpu.title(cpu.newest()), rows), all_met))
+    Ok(tag_with_cpu(&cpu.title(cpu.newest()), Comparison::table(&rows)))
 }

@@ -21,7 +21,7 @@ use clap::ValueEnum;
 use serde_json::{Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 use trimtab_stats::row::{Bound, Row};
 
 /// Arguments of `cargo xtask bench`.
@@ -39,10 +39,11 @@ pub(crate) struct Args {
     /// Fail instead of installing missing system packages
     #[arg(long)]
     no_install: bool,
-    /// Only this part of a group. cluster: plan, places, many, week, waves, live, moves, disks, balance, health
+    /// Only this part of a group. loop: weighted, equal, ranking, react, burners, idle, lone or daemon;
+    /// cluster: plan, places, many, week, waves, live, moves, disks, balance, health
     /// or health-cost; lab: small, agents, lines, store, verdicts, equal, tune, agent or first;
     /// node: gang, disk, memory, not-full, lending, cpu-limit, beside, interval, named, job, rules, busy-neighbour,
-    /// busy-gang, busy-disk or simulated; vcluster: spread, guests, crowd, thousand, slurm or survive;
+    /// busy-gang, busy-disk or simulated; vcluster: spread, guests, crowd, thousand, slurm, survive or filter;
     /// apps: lammps-10, lammps-40, redis-40, postgres, batch, openmp or fio, or several with commas;
     /// jobs: turns or link; ranks: counts, growth, accept, fabrics or threads;
     /// hpcc: avx512, avx2 or baseline, the newest instructions that both programs may use
@@ -144,45 +145,57 @@ impl Group {
     fn failed(self) -> Value {
         json!(Row::new(format!("group {}", self.name()), None, Bound::Reported, "1"))
     }
+
+    /// Has trimtab-measure run the group, or one part of it, on real hosts. `more` is what it needs besides a host.
+    fn live(self, part: Option<&str>, more: &[Purpose], consent: Consent) -> Result<Vec<Value>> {
+        setup::ensure(&[&[Purpose::Host], more].concat(), consent)?;
+        let mut program = demo::benchmark("trimtab-measure", "bench")?;
+        self.rows_of(program.arg(self.name()).args(part.map(|part| format!("--part={part}"))))
+    }
+
+    /// Runs a program that prints its own table, and reads the rows that it writes for `--json`. One that ends early keeps those that it
+    /// has written, and gets one that fails.
+    fn rows_of(self, program: &mut Command) -> Result<Vec<Value>> {
+        let file = workspace::target_dir().join(format!("bench-{}.json", self.name()));
+        fs::write(&file, "[]").with_context(|| format!("cannot write {}", file.display()))?;
+        let status = cmd::shown(program.arg("--json").arg(&file))?;
+        let Value::Array(mut rows) = read_json(&file)? else { bail!("{} is not a list", file.display()) };
+        let has_missed = status.code() == Some(1) && !are_met(&rows);
+        if !status.success() && !has_missed {
+            eprintln!("error: the {} bench ended early ({status})", self.name());
+            rows.push(self.failed());
+        }
+        Ok(rows)
+    }
 }
 
 impl Args {
-    /// The rows of a group, and whether every bound is met.
-    fn measure(&self, group: Group) -> Result<(Vec<Value>, bool)> {
-        let consent = Consent { no_install: self.no_install, ..Consent::default() };
-        let is_wanted =
-            |(of, part, _): &&(Group, &str, &str)| *of == group && self.part.as_deref() == Some(part);
-        if let Some((.., filter)) = TESTS.iter().find(is_wanted) {
+    /// The rows of a group.
+    fn measure(&self, group: Group) -> Result<Vec<Value>> {
+        let (consent, part) =
+            (Consent { no_install: self.no_install, ..Consent::default() }, self.part.as_deref());
+        if let Some((.., filter)) = TESTS.iter().find(|(of, name, _)| *of == group && part == Some(name)) {
             println!(
                 "This part has no figures: `cargo xtask test --live {filter}`, and the same with --long"
             );
-            return Ok((Vec::new(), test::live(filter, self.no_install)?));
+            return Ok(Vec::from_iter((!test::live(filter, self.no_install)?).then(|| group.failed())));
         }
         match group {
-            Group::Loop => scenario(group, &[], consent),
-            Group::Node => node::run(self.part.as_deref(), consent),
-            Group::Apps => self.apps.run(self.part.as_deref(), self.pairs, self.dir.as_deref(), consent),
-            Group::Jobs => {
-                setup::ensure(&[Purpose::Mpi], consent)?;
-                cluster::live("jobs", self.part.as_deref(), consent)
-            }
-            Group::Page => {
-                setup::ensure(&[Purpose::Page], consent)?;
-                scenario(group, &["--part", "page"], consent)
-            }
+            Group::Loop => group.live(part, &[], consent),
+            Group::Node => node::run(part, consent),
+            Group::Apps => self.apps.run(part, self.pairs, self.dir.as_deref(), consent),
+            Group::Jobs => group.live(part, &[Purpose::Mpi], consent),
+            Group::Page => group.live(part, &[Purpose::Page], consent),
             Group::Hosts => hosts::run(self.hosts),
-            Group::Cluster => cluster::run(self.part.as_deref(), consent),
-            Group::Vcluster => {
-                setup::ensure(&[Purpose::Vcluster], consent)?;
-                cluster::live("vcluster", self.part.as_deref(), consent)
-            }
+            Group::Cluster => cluster::run(part, consent),
+            Group::Vcluster => group.live(part, &[Purpose::Vcluster], consent),
             Group::Hpcc => {
                 setup::ensure(&[Purpose::Mpi, Purpose::Hpcc], consent)?;
-                hpcc::run(hpcc::Scale { pairs: self.pairs, n: self.order }, self.part.as_deref())
+                hpcc::run(hpcc::Scale { pairs: self.pairs, n: self.order }, part)
             }
             Group::Ranks => {
                 setup::ensure(&[Purpose::Hpcc], consent)?;
-                ranks::run(self.program(consent)?, self.part.as_deref(), self.pairs)
+                ranks::run(self.program(consent)?, part, self.pairs)
             }
             Group::Libraries => {
                 let dir = self.libraries.as_deref().context("--libraries DIR was not given")?;
@@ -200,7 +213,7 @@ impl Args {
             }
             Group::Lab => {
                 setup::ensure(&[Purpose::Lab], consent)?;
-                lab::run(self.part.as_deref(), self.jube.as_deref(), consent)
+                lab::run(part, self.jube.as_deref(), consent)
             }
         }
     }
@@ -252,11 +265,10 @@ impl Args {
 /// the others.
 pub(crate) fn run(args: &Args) -> Result<ExitCode> {
     let mut rows = Vec::new();
-    let mut all_met = true;
     for group in args.groups()? {
-        let (new, met) = args.measure(group).unwrap_or_else(|error| {
+        let new = args.measure(group).unwrap_or_else(|error| {
             eprintln!("error: group {}: {error:#}", group.name());
-            (vec![group.failed()], false)
+            vec![group.failed()]
         });
         // After Ctrl-C, do not start the next group.
         cmd::SignalGuard::take().check()?;
@@ -264,39 +276,16 @@ pub(crate) fn run(args: &Args) -> Result<ExitCode> {
             figures::record(&new)?;
         }
         rows.extend(new);
-        all_met &= met;
         if let Some(file) = &args.json {
             let text = serde_json::to_string_pretty(&rows)?;
             fs::write(file, text + "\n").with_context(|| format!("cannot write {}", file.display()))?;
         }
     }
-    Ok(if all_met { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if are_met(&rows) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// trimtab-measure prints its own table; its rows come back as a file, which it writes after each part.
-fn scenario(group: Group, parts: &[&str], consent: Consent) -> Result<(Vec<Value>, bool)> {
-    setup::ensure(&[Purpose::Host], consent)?;
-    let part = workspace::target_dir().join(format!("bench-{}.json", group.name()));
-    // Remove stale results.
-    if part.exists() {
-        fs::remove_file(&part).with_context(|| format!("cannot remove {}", part.display()))?;
-    }
-    let status =
-        cmd::shown(demo::benchmark("trimtab-measure", "bench")?.args(parts).arg("--json").arg(&part))?;
-    if matches!(status.code(), Some(0 | 1)) {
-        return Ok((read(&part)?, status.success()));
-    }
-    let mut rows = if part.exists() { read(&part)? } else { Vec::new() };
-    eprintln!("error: the {} bench ended early ({status})", group.name());
-    rows.push(group.failed());
-    Ok((rows, false))
-}
-
-fn read(part: &Path) -> Result<Vec<Value>> {
-    match read_json(part)? {
-        Value::Array(rows) => Ok(rows),
-        _ => bail!("{} is not a list of numbers", part.display()),
-    }
+fn are_met(rows: &[Value]) -> bool {
+    rows.iter().all(|row| row["pass"] == true)
 }
 
 /// Reads a JSON file.
@@ -359,8 +348,13 @@ mod tests {
     }
 
     #[test]
-    fn a_group_that_cannot_be_measured_is_a_row_that_missed() {
-        let row = Group::Npb.failed();
-        assert!(row["value"].is_null() && row["pass"] == false && row["name"] == "group npb");
+    fn a_program_that_ends_early_keeps_its_rows_and_misses() {
+        for (pass, status, count, is_met) in
+            [(true, 0, 1, true), (false, 1, 1, false), (true, 1, 2, false), (true, 2, 2, false)]
+        {
+            let script = format!(r#"echo '[{{"pass": {pass}}}]' > "$2"; exit {status}"#);
+            let rows = Group::Npb.rows_of(Command::new("sh").args(["-c", &script, "sh"])).expect("rows");
+            assert_eq!((rows.len(), are_met(&rows)), (count, is_met), "{pass}, {status}");
+        }
     }
 }

@@ -7,12 +7,13 @@
 
 use super::hpcc::{build, launcher, run_timed};
 use super::openblas::Cpu;
-use super::rows::{Better, Comparison, Figure, Sample, alternate, outcome, tag_with_cpu};
+use super::rows::{Comparison, Figure, outcome, tag_with_cpu};
 use crate::{mpi, workspace};
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
 use std::fs;
 use std::path::{Path, PathBuf};
+use trimtab_stats::pairs::{Arm, Order, Pairs, Runner};
 
 const KERNELS: [&str; 8] = ["ep", "cg", "is", "mg", "ft", "bt", "sp", "lu"];
 const RANKS: [u32; 2] = [1, 2];
@@ -25,13 +26,12 @@ struct Case {
     kernel: &'static str,
     ranks: u32,
     original: PathBuf,
-    samples: Vec<Sample>,
 }
 
-/// Runs `pairs` pairs of each case and prints the table. Returns the JSON rows and whether every bound is met.
-pub(super) fn run(dir: &Path, pairs: u32) -> Result<(Vec<Value>, bool)> {
+/// Runs `pairs` pairs of each case and prints the table.
+pub(super) fn run(dir: &Path, pairs: u32) -> Result<Vec<Value>> {
     let dir = dir.canonicalize().with_context(|| format!("cannot open {}", dir.display()))?;
-    let mut cases = cases(&dir, Path::is_file);
+    let cases = cases(&dir, Path::is_file);
     if cases.is_empty() {
         bail!("{} has no NPB program of class A, such as cg.A.x or cg.A.1", dir.display());
     }
@@ -39,18 +39,19 @@ pub(super) fn run(dir: &Path, pairs: u32) -> Result<(Vec<Value>, bool)> {
     let trimtab = build(library)?;
     let work = workspace::target_dir().join("bench-npb");
     fs::create_dir_all(&work).with_context(|| format!("cannot make {}", work.display()))?;
+    let mut runners = Vec::from_iter(cases.iter().map(|case| (case, Runner::new(Order::Swapped, pairs))));
     for pair in 0..pairs {
         println!("NPB class A, pair {} of {pairs}", pair + 1);
-        for case in &mut cases {
-            let (original, trimtab) =
-                alternate(pair, || case.original(library, &work), || case.trimtab(library, &work, &trimtab));
-            case.samples.push(Sample { original, trimtab });
+        for (case, runner) in &mut runners {
+            runner.add(|phase| match phase.arm {
+                Arm::Base => anyhow::Ok(case.original(library, &work)),
+                Arm::Changed => Ok(case.trimtab(library, &work, &trimtab)),
+            })?;
         }
     }
-    let rows: Vec<Comparison> = cases.iter().map(Case::row).collect();
-    let (rows, all_met) = Comparison::table(&rows);
+    let rows: Vec<Comparison> = runners.iter().map(|(case, runner)| case.row(&runner.pairs)).collect();
     let cpu = Cpu::detect(None)?;
-    Ok((tag_with_cpu(&cpu.title(cpu.newest()), rows), all_met))
+    Ok(tag_with_cpu(&cpu.title(cpu.newest()), Comparison::table(&rows)))
 }
 
 impl Case {
@@ -71,11 +72,10 @@ impl Case {
         our_mops(&document).ok_or_else(|| "not verified".to_owned())
     }
 
-    fn row(&self) -> Comparison {
+    fn row(&self, pairs: &Pairs<Figure>) -> Comparison {
         let ranks = if self.ranks == 1 { "1 rank".to_owned() } else { format!("{} ranks", self.ranks) };
         let name = format!("npb-{} class A Mop/s, {ranks}", self.kernel);
-        Comparison::new(&name, Better::More, Some(BOUND), &self.samples)
-            .figure(format!("npb.{}.{}", self.kernel, self.ranks))
+        Comparison::of_rates(&name, Some(BOUND), pairs).figure(format!("npb.{}.{}", self.kernel, self.ranks))
     }
 }
 
@@ -85,7 +85,7 @@ fn cases(dir: &Path, is_file: impl Fn(&Path) -> bool) -> Vec<Case> {
     all.filter_map(|(kernel, ranks)| {
         let names = [format!("{kernel}.A.x"), format!("{kernel}.A.{ranks}")];
         let original = names.iter().map(|name| dir.join(name)).find(|file| is_file(file))?;
-        Some(Case { kernel, ranks, original, samples: Vec::new() })
+        Some(Case { kernel, ranks, original })
     })
     .collect()
 }

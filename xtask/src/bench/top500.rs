@@ -2,12 +2,13 @@
 
 use super::hpcc::{empty, input, launcher, run_timed};
 use super::openblas::Cpu;
-use super::rows::{Better, Comparison, Sample, alternate, outcome, tag_with_cpu};
+use super::rows::{Comparison, outcome, tag_with_cpu};
 use crate::{mpi, workspace};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use std::fs;
 use std::path::{Path, PathBuf, absolute};
+use trimtab_stats::pairs::{Arm, Order, Runner};
 
 /// Each program's best counts.
 const BLOCK_SIZES: [u32; 3] = [192, 256, 384];
@@ -27,8 +28,8 @@ pub(super) struct Programs {
 }
 
 impl Programs {
-    /// Prints the table. Returns the JSON rows and whether every bound is met.
-    pub(super) fn run(&self, ours: &Path, pairs: u32, order: u32) -> Result<(Vec<Value>, bool)> {
+    /// Runs the pairs and prints the table.
+    pub(super) fn run(&self, ours: &Path, pairs: u32, order: u32) -> Result<Vec<Value>> {
         let dir = workspace::target_dir().join("bench-top500");
         let (mut rows, cpu) = (Vec::new(), Cpu::detect(None)?);
         for (theirs, name, ranks, bound, id) in [
@@ -50,17 +51,14 @@ impl Programs {
                         .collect::<Result<String, _>>()?,
                 )
             };
-            let sample = |pair| {
-                let (original, trimtab) =
-                    alternate(pair, || outcome(rate(theirs, &[])), || outcome(rate(ours, &[name])));
-                Sample { original, trimtab }
-            };
-            let samples = Vec::from_iter((0..pairs).map(sample));
-            let row = Comparison::new(&format!("{name}, -n {ranks}"), Better::More, Some(bound), &samples);
+            let rates = Runner::new(Order::Swapped, pairs).run(|phase| match phase.arm {
+                Arm::Base => anyhow::Ok(outcome(rate(theirs, &[]))),
+                Arm::Changed => Ok(outcome(rate(ours, &[name]))),
+            })?;
+            let row = Comparison::of_rates(&format!("{name}, -n {ranks}"), Some(bound), &rates);
             rows.push(row.figure(id.to_owned()));
         }
-        let (rows, all_met) = Comparison::table(&rows);
-        Ok((tag_with_cpu(&cpu.title(cpu.newest()), rows), all_met))
+        Ok(tag_with_cpu(&cpu.title(cpu.newest()), Comparison::table(&rows)))
     }
 }
 

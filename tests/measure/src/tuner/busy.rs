@@ -9,20 +9,15 @@ use trimtab_tests::demo::shown::BUSY;
 use trimtab_tests::scenario::{Result, ScenarioError, rig};
 use trimtab_tests::trimtab::program;
 
-pub(super) const NEIGHBOUR: Step = Step {
-    sheet: || sheet("neighbour", "busy.neighbour"),
-    measure: |bench, sheet| measure(bench, sheet, "neighbour"),
-};
-pub(super) const GANG: Step =
-    Step { sheet: || sheet("gang", "busy.gang"), measure: |bench, sheet| measure(bench, sheet, "gang") };
-pub(super) const DISK: Step =
-    Step { sheet: || sheet("disk", "busy.disk"), measure: |bench, sheet| measure(bench, sheet, "disk") };
+pub(crate) const NEIGHBOUR: Step = |bench, sheet| measure(bench, sheet, "neighbour");
+pub(crate) const GANG: Step = |bench, sheet| measure(bench, sheet, "gang");
+pub(crate) const DISK: Step = |bench, sheet| measure(bench, sheet, "disk");
 
 fn row(demo: &str) -> String {
     format!("demo {demo} on a busy machine: runs of 1 that gain or say that it is busy")
 }
 
-fn sheet(demo: &str, id: &'static str) -> Sheet {
+pub(crate) fn sheet(demo: &str, id: &'static str) -> Sheet {
     Sheet::default().with(row(demo), Bound::AtLeast(1.0), "1").figure(id, &row(demo))
 }
 

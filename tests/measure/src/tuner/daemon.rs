@@ -37,30 +37,22 @@ fn rhythm_name() -> String {
 }
 
 /// The steps of the `daemon` part.
-pub(super) fn steps() -> Vec<Step> {
-    let many_sheet = || {
-        Sheet::default().with(MANY_CPU, Bound::AtMost(3.0), "ms").figure("tick.cpu", MANY_CPU).with(
-            MANY_RSS,
-            Bound::AtMost(40.0),
-            "MiB",
-        )
-    };
-    let cost_sheet = || {
-        Sheet::default()
-            .with(COST_CPU, Bound::AtMost(0.3), "% core")
-            .figure("daemon.cpu", COST_CPU)
-            .with(COST_RSS, Bound::AtMost(24.0), "MiB")
-            .figure("daemon.memory", COST_RSS)
-    };
-    vec![
-        Step { sheet: many_sheet, measure: many_guests },
-        Step { sheet: || Sheet::default().with(START, Bound::AtMost(1.0), "s"), measure: starts },
-        Step { sheet: cost_sheet, measure: cost },
-        Step { sheet: || Sheet::default().with(rhythm_name(), Bound::AtMost(50.0), "ms"), measure: rhythm },
-    ]
+pub(crate) const STEPS: &[Step] = &[many_guests, starts, cost, rhythm];
+
+pub(crate) fn sheet() -> Sheet {
+    Sheet::default()
+        .with(MANY_CPU, Bound::AtMost(3.0), "ms")
+        .figure("tick.cpu", MANY_CPU)
+        .with(MANY_RSS, Bound::AtMost(40.0), "MiB")
+        .with(START, Bound::AtMost(1.0), "s")
+        .with(COST_CPU, Bound::AtMost(0.3), "% core")
+        .figure("daemon.cpu", COST_CPU)
+        .with(COST_RSS, Bound::AtMost(24.0), "MiB")
+        .figure("daemon.memory", COST_RSS)
+        .with(rhythm_name(), Bound::AtMost(50.0), "ms")
 }
 
-pub(super) fn rules_sheet() -> Sheet {
+pub(crate) fn rules_sheet() -> Sheet {
     Sheet::default().with(RULES_CPU, Bound::AtMost(5.0), "ms").figure("tick.rules", RULES_CPU).with(
         RULES_RSS,
         Bound::AtMost(48.0),
@@ -69,7 +61,7 @@ pub(super) fn rules_sheet() -> Sheet {
 }
 
 /// Like `many_guests`, with 100 rules.
-pub(super) fn rules(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
+pub(crate) fn rules(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
     sample_cost(bench, sheet, &["--rules", "100"], [RULES_CPU, RULES_RSS])
 }
 

@@ -1,7 +1,6 @@
 //! Measures how writers of different weights share a saturated disk, and that they lose nothing on one that is not.
 
-use super::alternate::{self, Periods};
-use super::{Bench, Bound, Sheet};
+use super::{Bench, Bound, Periods, Sheet};
 use rustix::process::Signal;
 use std::time::{Duration, Instant};
 use trimtab_tests::scenario::Result;
@@ -37,7 +36,7 @@ fn sum(case: &str) -> String {
     format!("{case}: their sum, tuned / untouched")
 }
 
-pub(super) fn sheet() -> Sheet {
+pub(crate) fn sheet() -> Sheet {
     let with = |sheet: Sheet, case: &str| {
         let sheet = sheet.with(untouched(case), Bound::Reported, "%");
         sheet.with(deviation(case), Bound::AtMost(8.0), "%").with(sum(case), Bound::AtLeast(0.95), "1")
@@ -53,7 +52,7 @@ pub(super) fn sheet() -> Sheet {
         .figure("disk.cached", &deviation(cached))
 }
 
-pub(super) fn measure(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
+pub(crate) fn measure(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
     let host = bench.rig.host();
     let mut writers = Writers::start(host)?;
     // Measure all baselines first, since limits last as long as the daemon runs.
@@ -120,16 +119,16 @@ fn sum_on_fast_disk(writers: &mut Writers<'_>, settle: Duration) -> Result<f64> 
     Ok(writers.measure(WINDOW)?.iter().sum())
 }
 
-pub(super) fn cpu_limit_sheet() -> Sheet {
+pub(crate) fn cpu_limit_sheet() -> Sheet {
     Sheet::default().with(CPU_LIMIT, Bound::AtLeast(0.9), "1").figure("disk.cpu-sum", CPU_LIMIT)
 }
 
 /// The writers on a disk that is faster than their CPUs.
-pub(super) fn cpu_limit(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
+pub(crate) fn cpu_limit(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
     let mut writers = Writers::start(bench.rig.host())?;
     writers.deliver(FAST)?;
     let [sum] =
-        alternate::run(bench, "", Periods::USUAL, |length| Ok([writers.measure(length)?.iter().sum()]))?;
+        bench.enforce_to_observe("", Periods::USUAL, |length| Ok([writers.measure(length)?.iter().sum()]))?;
     sheet.fill(CPU_LIMIT, sum);
     writers.end()
 }

@@ -1,11 +1,11 @@
 //! Measures what MPI guests gain from co-scheduling, and what it costs their neighbours.
 
-use super::alternate::{self, Periods};
-use super::{Bench, Bound, Sheet};
+use super::{Bench, Bound, Periods, Sheet};
 use std::time::Duration;
-use trimtab_stats::sample::median;
+use trimtab_stats::pairs::{Arm, Pair, Pairs};
+use trimtab_stats::row::Estimate;
 use trimtab_tests::scenario::Result;
-use trimtab_tests::scenario::pair::Pair;
+use trimtab_tests::scenario::gang::Gang;
 
 /// Length of one measurement.
 const WINDOW: Duration = Duration::from_secs(8);
@@ -20,7 +20,7 @@ const WRITER: &str = "MPI guest beside a writer: the writer's MB/s, enforce / ob
 const JOB: &str = "MPI guest beside a writer: its own rounds, enforce / observe";
 const ONE: &str = "MPI guest beside one busy vCPU: its CPU, tuned / untouched, median of 3";
 
-pub(super) fn sheet() -> Sheet {
+pub(crate) fn sheet() -> Sheet {
     Sheet::default()
         .with(RANKS, Bound::AtLeast(3.0), "1")
         .figure("gang.job", RANKS)
@@ -30,18 +30,18 @@ pub(super) fn sheet() -> Sheet {
         .with(ONE, Bound::AtLeast(0.9), "1")
 }
 
-pub(super) fn measure(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
-    let gains = rounds(bench, ("cpu:2", 2), 5, PATIENCE)?;
-    sheet.fill(RANKS, median(&each(&gains, |[job, _]| job)));
-    sheet.fill(BURNER, median(&each(&gains, |[_, other]| other)));
-    let gains = rounds(bench, ("ranks:2", 2), 3, PATIENCE)?;
-    sheet.fill(TWO, median(&each(&gains, |[one, other]| one.min(other))));
-    let gains = rounds(bench, ("cpu:1", 1), 3, SPARED)?;
-    sheet.fill(ONE, median(&each(&gains, |[_, other]| other)));
+pub(crate) fn measure(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
+    let pairs = rounds(bench, ("cpu:2", 2), 5, PATIENCE)?;
+    sheet.fill(RANKS, pairs.of(|[job, _]| *job).median_ratio());
+    sheet.fill(BURNER, pairs.of(|[_, other]| *other).median_ratio());
+    let lesser =
+        |Pair { base, changed }: &Pair<[f64; 2]>| f64::min(changed[0] / base[0], changed[1] / base[1]);
+    sheet.fill(TWO, Estimate::median(&rounds(bench, ("ranks:2", 2), 3, PATIENCE)?.each(lesser)));
+    sheet.fill(ONE, rounds(bench, ("cpu:1", 1), 3, SPARED)?.of(|[_, other]| *other).median_ratio());
     Ok(())
 }
 
-pub(super) fn beside_sheet() -> Sheet {
+pub(crate) fn beside_sheet() -> Sheet {
     Sheet::default().with(WRITER, Bound::AtLeast(0.9), "1").figure("gang.writer", WRITER).with(
         JOB,
         Bound::Reported,
@@ -50,42 +50,30 @@ pub(super) fn beside_sheet() -> Sheet {
 }
 
 /// A writer beside an MPI guest.
-pub(super) fn beside(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
-    let mut pair = Pair::start(bench.rig.host(), "io", 1)?;
-    let [job, writer] = alternate::run(bench, "", Periods::USUAL, |length| pair.measure(length))?;
+pub(crate) fn beside(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
+    let mut gang = Gang::start(bench.rig.host(), "io", 1)?;
+    let [job, writer] = bench.enforce_to_observe("", Periods::USUAL, |length| gang.measure(length))?;
     sheet.fill(JOB, job);
     sheet.fill(WRITER, writer);
-    pair.end()
+    gang.end()
 }
 
-fn each(gains: &[[f64; 2]], of: impl Fn([f64; 2]) -> f64) -> Vec<f64> {
-    gains.iter().copied().map(of).collect()
-}
-
-/// Returns, per round, both guests' rates under Trimtab relative to untouched windows just before and after.
+/// Both guests' rates, untouched and under a new daemon in each pair.
 fn rounds(
     bench: &Bench,
     (load, vcpus): (&str, u32),
-    rounds: usize,
+    count: u32,
     patience: Duration,
-) -> Result<Vec<[f64; 2]>> {
-    let mut pair = Pair::start(bench.rig.host(), load, vcpus)?;
-    let mut gains = Vec::new();
-    let mut before = pair.measure(WINDOW)?;
-    for round in 1..=rounds {
-        bench.progress.step(format!("MPI guest beside {load}, round {round} of {rounds}"));
-        let tuned = pair.under_trimtab(&format!("gang-{load}-{round}"), patience, WINDOW)?;
-        let after = pair.measure(WINDOW)?;
-        let gain = [0, 1].map(|i| tuned.speeds[i] / f64::midpoint(before[i], after[i]));
-        let first = tuned.first_kept.map_or_else(|| "-".to_owned(), |t| format!("{:.0} s", t.as_secs_f64()));
-        bench.progress.say(&format!(
-            "  beside {load}, round {round}: job {:.0} -> {:.0}, neighbour {:.2} -> {:.2}, first kept after {first}",
-            before[0], tuned.speeds[0], before[1], tuned.speeds[1]
-        ));
-        bench.tell(&tuned.decisions);
-        gains.push(gain);
-        before = after;
-    }
-    pair.end()?;
-    Ok(gains)
+) -> Result<Pairs<[f64; 2]>> {
+    let mut gang = Gang::start(bench.rig.host(), load, vcpus)?;
+    let pairs = bench.enclosed(&format!("MPI guest beside {load}"), count, |phase| {
+        if phase.arm == Arm::Base {
+            return gang.measure(WINDOW);
+        }
+        let (speeds, _, tuned) =
+            gang.under_trimtab(&format!("gang-{load}-{}", phase.pair), patience, WINDOW)?;
+        bench.tell_tuned(&tuned);
+        Ok(speeds)
+    })?;
+    gang.end().map(|()| pairs)
 }

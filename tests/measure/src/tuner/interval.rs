@@ -5,15 +5,16 @@
 
 use super::{Bench, Bound, Sheet};
 use std::time::{Duration, Instant};
-use trimtab_stats::sample::median;
-use trimtab_tests::scenario::arms::SETTLE;
+use trimtab_stats::pairs::Arm;
+use trimtab_stats::row::Estimate;
 use trimtab_tests::scenario::course::Course;
+use trimtab_tests::scenario::paired::SETTLE;
 use trimtab_tests::scenario::rig::{NAMES, NOISY, WEIGHTED};
 use trimtab_tests::scenario::{Result, times};
 use trimtab_tests::trimtab::{Gain, Start, Trimtab};
 use trimtab_tests::{Error, Guest};
 
-const ROUNDS: usize = 10;
+const ROUNDS: u32 = 10;
 const OBSERVE: Duration = Duration::from_secs(15);
 /// The gain is read after `ENFORCE`. If there is none yet, it is asked for every `AGAIN` until `PATIENCE` is over.
 const ENFORCE: Duration = Duration::from_secs(45);
@@ -24,7 +25,7 @@ const CONTAINS: &str = "rounds in which the reported interval contains the gain 
 const WIDTH: &str = "the same: width of the interval, median";
 const ERROR: &str = "the same: reported minus counted gain, median";
 
-pub(super) fn sheet() -> Sheet {
+pub(crate) fn sheet() -> Sheet {
     Sheet::default()
         .with(CONTAINS, Bound::AtLeast(80.0), "%")
         .figure("gain.live", CONTAINS)
@@ -33,47 +34,51 @@ pub(super) fn sheet() -> Sheet {
         .with(ERROR, Bound::Reported, "points")
 }
 
-pub(super) fn measure(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
+pub(crate) fn measure(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
     bench.rig.weigh(WEIGHTED)?;
     bench.rig.load(NOISY)?;
     let (rounds, mut course) = (bench.rounds(ROUNDS), Course::default());
-    let (mut contained, mut widths, mut errors) = (0, Vec::new(), Vec::new());
-    let (mut trimtab, mut before) = observed(bench, &mut course, 0)?;
-    for round in 1..=rounds {
-        bench.progress.step(format!("the reported gain, round {round} of {rounds}"));
-        let reported = enforced(bench, &mut course, &trimtab)?;
+    let (mut daemon, mut reported) = (Some(observing(bench, 0)?), Vec::new());
+    let pairs = bench.enclosed("the reported gain", rounds, |phase| {
+        let Some(trimtab) = daemon.take_if(|_| phase.arm == Arm::Changed) else {
+            return course.measure(OBSERVE, || written(bench.rig.guest(0)));
+        };
+        let (gain, rate) = enforced(bench, &mut course, &trimtab)?.unzip();
+        reported.push(gain);
         bench.tell(&trimtab.decisions()?);
         trimtab.restore()?;
         trimtab.stop()?;
-        let after;
-        (trimtab, after) = observed(bench, &mut course, round)?;
-        if let Some((Gain { mean, low, high, .. }, under)) = reported {
-            let counted = under / f64::midpoint(before, after) - 1.0;
-            bench.progress.say(&format!(
-                "  reported {mean:+.3} ({low:+.3} to {high:+.3}), counted {counted:+.3}: {before:.1}, {under:.1}, {after:.1} MB/s"
-            ));
-            contained += usize::from((low..=high).contains(&counted));
-            widths.push(100.0 * (high - low));
-            errors.push(100.0 * (mean - counted));
-        } else {
+        daemon = Some(observing(bench, phase.pair)?);
+        // Without a reported gain there is no time that it covers.
+        Ok([rate.unwrap_or(f64::NAN)])
+    })?;
+    let (mut contained, mut widths, mut errors) = (0_u32, Vec::new(), Vec::new());
+    for (gain, pair) in reported.into_iter().zip(pairs.of(|[rate]| *rate).0) {
+        let Some(Gain { mean, low, high, .. }) = gain else {
             bench.progress.say("  no gain was reported");
-        }
-        before = after;
+            continue;
+        };
+        let counted = pair.ratio() - 1.0;
+        bench
+            .progress
+            .say(&format!("  reported {mean:+.3} ({low:+.3} to {high:+.3}), counted {counted:+.3}"));
+        contained += u32::from((low..=high).contains(&counted));
+        widths.push(100.0 * (high - low));
+        errors.push(100.0 * (mean - counted));
     }
-    sheet.fill(CONTAINS, Some(100.0 * contained as f64 / rounds as f64));
-    sheet.fill(WIDTH, median(&widths));
-    sheet.fill(ERROR, median(&errors));
-    Ok(trimtab.stop()?)
+    sheet.fill(CONTAINS, 100.0 * f64::from(contained) / f64::from(rounds));
+    sheet.fill(WIDTH, Estimate::median(&widths));
+    sheet.fill(ERROR, Estimate::median(&errors));
+    Ok(daemon.map_or(Ok(()), Trimtab::stop)?)
 }
 
-/// Starts a new daemon in `observe`, and measures the writer's MB/s.
-fn observed(bench: &Bench, course: &mut Course<1>, round: usize) -> Result<(Trimtab, f64)> {
+/// Starts a new daemon in `observe`.
+fn observing(bench: &Bench, round: u32) -> Result<Trimtab> {
     let host = bench.rig.host();
     let state_dir = Some(host.dir().join(format!("trimtab-interval-{round}")));
     let trimtab = Trimtab::start(host, &Start { state_dir, ..Start::mode("observe") })?;
     std::thread::sleep(SETTLE);
-    let [rate] = course.measure(OBSERVE, || written(bench.rig.guest(0)))?;
-    Ok((trimtab, rate))
+    Ok(trimtab)
 }
 
 /// Switches to `enforce`. Returns the writer's reported gain, and its MB/s in the time that the gain covers.

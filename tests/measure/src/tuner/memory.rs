@@ -1,7 +1,6 @@
 //! Measures how much unused memory an idle guest lends, how quickly it gets it back, and what that costs guests that work.
 
-use super::alternate::{self, Periods};
-use super::{Bench, Bound, Sheet};
+use super::{Bench, Bound, Periods, Sheet};
 use std::time::{Duration, Instant};
 use trimtab_tests::scenario::Result;
 use trimtab_tests::trimtab::{Start, Trimtab};
@@ -35,7 +34,7 @@ const BURST: &str = "dd if=/dev/zero of=/tmp/m bs=1M count=120 2>/dev/null && ec
 /// Shell command that reads `$FILE` in a loop and counts the passes in /tmp/n, which it overwrites so that it is never empty.
 const LOOP: &str = "(n=0; echo $n > /tmp/n; while :; do cat $FILE > /dev/null; n=$((n+1)); echo $n 1<> /tmp/n; done) > /dev/null 2>&1 &";
 
-pub(super) fn sheet() -> Sheet {
+pub(crate) fn sheet() -> Sheet {
     let sheet = Sheet::default().with(FREED, Bound::AtLeast(100.0), "MiB").figure("memory.freed", FREED);
     let sheet = sheet.with(TAKES, Bound::AtMost(5.0), "s").figure("memory.burst", TAKES);
     sheet.with(BACK, Bound::Reported, "s")
@@ -115,7 +114,7 @@ fn start(host: &Host) -> Result<Vec<Guest>> {
     Ok(guests)
 }
 
-pub(super) fn measure(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
+pub(crate) fn measure(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
     let host = bench.rig.host();
     let guests = start(host)?;
     bench.progress.step("an idle guest lends memory");
@@ -130,7 +129,7 @@ pub(super) fn measure(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
     Ok(trimtab.stop()?)
 }
 
-pub(super) fn lending_sheet() -> Sheet {
+pub(crate) fn lending_sheet() -> Sheet {
     // Without the second row, a daemon that lends nothing would pass.
     Sheet::default().with(SPEED, Bound::AtLeast(0.97), "1").figure("memory.speed", SPEED).with(
         LENT,
@@ -140,18 +139,19 @@ pub(super) fn lending_sheet() -> Sheet {
 }
 
 /// The two working guests while the idle one lends.
-pub(super) fn lending(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
+pub(crate) fn lending(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
     let host = bench.rig.host();
     let guests = start(host)?;
     let mut lent = Vec::new();
-    let [works, reads] = alternate::run(bench, CONFIG, PERIODS, |length| {
+    let [works, reads] = bench.enforce_to_observe(CONFIG, PERIODS, |length| {
         let speeds = speeds(&guests, length)?;
         if length == PERIODS.enforce {
             lent.push(left(host)?.iter().map(|left| MIB as f64 - left).sum());
         }
         Ok(speeds)
     })?;
-    sheet.fill(SPEED, works.zip(reads).map(|(works, reads)| works.min(reads)));
+    // A missing value counts as the slower.
+    sheet.fill(SPEED, if works.value < reads.value { works } else { reads });
     sheet.fill(LENT, lent.into_iter().reduce(f64::min));
     Ok(())
 }

@@ -10,7 +10,7 @@ use trimtab_tests::scenario::writers::{NAMES, Writers};
 use trimtab_tests::trimtab::{Start, Trimtab};
 
 /// Repetitions per bottleneck.
-const TIMES: usize = 3;
+const TIMES: u32 = 3;
 /// Timeout for the correct diagnosis, which must then hold for `STAYS`.
 const PATIENCE: Duration = Duration::from_secs(20);
 const STAYS: Duration = Duration::from_secs(3);
@@ -20,7 +20,7 @@ const REST: Duration = Duration::from_secs(6);
 const NAMED: &str = "bottleneck named right, of 6 causes";
 const TIME: &str = "time until it is, p95";
 
-pub(super) fn sheet() -> Sheet {
+pub(crate) fn sheet() -> Sheet {
     Sheet::default().with(NAMED, Bound::AtLeast(95.0), "%").figure("bottleneck.live", NAMED).with(
         TIME,
         Bound::AtMost(12.0),
@@ -77,7 +77,7 @@ fn until(trimtab: &Trimtab, guest: &str, name: &str) -> Result<Option<f64>> {
     Ok(since.map(|since| since.as_secs_f64()))
 }
 
-pub(super) fn measure(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
+pub(crate) fn measure(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
     let host = bench.rig.host();
     let state_dir = Some(host.dir().join("trimtab-named"));
     let trimtab = Trimtab::start(host, &Start { state_dir, ..Start::mode("observe") })?;

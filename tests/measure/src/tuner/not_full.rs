@@ -6,8 +6,9 @@
 use super::{Bench, Bound, Sheet};
 use std::path::Path;
 use std::time::{Duration, Instant};
-use trimtab_stats::sample::paired_ratio;
-use trimtab_tests::scenario::arms::{SETTLE, observe};
+use trimtab_stats::pairs::{Order, Pairs};
+use trimtab_stats::row::Estimate;
+use trimtab_tests::scenario::paired::{self, SETTLE, switch_mode};
 use trimtab_tests::scenario::{Result, nbd};
 use trimtab_tests::trimtab::{Start, Trimtab};
 use trimtab_tests::{Guest, GuestSpec, Host};
@@ -17,7 +18,7 @@ const NAMES: [&str; 2] = ["steady", "growing"];
 const STEADY_KIB: u32 = 128;
 const SMALL_KIB: u32 = 184;
 const LARGE_KIB: u32 = 1024;
-const ROUNDS: usize = 2;
+const ROUNDS: u32 = 2;
 /// The time under `enforce` with small requests, and then with large ones.
 const SMALL_FOR: Duration = Duration::from_secs(45);
 const LARGE_FOR: Duration = Duration::from_secs(30);
@@ -27,40 +28,48 @@ const OBSERVE: Duration = Duration::from_secs(8);
 const SMALL: &str = "a disk that is not full: the faster of two writers, enforce / observe";
 const LARGE: &str = "the same after it has changed to requests of 1 MiB";
 
-pub(super) fn sheet() -> Sheet {
+pub(crate) fn sheet() -> Sheet {
     Sheet::default()
         .with(SMALL, Bound::AtLeast(0.95), "1")
         .with(LARGE, Bound::AtLeast(0.95), "1")
         .figure("disk.not-full", LARGE)
 }
 
-pub(super) fn measure(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
+pub(crate) fn measure(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
     let host = bench.rig.host();
     let mut server = nbd::serve(host, "delay", &["wdelay=50ms"])?;
     let guests =
         host.guests(&NAMES.map(|name| GuestSpec::new(name).vcpus(1).disk_on(Path::new(nbd::SOCKET))))?;
     write(&guests[0], STEADY_KIB)?;
     let trimtab = Trimtab::start(host, &Start::mode("observe"))?;
-    let (mut small, mut large) = (Vec::new(), Vec::new());
-    for round in 1..=bench.rounds(ROUNDS) {
-        bench.progress.step(format!("a disk that is not full, round {round}"));
-        write(&guests[1], SMALL_KIB)?;
-        let small_observed = mb_per_s(host, OBSERVE)?;
-        trimtab.ctl(&["mode", "enforce"])?;
-        let small_enforced = mb_per_s(host, SMALL_FOR)?;
-        write(&guests[1], LARGE_KIB)?;
-        let large_enforced = mb_per_s(host, LARGE_FOR)?;
-        observe(&trimtab)?;
-        let large_observed = mb_per_s(host, OBSERVE)?;
-        bench.progress.say(&format!(
-            "  MB/s, observe -> enforce: {small_observed:.2} -> {small_enforced:.2}, then {large_observed:.2} -> {large_enforced:.2}"
-        ));
-        small.push((small_enforced, small_observed));
-        large.push((large_enforced, large_observed));
-    }
+    // A round is two pairs. The second begins under `enforce`, so the requests grow while any limit from the first still holds.
+    let pairs = paired::run(
+        bench.progress,
+        "a disk that is not full",
+        Order::Swapped,
+        2 * bench.rounds(ROUNDS),
+        |phase| {
+            let (kib, enforce) =
+                if phase.pair % 2 == 1 { (SMALL_KIB, SMALL_FOR) } else { (LARGE_KIB, LARGE_FOR) };
+            if phase.is_switch {
+                switch_mode(&trimtab, phase)?;
+            } else {
+                write(&guests[1], kib)?;
+            }
+            let rate = mb_per_s(host, phase.arm.pick(OBSERVE, enforce))?;
+            bench
+                .progress
+                .say(&format!("  {kib} KiB under {}: {rate:.2} MB/s", phase.arm.pick("observe", "enforce")));
+            Ok(rate)
+        },
+    )?;
     bench.tell(&trimtab.decisions()?);
-    sheet.fill(SMALL, paired_ratio(&small).map(|ratio| ratio.value));
-    sheet.fill(LARGE, paired_ratio(&large).map(|ratio| ratio.value));
+    for (first, row) in [SMALL, LARGE].into_iter().enumerate() {
+        sheet.fill(
+            row,
+            Estimate::ratio(Pairs::from_iter(pairs.0.iter().copied().skip(first).step_by(2)).mean_ratio()),
+        );
+    }
     trimtab.stop()?;
     host.virsh(&NAMES.map(|name| format!("destroy {name}")).each_ref().map(String::as_str))?;
     server.stop()?;

@@ -3,9 +3,10 @@
 use super::{Bench, Bound, Sheet};
 use serde::Deserialize;
 use std::time::{Duration, Instant};
+use trimtab_stats::pairs::Arm;
 use trimtab_tests::scenario::Result;
-use trimtab_tests::scenario::arms::SETTLE;
-use trimtab_tests::scenario::pair::rounds;
+use trimtab_tests::scenario::gang::rounds;
+use trimtab_tests::scenario::paired::SETTLE;
 use trimtab_tests::scenario::setting::Setting;
 use trimtab_tests::scenario::times::rfc3339;
 use trimtab_tests::trimtab::{Start, Trimtab};
@@ -48,86 +49,85 @@ fn sheet(case: &str) -> Sheet {
         .with(changes(case), Bound::AtMost(1.0), "/min")
 }
 
-pub(super) fn burners_sheet() -> Sheet {
+pub(crate) fn burners_sheet() -> Sheet {
     sheet(BURNERS).figure("still.burners", &loss(BURNERS))
 }
 
-pub(super) fn idle_sheet() -> Sheet {
+pub(crate) fn idle_sheet() -> Sheet {
     sheet(IDLE)
 }
 
-pub(super) fn lone_sheet() -> Sheet {
+pub(crate) fn lone_sheet() -> Sheet {
     sheet(LONE)
 }
 
-pub(super) fn job_sheet() -> Sheet {
+pub(crate) fn job_sheet() -> Sheet {
     sheet(JOB).figure("still.job", &loss(JOB))
 }
 
 /// A lone MPI job, measured in rounds per second.
-pub(super) fn job(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
+pub(crate) fn job(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
     bench.rig.host().virsh(&[GANG])?;
     bench.rig.load(["idle", "ranks:2", "idle"])?;
     let job = bench.rig.guest(1);
     case((bench, sheet), JOB, ALL_ON, |length| {
         let (before, start) = (rounds(job)?, Instant::now());
         std::thread::sleep(length);
-        Ok(vec![(rounds(job)? - before) / start.elapsed().as_secs_f64()])
+        Ok([(rounds(job)? - before) / start.elapsed().as_secs_f64()])
     })
 }
 
 /// Three equal burners; the rate is their CPU time.
-pub(super) fn burners(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
+pub(crate) fn burners(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
     bench.rig.load(["cpu:2"; 3])?;
-    case((bench, sheet), BURNERS, "", |length| Ok(bench.rig.measure(length)?.cpu().to_vec()))
+    case((bench, sheet), BURNERS, "", |length| Ok(bench.rig.measure(length)?.cpu()))
 }
 
 /// Idle guests, measured in console ticks per second.
-pub(super) fn idle(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
+pub(crate) fn idle(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
     bench.rig.load(["idle"; 3])?;
     case((bench, sheet), IDLE, "", |length| {
         let (before, start) = (bench.rig.ticks(), Instant::now());
         std::thread::sleep(length);
         let (after, seconds) = (bench.rig.ticks(), start.elapsed().as_secs_f64());
-        Ok(before.iter().zip(after).map(|(b, a)| a.saturating_sub(*b) as f64 / seconds).collect())
+        Ok([0, 1, 2].map(|i| after[i].saturating_sub(before[i]) as f64 / seconds))
     })
 }
 
 /// A lone writer; the rate is its throughput.
-pub(super) fn lone(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
+pub(crate) fn lone(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
     bench.rig.load(["io", "idle", "idle"])?;
-    case((bench, sheet), LONE, "", |length| Ok(vec![bench.rig.measure(length)?.rates()[0]]))
+    case((bench, sheet), LONE, "", |length| Ok([bench.rig.measure(length)?.rates()[0]]))
 }
 
 /// Measures one workload untouched, under Trimtab and untouched again. `rate` measures the relevant guests.
-fn case(
+fn case<const N: usize>(
     (bench, sheet): (&Bench, &mut Sheet),
     name: &str,
     config: &str,
-    rate: impl Fn(Duration) -> Result<Vec<f64>>,
+    rate: impl Fn(Duration) -> Result<[f64; N]>,
 ) -> Result<()> {
     std::thread::sleep(SETTLE);
-    bench.progress.step(format!("{name}: untouched"));
-    let before = rate(BESIDE)?;
-    bench.progress.step(format!("{name}: under Trimtab"));
-    let start = Start { config: config.to_owned(), ..Start::mode("enforce") };
-    let trimtab = Trimtab::start(bench.rig.host(), &start)?;
-    let under = rate(UNDER)?;
-    let decisions = trimtab.decisions()?;
-    let turns: Vec<Turned> = trimtab.json(&["decisions", "-n", "1000"])?;
-    sheet.fill(&changes(name), most_a_minute(&turns));
-    trimtab.restore()?;
-    trimtab.stop()?;
-    bench.rig.apply(&Setting::untouched())?;
-    bench.progress.step(format!("{name}: untouched again"));
-    let after = rate(BESIDE)?;
-    bench.progress.say(&format!("  {name}: {before:.2?}, {under:.2?} under Trimtab, {after:.2?}"));
-    bench.tell(&decisions);
-    // Averaging both baselines cancels linear drift.
-    let beside: Vec<f64> = before.iter().zip(after).map(|(b, a)| f64::midpoint(*b, a)).collect();
-    let (under_sum, beside_sum) = (under.iter().sum::<f64>(), beside.iter().sum::<f64>());
-    sheet.fill(&loss(name), Some(100.0 * (1.0 - under_sum / beside_sum)));
-    sheet.fill(&worst(name), under.iter().zip(beside).map(|(u, b)| u / b).min_by(f64::total_cmp));
+    let pairs = bench.enclosed(name, 1, |phase| {
+        if phase.arm == Arm::Base {
+            return rate(BESIDE);
+        }
+        let trimtab =
+            Trimtab::start(bench.rig.host(), &Start { config: config.to_owned(), ..Start::mode("enforce") })?;
+        let under = rate(UNDER)?;
+        bench.tell(&trimtab.decisions()?);
+        sheet
+            .fill(&changes(name), most_a_minute(&trimtab.json::<Vec<Turned>>(&["decisions", "-n", "1000"])?));
+        trimtab.restore()?;
+        trimtab.stop()?;
+        bench.rig.apply(&Setting::untouched()).map(|()| under)
+    })?;
+    let together = pairs.of(|rates| rates.iter().sum::<f64>()).ratio_of_means();
+    sheet.fill(&loss(name), together.map(|ratio| 100.0 * (1.0 - ratio)));
+    sheet.fill(
+        &worst(name),
+        (0..N).filter_map(|i| pairs.of(|rates| rates[i]).ratio_of_means()).min_by(f64::total_cmp),
+    );
     Ok(())
 }
 

@@ -1,6 +1,6 @@
 //! Measures the Cockpit page's load time, and the daemon's CPU cost of an open page and of a Prometheus scrape.
 
-use super::{Bench, Bound, Sheet, Step};
+use super::{Bench, Bound, Sheet};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -31,25 +31,18 @@ const CPU: &str = "daemon with the page open, 3 guests: CPU more than without";
 const SCRAPE: &str = "daemon, one scrape of the metrics, 200 guests: CPU";
 const SIZE: &str = "files of the page, compressed";
 
-pub(super) fn steps() -> Vec<Step> {
-    let few = || {
-        Sheet::default().with(SIZE, Bound::AtMost(250.0), "KB").with(CPU, Bound::AtMost(0.2), "% core").with(
-            FEW,
-            Bound::AtMost(1.0),
-            "s",
-        )
-    };
-    let many = || {
-        Sheet::default()
-            .with(CROWDED, Bound::AtMost(2.0), "s")
-            .figure("page.crowded", CROWDED)
-            .with(DRAWN, Bound::Reported, "s")
-            .with(SCRAPE, Bound::AtMost(20.0), "ms")
-    };
-    vec![Step { sheet: few, measure: few_guests }, Step { sheet: many, measure: many_guests }]
+pub(crate) fn sheet() -> Sheet {
+    Sheet::default()
+        .with(SIZE, Bound::AtMost(250.0), "KB")
+        .with(CPU, Bound::AtMost(0.2), "% core")
+        .with(FEW, Bound::AtMost(1.0), "s")
+        .with(CROWDED, Bound::AtMost(2.0), "s")
+        .figure("page.crowded", CROWDED)
+        .with(DRAWN, Bound::Reported, "s")
+        .with(SCRAPE, Bound::AtMost(20.0), "ms")
 }
 
-fn few_guests(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
+pub(crate) fn few_guests(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
     sheet.fill(SIZE, size());
     if let Some(why) = missing() {
         return Err(ScenarioError::Failed(why));
@@ -68,7 +61,7 @@ fn few_guests(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
     Ok(trimtab.stop()?)
 }
 
-fn many_guests(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
+pub(crate) fn many_guests(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
     bench.progress.step(format!("{MANY} guests, and a full journal of theirs"));
     let host = bench.rig.host();
     bench.rig.load(["idle"; 3])?;

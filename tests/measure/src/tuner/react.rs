@@ -3,7 +3,7 @@
 use super::{Bench, Bound, Sheet};
 use std::time::{Duration, Instant};
 use trimtab_tests::scenario::Result;
-use trimtab_tests::scenario::arms::SETTLE;
+use trimtab_tests::scenario::paired::SETTLE;
 use trimtab_tests::scenario::rig::{NOISY, WEIGHTED};
 use trimtab_tests::trimtab::{Start, Trimtab};
 
@@ -14,7 +14,7 @@ const CHANGES: usize = 5;
 const KEPT: &str = "load change to kept decision, median of 5";
 const WORST: &str = "load change to kept decision, worst of 5";
 
-pub(super) fn sheet() -> Sheet {
+pub(crate) fn sheet() -> Sheet {
     Sheet::default().with(KEPT, Bound::AtMost(20.0), "s").figure("react.median", KEPT).with(
         WORST,
         Bound::AtMost(45.0),
@@ -23,7 +23,7 @@ pub(super) fn sheet() -> Sheet {
 }
 
 /// Each load change gets a freshly started daemon and an untouched host.
-pub(super) fn measure(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
+pub(crate) fn measure(bench: &Bench, sheet: &mut Sheet) -> Result<()> {
     bench.rig.weigh(WEIGHTED)?;
     let mut times = Vec::new();
     for number in 1..=CHANGES {

@@ -7,11 +7,11 @@ use trimtab_tests::scenario::vcluster::crowd::play;
 
 const PLANNING: &str = "200 nodes in 20 clusters at once: all have their place after";
 
-pub(super) fn rows(sheet: Sheet) -> Sheet {
-    sheet.with(PLANNING, Bound::AtMost(5.0), "s")
+pub(crate) fn sheet() -> Sheet {
+    Sheet::default().with(PLANNING, Bound::AtMost(5.0), "s")
 }
 
-pub(super) fn measure(progress: &Progress, sheet: &mut Sheet) -> Result<()> {
+pub(crate) fn measure(progress: &Progress, sheet: &mut Sheet) -> Result<()> {
     progress.step("20 clusters of 10 nodes");
     sheet.fill(PLANNING, Some(play()?));
     Ok(())

@@ -20,12 +20,12 @@ const PLAIN: &str = "a round trip of 8 bytes across a bridge, without the filter
 const FEW: &str = "the filter adds, with 8 subnets to reach";
 const MANY: &str = "the filter adds, with 200 subnets to reach";
 
-pub(super) fn rows(sheet: Sheet) -> Sheet {
-    let sheet = sheet.with(PLAIN, Bound::Reported, "µs").with(FEW, Bound::Reported, "µs");
+pub(crate) fn sheet() -> Sheet {
+    let sheet = Sheet::default().with(PLAIN, Bound::Reported, "µs").with(FEW, Bound::Reported, "µs");
     sheet.figure("vc.filter", FEW).with(MANY, Bound::Reported, "µs").figure("vc.filter.large", MANY)
 }
 
-pub(super) fn measure(progress: &Progress, sheet: &mut Sheet) -> Result<()> {
+pub(crate) fn measure(progress: &Progress, sheet: &mut Sheet) -> Result<()> {
     progress.step("round trips through the network filter");
     let site = Site::of(1).start()?;
     let host = site.host(0);

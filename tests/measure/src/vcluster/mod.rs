@@ -1,88 +1,23 @@
 //! The benchmark of virtual clusters: startup time, image distribution, moving and parking.
 
-mod crowd;
-mod filter;
-mod slurm;
+pub(crate) mod crowd;
+pub(crate) mod filter;
+pub(crate) mod slurm;
 mod spread;
-mod survive;
-mod thousand;
+pub(crate) mod survive;
+pub(crate) mod thousand;
 
-use crate::sheet::{Bound, Sheet, finish};
+use crate::sheet::{Bound, Sheet};
 use spread::{Fault, Shape, copies};
 use std::io::Read as _;
 use std::path::Path;
 use std::process::Stdio;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use trimtab_tests::scenario::progress::Progress;
 use trimtab_tests::scenario::vcluster::SMALL;
 use trimtab_tests::scenario::vcluster::slurm::{CONFIG, Slurm};
 use trimtab_tests::scenario::{Result, ScenarioError};
-use trimtab_tests::testbed::interrupt;
 use trimtab_tests::{Error, Nodes, Site};
-
-/// The parts of the benchmark, each taking a few minutes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Part {
-    /// Image distribution to many hosts
-    Spread,
-    /// Jobs on guests
-    Guests,
-    /// Two hundred nodes at once
-    Crowd,
-    /// Slurm, whose nodes are containers
-    Slurm,
-    /// One cluster of 1,000 nodes on 20 hosts
-    Thousand,
-    /// A job whose nodes move and are parked, 30 times each
-    Survive,
-    /// The latency of the nodes' network filter
-    Filter,
-}
-
-impl Part {
-    /// Adds the part's rows to the sheet, and returns its approximate duration in seconds.
-    fn promised(self, sheet: Sheet) -> (Sheet, u64) {
-        match self {
-            Self::Spread => (spread_rows(sheet), 40),
-            Self::Guests => (guests_rows(sheet), 180),
-            Self::Crowd => (crowd::rows(sheet), 60),
-            Self::Slurm => (slurm::rows(sheet), 120),
-            Self::Thousand => (thousand::rows(sheet), 90),
-            Self::Survive => (survive::rows(sheet), 420),
-            Self::Filter => (filter::rows(sheet), 30),
-        }
-    }
-
-    fn measure(self, progress: &Progress, sheet: &mut Sheet) -> Result<()> {
-        match self {
-            Self::Spread => spread(progress, sheet),
-            Self::Guests => guests(progress, sheet),
-            Self::Crowd => crowd::measure(progress, sheet),
-            Self::Slurm => slurm::measure(progress, sheet),
-            Self::Thousand => thousand::measure(progress, sheet),
-            Self::Survive => survive::measure(progress, sheet),
-            Self::Filter => filter::measure(progress, sheet),
-        }
-    }
-}
-
-/// Measures the given parts, or all if none is given. Returns whether every bound was met.
-pub(crate) fn run(json: Option<&Path>, parts: &[Part]) -> Result<bool> {
-    let parts = if parts.is_empty() { <Part as clap::ValueEnum>::value_variants() } else { parts };
-    let (mut sheet, mut planned_s) = (Sheet::default(), 0);
-    for part in parts {
-        let (more, seconds) = part.promised(sheet);
-        (sheet, planned_s) = (more, planned_s + seconds);
-    }
-    let progress = Progress::new(Duration::from_secs(planned_s));
-    for part in parts {
-        if let Err(why) = part.measure(&progress, &mut sheet) {
-            interrupt::wait_if_interrupted();
-            progress.say(&format!("  {part:?}: not all could be measured: {why}"));
-        }
-    }
-    finish(&progress, &sheet, None, json)
-}
 
 const CHAIN: &str = "image on 16 hosts";
 const TREE: &str = "the same by a binomial tree";
@@ -91,8 +26,8 @@ const LOST: &str = "image on 8 hosts, one lost half-way: all others have it afte
 const SLOW: &str = "image on 8 hosts, one ten times slower: all others have it after";
 const DAMAGED: &str = "image on 8 hosts, what one of them has is damaged: all others have it after";
 
-fn spread_rows(sheet: Sheet) -> Sheet {
-    sheet
+pub(crate) fn spread_sheet() -> Sheet {
+    Sheet::default()
         .with(LOST, Bound::AtMost(1.6), "copies")
         .with(SLOW, Bound::AtMost(2.5), "copies")
         .with(DAMAGED, Bound::Reported, "copies")
@@ -102,7 +37,7 @@ fn spread_rows(sheet: Sheet) -> Sheet {
         .with(RATIO, Bound::AtMost(0.333), "1")
 }
 
-fn spread(progress: &Progress, sheet: &mut Sheet) -> Result<()> {
+pub(crate) fn spread(progress: &Progress, sheet: &mut Sheet) -> Result<()> {
     progress.step("an image on its way to 8 hosts");
     sheet.fill(LOST, Some(copies(8, Shape::Chain, Fault::Dies(3))?));
     sheet.fill(SLOW, Some(copies(8, Shape::Chain, Fault::Slow(3))?));
@@ -124,8 +59,8 @@ const SLURM: [&str; 2] = [
     "the same by `sbatch`, output in a directory that the guests share with all hosts",
 ];
 
-fn guests_rows(sheet: Sheet) -> Sheet {
-    sheet
+pub(crate) fn guests_sheet() -> Sheet {
+    Sheet::default()
         .with(SIZE, Bound::AtMost(30.0), "MB")
         .with(MEMORY, Bound::AtMost(26.0), "MB")
         .with(OUTPUT, Bound::Reported, "s")
@@ -134,7 +69,7 @@ fn guests_rows(sheet: Sheet) -> Sheet {
         .with(SLURM[1], Bound::Reported, "s")
 }
 
-fn guests(progress: &Progress, sheet: &mut Sheet) -> Result<()> {
+pub(crate) fn guests(progress: &Progress, sheet: &mut Sheet) -> Result<()> {
     progress.step("starting two private libvirt hosts");
     let site = Site::of(2).vcd(Nodes::Guests, CONFIG).start()?;
     sheet.fill(SIZE, Some(size(site.services[0].images())?));

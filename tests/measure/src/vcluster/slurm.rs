@@ -10,15 +10,15 @@ const SBATCH: &str = "the same by `sbatch`, output in a shared directory";
 const KILLED: &str = "a job runs again after one of its nodes was killed";
 const FULL: &str = "a job runs again after a host had no room";
 
-pub(super) fn rows(sheet: Sheet) -> Sheet {
-    sheet
+pub(crate) fn sheet() -> Sheet {
+    Sheet::default()
         .with(SRUN, Bound::AtMost(3.0), "s")
         .with(SBATCH, Bound::Reported, "s")
         .with(KILLED, Bound::AtMost(45.0), "s")
         .with(FULL, Bound::AtMost(40.0), "s")
 }
 
-pub(super) fn measure(progress: &Progress, sheet: &mut Sheet) -> Result<()> {
+pub(crate) fn measure(progress: &Progress, sheet: &mut Sheet) -> Result<()> {
     progress.step("two hosts with Slurm, whose nodes are containers");
     let slurm = Slurm::with_containers()?;
     [SRUN, SBATCH].iter().zip(slurm.first_jobs()?).for_each(|(row, seconds)| sheet.fill(row, Some(seconds)));

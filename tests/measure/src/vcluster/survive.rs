@@ -13,8 +13,8 @@ const PARK: &str = "the same: from `park` to free memory, worst";
 const BACK: &str = "the same: from `unpark` to the next step, worst";
 const SPREAD: &str = "16 stub nodes on 4 hosts: spread of the moments at which they are stopped, worst of 5";
 
-pub(super) fn rows(sheet: Sheet) -> Sheet {
-    let sheet = sheet.with(STEP, Bound::AtMost(2.0), "s").figure("vc.move", STEP);
+pub(crate) fn sheet() -> Sheet {
+    let sheet = Sheet::default().with(STEP, Bound::AtMost(2.0), "s").figure("vc.move", STEP);
     sheet
         .with(PARK, Bound::AtMost(3.0), "s")
         .figure("vc.park", PARK)
@@ -23,7 +23,7 @@ pub(super) fn rows(sheet: Sheet) -> Sheet {
         .with(SPREAD, Bound::AtMost(0.5), "s")
 }
 
-pub(super) fn measure(progress: &Progress, sheet: &mut Sheet) -> Result<()> {
+pub(crate) fn measure(progress: &Progress, sheet: &mut Sheet) -> Result<()> {
     progress.step("16 stub nodes on 4 hosts");
     sheet.fill(SPREAD, Some(spread()?));
     [STEP, PARK, BACK].iter().zip(play(progress)?).for_each(|(row, seconds)| sheet.fill(row, Some(seconds)));

@@ -3,13 +3,14 @@
 pub mod link;
 
 use super::course::Course;
-use super::paired::Paired;
-use super::{Result, ScenarioError, rig};
+use super::progress::Progress;
+use super::{Result, ScenarioError, paired, rig};
 use crate::testbed::{proc, run, wait_for};
 use crate::trimtab::Decision;
 use crate::{Error, Guest, GuestSpec, Nodes, Process, Site};
 use std::process::Command;
 use std::time::Duration;
+use trimtab_stats::pairs::{Arm, Order, Pairs};
 
 /// How long a change may take to be kept: two trials to their last look.
 pub const PATIENCE: Duration = Duration::from_secs(420);
@@ -119,28 +120,29 @@ impl Stage {
 
     /// Ends the daemons' tuning, and switches what they had `kept` off and on. Returns the results of `measure`, without and with it.
     /// A shared machine's speed changes too much within a minute for anything else. The periods stay aligned meanwhile.
-    pub fn alternate<const N: usize>(
+    pub fn alternate<T>(
         &mut self,
+        progress: &Progress,
         kept: &[Decision],
         pairs: u32,
-        measure: impl Fn(&mut Self) -> Result<[f64; N]>,
-    ) -> Result<Paired<N>> {
+        measure: impl Fn(&mut Self) -> Result<T>,
+    ) -> Result<Pairs<T>> {
         self.mode("observe")?;
         self.site.daemons.iter().try_for_each(crate::trimtab::Trimtab::given_back)?;
-        let paired = Paired::measure(pairs, |is_on| {
-            self.set(kept, is_on)?;
+        let paired = paired::run(progress, "what Trimtab has kept", Order::Swapped, pairs, |phase| {
+            self.set(kept, phase.arm)?;
             // The job's counter lags.
             self.measure(Duration::from_millis(600))?;
             measure(self)
         })?;
-        self.set(kept, false).map(|()| paired)
+        self.set(kept, Arm::Base).map(|()| paired)
     }
 
-    fn set(&self, kept: &[Decision], is_on: bool) -> Result<()> {
+    fn set(&self, kept: &[Decision], arm: Arm) -> Result<()> {
         for (host, decision) in self.site.hosts().iter().zip(kept) {
             for change in &decision.changes {
                 let name = if change.knob == "cpu.quota" { "global_quota" } else { "cpu_shares" };
-                let value = if is_on { &change.to } else { &change.from };
+                let value = arm.pick(&change.from, &change.to);
                 host.virsh(&[&format!("schedinfo {} --live {name}={value}", change.guest)])?;
             }
         }

@@ -8,7 +8,7 @@ mod figures;
 mod scratch;
 
 use super::hpcc::{build, launcher, launcher_bound, run_timed};
-use super::rows::{Better, Comparison, Figures, Sample, alternate, outcome};
+use super::rows::{Comparison, Figures, figure, outcome};
 use crate::cmd::SignalGuard;
 use crate::{mpi, workspace};
 use anyhow::{Context, Result, bail};
@@ -19,6 +19,7 @@ use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use trimtab_stats::pairs::{Arm, Order, Pairs, Runner};
 
 /// Minimum ratio.
 const BOUND: f64 = 0.97;
@@ -62,11 +63,10 @@ enum Kind {
     Throughput,
 }
 
-/// One comparison and its results so far.
+/// One comparison.
 struct Case {
     kind: Kind,
     program: PathBuf,
-    pairs: Vec<(Figures, Figures)>,
 }
 
 /// The configuration shared by both programs.
@@ -76,28 +76,29 @@ struct Setting {
     dir: Scratch,
 }
 
-/// Runs the pairs and prints the table. Returns the JSON rows and whether every bound is met.
-pub(super) fn run(programs: Programs<'_>, dir: Option<&Path>, pairs: u32) -> Result<(Vec<Value>, bool)> {
+/// Runs the pairs and prints the table.
+pub(super) fn run(programs: Programs<'_>, dir: Option<&Path>, pairs: u32) -> Result<Vec<Value>> {
     let default = workspace::target_dir().join("bench-io");
     let library = &mpi::LIBRARIES[0];
     let trimtab = build(library)?;
     let signals = SignalGuard::take();
     let setting = Setting { library, trimtab, dir: Scratch::below(dir.unwrap_or(&default))? };
-    let mut cases = cases(programs, setting.dir.supports_direct())?;
+    let cases = cases(programs, setting.dir.supports_direct())?;
+    let mut runners = Vec::from_iter(cases.iter().map(|case| (case, Runner::new(Order::Swapped, pairs))));
     let place = setting.dir.path().display();
     for pair in 0..pairs {
         println!("I/O, pair {} of {pairs}: {FILE} a rank by {RECORD} in {place}", pair + 1);
-        for case in &mut cases {
-            let both = alternate(
-                pair,
-                || outcome(setting.dir.settle().and_then(|()| setting.original(case.kind, &case.program))),
-                || outcome(setting.dir.settle().and_then(|()| setting.trimtab(case.kind))),
-            );
-            signals.check()?;
-            case.pairs.push(both);
+        for (case, runner) in &mut runners {
+            runner.add(|phase| {
+                let figures = outcome(setting.dir.settle().and_then(|()| match phase.arm {
+                    Arm::Base => setting.original(case.kind, &case.program),
+                    Arm::Changed => setting.trimtab(case.kind),
+                }));
+                signals.check().map(|()| figures)
+            })?;
         }
     }
-    let rows: Vec<Comparison> = cases.iter().flat_map(Case::rows).collect();
+    let rows: Vec<Comparison> = runners.iter().flat_map(|(case, runner)| case.rows(&runner.pairs)).collect();
     Ok(Comparison::table(&rows))
 }
 
@@ -114,7 +115,7 @@ fn cases(programs: Programs<'_>, direct: bool) -> Result<Vec<Case>> {
     if let Some(iozone) = programs.iozone.map(program).transpose()? {
         kinds.extend([(Kind::Iozone, iozone.clone()), (Kind::Throughput, iozone)]);
     }
-    Ok(kinds.into_iter().map(|(kind, program)| Case { kind, program, pairs: Vec::new() }).collect())
+    Ok(kinds.into_iter().map(|(kind, program)| Case { kind, program }).collect())
 }
 
 /// Makes a program's path absolute, since it runs in another directory. A bare name is left to PATH.
@@ -130,8 +131,8 @@ fn program(named: &Path) -> Result<PathBuf> {
 }
 
 impl Case {
-    fn rows(&self) -> Vec<Comparison> {
-        let originals = self.pairs.iter().filter_map(|(original, _)| original.as_ref().ok());
+    fn rows(&self, pairs: &Pairs<Figures>) -> Vec<Comparison> {
+        let originals = pairs.0.iter().filter_map(|pair| pair.base.as_ref().ok());
         let (head, names) = match self.kind {
             Kind::Ior(args) => (format!("ior {}", args.join(" ")), vec!["write", "read"]),
             Kind::Iozone => ("iozone".to_owned(), figures::columns(originals)),
@@ -141,9 +142,8 @@ impl Case {
             ),
         };
         let row = |name: &str| {
-            let samples: Vec<Sample> =
-                self.pairs.iter().map(|(original, trimtab)| Sample::of(name, original, trimtab)).collect();
-            Comparison::new(&format!("{head} {name} MiB/s"), Better::More, Some(BOUND), &samples)
+            let rates = pairs.of(|figures| figure(figures, name));
+            Comparison::of_rates(&format!("{head} {name} MiB/s"), Some(BOUND), &rates)
                 .figure(format!("io.{}.{name}", head.replace(' ', "")))
         };
         names.into_iter().map(row).collect()
@@ -198,21 +198,22 @@ impl Setting {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use trimtab_stats::pairs::Pair;
 
-    fn case(kind: Kind, pairs: Vec<(Figures, Figures)>) -> Case {
-        Case { kind, program: PathBuf::from("program"), pairs }
+    fn lines(kind: Kind, base: Figures, changed: Figures) -> Vec<String> {
+        let rows =
+            Case { kind, program: PathBuf::from("program") }.rows(&Pairs(vec![Pair { base, changed }]));
+        rows.iter().map(ToString::to_string).collect()
     }
 
     #[test]
     fn a_failed_run_costs_its_rows_and_nothing_else() {
         let rates = |write: f64| Ok(BTreeMap::from([("write".to_owned(), write), ("read".to_owned(), 9.0)]));
-        let good = case(Kind::Ior(IOR[1]), vec![(rates(2.0), rates(3.0))]);
-        let lines: Vec<String> = good.rows().iter().map(ToString::to_string).collect();
-        assert!(lines[0].starts_with("ior -a POSIX -F -e write MiB/s"), "{lines:?}");
-        assert!(lines[0].ends_with("ok (1.500 to 1.500; original 2.0000, trimtab 3.0000)"), "{lines:?}");
-        let bad = case(Kind::Ior(IOR[0]), vec![(rates(2.0), Err("no space".to_owned()))]);
-        let lines: Vec<String> = bad.rows().iter().map(ToString::to_string).collect();
-        assert!(lines.iter().all(|line| line.ends_with("MISSED (trimtab: no space)")), "{lines:?}");
+        let good = lines(Kind::Ior(IOR[1]), rates(2.0), rates(3.0));
+        assert!(good[0].starts_with("ior -a POSIX -F -e write MiB/s"), "{good:?}");
+        assert!(good[0].ends_with("ok (original 2.0000, trimtab 3.0000)"), "{good:?}");
+        let bad = lines(Kind::Ior(IOR[0]), rates(2.0), Err("no space".to_owned()));
+        assert!(bad.iter().all(|line| line.ends_with("MISSED (trimtab: no space)")), "{bad:?}");
     }
 
     #[test]

@@ -8,12 +8,13 @@ mod fabrics;
 use super::hpcc::{empty, launcher, launcher_bound, run_timed};
 use super::openblas::Cpu;
 use super::read_json;
-use super::rows::{Better, Comparison, Sample, alternate, best_lap, outcome, tag_with_cpu};
+use super::rows::{Comparison, best_lap, outcome, table, tag_with_cpu};
 use crate::{cmd, mpi, workspace};
 use anyhow::{Context, Result, bail};
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use trimtab_stats::pairs::{Arm, Order, Runner};
 use trimtab_stats::row::{Bound, Row};
 
 const PARTS: [&str; 5] = ["counts", "growth", "accept", "fabrics", "threads"];
@@ -34,31 +35,24 @@ impl Bench {
     }
 }
 
-/// Runs one part, or all. Returns the rows and whether every bound is met.
-pub(super) fn run(program: PathBuf, part: Option<&str>, pairs: u32) -> Result<(Vec<Value>, bool)> {
+/// Runs one part, or all.
+pub(super) fn run(program: PathBuf, part: Option<&str>, pairs: u32) -> Result<Vec<Value>> {
     if part.is_some_and(|part| !PARTS.contains(&part)) {
         bail!("the group ranks has no such part, but {}", PARTS.join(", "));
     }
     let bench = Bench { program, dir: workspace::target_dir().join("bench-ranks") };
-    let (mut all, mut all_met) = (Vec::new(), true);
+    let mut all = Vec::new();
     for name in PARTS.into_iter().filter(|name| part.is_none_or(|part| part == *name)) {
         empty(&bench.dir)?;
-        let (rows, met) = match name {
+        all.extend(match name {
             "counts" => table(&counts::run(&bench)?),
             "growth" => table(&growth(&bench)?),
             "accept" => table(&accept::run(&bench)?),
             "fabrics" => table(&fabrics::run(&bench)?),
-            _ => Comparison::table(&[threads(&bench, pairs)]),
-        };
-        all.extend(rows);
-        all_met &= met;
+            _ => Comparison::table(&[threads(&bench, pairs)?]),
+        });
     }
-    Ok((tag_with_cpu(&Cpu::detect(None)?.name, all), all_met))
-}
-
-fn table(rows: &[Row]) -> (Vec<Value>, bool) {
-    rows.iter().for_each(|row| println!("{row}"));
-    (rows.iter().map(|row| json!(row)).collect(), rows.iter().all(Row::passes))
+    Ok(tag_with_cpu(&Cpu::detect(None)?.name, all))
 }
 
 /// A launcher for more ranks than there are cores.
@@ -92,7 +86,7 @@ fn growth(bench: &Bench) -> Result<Vec<Row>> {
 }
 
 /// HPL on one rank of two threads, against two ranks.
-fn threads(bench: &Bench, pairs: u32) -> Comparison {
+fn threads(bench: &Bench, pairs: u32) -> Result<Comparison> {
     let library = &mpi::LIBRARIES[0];
     let hpl = |mut command: Command, threads: &str| {
         command.env("OMP_NUM_THREADS", threads).arg(&bench.program).args([
@@ -106,13 +100,10 @@ fn threads(bench: &Bench, pairs: u32) -> Comparison {
                 .and_then(|text| best_lap(&text, "gflops")),
         )
     };
-    let pair = |pair| {
-        let ranks = || hpl(launcher(library, &bench.dir, 2), "1");
-        let (original, trimtab) =
-            alternate(pair, ranks, || hpl(launcher_bound(library, &bench.dir, 1, "none"), "2"));
-        Sample { original, trimtab }
-    };
-    let samples: Vec<Sample> = (0..pairs).map(pair).collect();
-    Comparison::new("HPL, 1 rank of 2 threads to 2 ranks", Better::More, Some(0.95), &samples)
-        .figure("ranks.threads".to_owned())
+    let rates = Runner::new(Order::Swapped, pairs).run(|phase| match phase.arm {
+        Arm::Base => anyhow::Ok(hpl(launcher(library, &bench.dir, 2), "1")),
+        Arm::Changed => Ok(hpl(launcher_bound(library, &bench.dir, 1, "none"), "2")),
+    })?;
+    let row = Comparison::of_rates("HPL, 1 rank of 2 threads to 2 ranks", Some(0.95), &rates);
+    Ok(row.figure("ranks.threads".to_owned()))
 }

@@ -1,16 +1,16 @@
 //! Runs a spinning MPI guest and one neighbour on two CPUs, and records their work every second.
 
 use super::course::Course;
-use super::paired::Paired;
+use super::paired::{self, SETTLE};
+use super::progress::Progress;
+use super::tuning::{Patience, Tuned, Tuning};
 use super::{Result, ScenarioError, rig};
-use crate::trimtab::{Decision, HeldBack, Start, Trimtab};
 use crate::{Error, Guest, GuestSpec, GuestStats, Host};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use trimtab_stats::pairs::{Order, Pairs};
 
 /// Names: the MPI guest, then its neighbour.
 pub const NAMES: [&str; 2] = ["job", "neighbour"];
-/// Time for rates to stabilise after a change of loads or knobs.
-const SETTLE: Duration = Duration::from_secs(2);
 /// Tuning has settled once a decision is kept and no trial has run for this long.
 const QUIET: Duration = Duration::from_secs(4);
 /// How long the guests are measured with a setting before it is switched.
@@ -50,7 +50,7 @@ impl WorkUnit {
 }
 
 /// The two guests and their recorded history.
-pub struct Pair<'a> {
+pub struct Gang<'a> {
     host: &'a Host,
     guests: [Guest; 2],
     pids: [i32; 2],
@@ -60,24 +60,10 @@ pub struct Pair<'a> {
     pub course: Course<2>,
 }
 
-/// The result of a run under Trimtab.
-pub struct Tuned {
-    /// Each guest's work per second.
-    pub speeds: [f64; 2],
-    /// The daemon's decisions, newest first.
-    pub decisions: Vec<Decision>,
-    /// Time to the first kept decision.
-    pub first_kept: Option<Duration>,
-    /// The daemon's diagnosis of each guest before the measurement.
-    pub seen: Vec<HeldBack>,
-    /// The MPI guest's shares and limit during the measurement.
-    pub setting: Setting,
-}
-
 /// A guest's CPU shares and limit, as arguments of `virsh schedinfo`.
 pub struct Setting(String);
 
-impl<'a> Pair<'a> {
+impl<'a> Gang<'a> {
     /// Starts both guests; `load` and `vcpus` describe the neighbour.
     pub fn start(host: &'a Host, load: &str, vcpus: u32) -> Result<Self> {
         let mut job = GuestSpec::new(NAMES[0]).load("ranks:2");
@@ -93,9 +79,8 @@ impl<'a> Pair<'a> {
             .try_into()
             .map_err(|_| ScenarioError::Failed("two guests were asked for".to_owned()))?;
         let pids = [guests[0].qemu_pid()?, guests[1].qemu_pid()?];
-        let pair = Self { host, guests, pids, works, course: Course::default() };
         std::thread::sleep(SETTLE);
-        Ok(pair)
+        Ok(Self { host, guests, pids, works, course: Course::default() })
     }
 
     /// Destroys and undefines both guests.
@@ -121,10 +106,10 @@ impl<'a> Pair<'a> {
 
     /// Switches the MPI guest between its present setting and `other` in short blocks, which cancels a machine's changing speed. Returns
     /// each guest's work per second with the one and with the other.
-    pub fn alternate(&mut self, other: &Setting, pairs: u32) -> Result<Paired<2>> {
+    pub fn alternate(&mut self, progress: &Progress, other: &Setting, pairs: u32) -> Result<Pairs<[f64; 2]>> {
         let present = self.setting()?;
-        let paired = Paired::measure(pairs, |is_other| {
-            self.set(if is_other { other } else { &present })?;
+        let paired = paired::run(progress, "what Trimtab has kept", Order::Swapped, pairs, |phase| {
+            self.set(phase.arm.pick(&present, other))?;
             self.measure(BLOCK)
         })?;
         self.set(&present).map(|()| paired)
@@ -146,32 +131,22 @@ impl<'a> Pair<'a> {
         Ok(())
     }
 
-    /// Starts a daemon with an empty journal, lets it settle for up to `patience`, measures, and stops it, which restores the knobs.
-    pub fn under_trimtab(&mut self, name: &str, patience: Duration, length: Duration) -> Result<Tuned> {
-        let state_dir = Some(self.host.dir().join(name));
-        let start = Instant::now();
-        let trimtab = Trimtab::start(self.host, &Start { state_dir, ..Start::mode("enforce") })?;
-        let (mut first_kept, mut quiet_since) = (None, Instant::now());
-        let Self { guests, pids, works, course, .. } = self;
-        let done = || done(guests, *pids, *works);
-        course.watch(patience, done, || {
-            let decisions = trimtab.decisions()?;
-            if decisions.iter().any(|d| d.verdict == "pending") {
-                quiet_since = Instant::now();
-            }
-            if decisions.iter().any(|d| d.verdict == "kept") {
-                first_kept.get_or_insert(start.elapsed());
-            }
-            Ok(first_kept.is_some() && quiet_since.elapsed() >= QUIET)
+    /// Lets a new daemon tune for up to `longest`, and measures. Returns each guest's work per second, the MPI guest's setting meanwhile,
+    /// and what the daemon has done. The knobs are then as before.
+    pub fn under_trimtab(
+        &mut self,
+        name: &str,
+        longest: Duration,
+        length: Duration,
+    ) -> Result<([f64; 2], Setting, Tuned)> {
+        let patience = Patience { tuning: longest, quiet: QUIET, verdict: Duration::ZERO };
+        let tuning = Tuning::settle(self.host, name, &NAMES, patience, || {
+            std::thread::sleep(Duration::from_secs(1));
+            done(&self.guests, self.pids, self.works).map(|done| self.course.look(done))
         })?;
-        let seen = NAMES.iter().map(|name| trimtab.held_back(name)).collect::<Result<_, _>>()?;
-        trimtab.ctl(&["pause"])?;
+        let measured = (self.measure(length)?, self.setting()?, tuning.end()?);
         std::thread::sleep(SETTLE);
-        let speeds = self.measure(length)?;
-        let (decisions, setting) = (trimtab.decisions()?, self.setting()?);
-        trimtab.stop()?;
-        std::thread::sleep(SETTLE);
-        Ok(Tuned { speeds, decisions, first_kept, seen, setting })
+        Ok(measured)
     }
 }
 

@@ -1,8 +1,9 @@
-//! Gain and harm, from pairs of phases that were measured back to back.
+//! What counts as gain and as harm in the pairs of a mix.
 
 use super::mix::Member;
+use trimtab_stats::pairs::{Pair, Pairs};
 use trimtab_stats::row::{Bound, Row};
-use trimtab_stats::sample::{Ratio, paired_ratio};
+use trimtab_stats::sample::Ratio;
 
 /// One guest in one phase.
 #[derive(Clone, Copy, Debug)]
@@ -14,45 +15,40 @@ pub(super) struct Measured {
 }
 
 /// The guests in the order of their mix.
-pub(super) type Phase = Vec<Measured>;
+pub(super) type Figures = Vec<Measured>;
 
 /// A mix untouched and tuned, several times.
-pub(super) struct Pairs {
+pub(super) struct Gains {
     pub(super) members: Vec<Member>,
-    /// Untouched, then tuned.
-    pub(super) phases: Vec<[Phase; 2]>,
+    pub(super) pairs: Pairs<Figures>,
 }
 
-impl Pairs {
+impl Gains {
+    /// A mix of which nothing is measured yet.
     pub(super) fn of(members: Vec<Member>) -> Self {
-        Self { members, phases: Vec::new() }
+        Self { members, pairs: Pairs::default() }
     }
 
-    fn ratio(&self, of: impl Fn(&Phase, &Phase) -> Option<(f64, f64)>) -> Option<Ratio> {
-        paired_ratio(
-            &self.phases.iter().map(|[untouched, tuned]| of(untouched, tuned)).collect::<Option<Vec<_>>>()?,
-        )
+    /// A guest's figure.
+    pub(super) fn figures(&self, guest: usize) -> Pairs<f64> {
+        self.pairs.of(|all| all[guest].figure).complete()
     }
 
-    /// A guest's figure, tuned over untouched.
-    pub(super) fn figure(&self, guest: usize) -> Option<Ratio> {
-        self.ratio(|untouched, tuned| tuned[guest].figure.zip(untouched[guest].figure))
-    }
-
-    /// The same of its CPU time.
+    /// A guest's CPU time, tuned over untouched.
     pub(super) fn cpus(&self, guest: usize) -> Option<Ratio> {
-        self.ratio(|untouched, tuned| Some((tuned[guest].cpus, untouched[guest].cpus)))
+        self.pairs.of(|all| all[guest].cpus).mean_ratio()
     }
 
     /// A guest's tuned figure over what it has to keep, and the bound beyond which it is harmed.
     pub(super) fn kept(&self, guest: usize) -> (Option<Ratio>, Bound) {
         if self.members[guest].app.is_service() {
-            return (self.figure(guest), Bound::AtMost(1.15));
+            return (self.figures(guest).mean_ratio(), Bound::AtMost(1.15));
         }
-        (
-            self.ratio(|untouched, tuned| tuned[guest].figure.zip(self.due(guest, untouched))),
-            Bound::AtLeast(0.95),
-        )
+        let against_due = |pair: &Pair<Figures>| Pair {
+            base: self.due(guest, &pair.base),
+            changed: pair.changed[guest].figure,
+        };
+        (Pairs(self.pairs.each(against_due)).complete().mean_ratio(), Bound::AtLeast(0.95))
     }
 
     pub(super) fn is_harmless(&self) -> bool {
@@ -66,13 +62,13 @@ impl Pairs {
         let factor = |(member, measured): (&Member, &Measured)| {
             Some(measured.figure?.powf(if member.app.is_service() { -root } else { root }))
         };
-        let speed = |phase: &Phase| self.members.iter().zip(phase).map(factor).product::<Option<f64>>();
-        self.ratio(|untouched, tuned| speed(tuned).zip(speed(untouched)))
+        let speed = |phase: &Figures| self.members.iter().zip(phase).map(factor).product::<Option<f64>>();
+        self.pairs.of(speed).complete().mean_ratio()
     }
 
     /// A guest's untouched figure, scaled down to its entitlement if it had more. That is its weighted share of what it and its rivals
     /// got together: of the disk for those that the disk limits, and of the CPUs for the others. Services take what they need.
-    fn due(&self, guest: usize, untouched: &Phase) -> Option<f64> {
+    fn due(&self, guest: usize, untouched: &Figures) -> Option<f64> {
         let (own, on_disk) = (&untouched[guest], self.members[guest].app.is_disk_bound());
         let got = |measured: &Measured| if on_disk { measured.figure } else { Some(measured.cpus) };
         let (mut total, mut weights) = (0.0, 0.0);
@@ -93,10 +89,10 @@ pub(super) mod tests {
     use super::*;
 
     /// One pair, from each guest's untouched CPU time, untouched figure and tuned figure.
-    pub(crate) fn pair(mix: Mix, guests: &[[f64; 3]]) -> Pairs {
+    pub(crate) fn pair(mix: Mix, guests: &[[f64; 3]]) -> Gains {
         let phase =
             |at: usize| guests.iter().map(|it| Measured { figure: Some(it[at]), cpus: it[0] }).collect();
-        Pairs { members: mix.members(), phases: vec![[phase(1), phase(2)]] }
+        Gains { members: mix.members(), pairs: Pairs(vec![Pair { base: phase(1), changed: phase(2) }]) }
     }
 
     #[test]

@@ -16,6 +16,7 @@ mod large_site;
 mod locks;
 mod losses;
 mod networks;
+mod old_checkpoint;
 mod random;
 mod scripts;
 mod secrets;

@@ -74,10 +74,13 @@ impl Job {
         Self::launch(site, options, true)
     }
 
+    /// Attaches to a job that repeats itself exactly, and that somebody else has started.
+    pub fn attach_exact(site: &Site) -> Result<Self> {
+        Ok(Self { exact: Some(Vec::new()), ..Self::follow(site, 0, &["attach", JOB], Lines::default())? })
+    }
+
     fn launch(site: &Site, options: &[&str], is_exact: bool) -> Result<Self> {
-        let program = site.work().join("steps").display().to_string();
-        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/guest/steps.c");
-        run(Command::new("mpicc.openmpi").args(["-O2", source, "-o", &program]))?;
+        let program = compile(site)?;
         let command = ["--", &program, "exact"];
         let run = [&["run", "--mem", "128M", "--name", JOB], options, &command[..2 + usize::from(is_exact)]]
             .concat();
@@ -184,6 +187,14 @@ impl Job {
         };
         self.lines.lock().unwrap_or_else(PoisonError::into_inner).iter().filter_map(parse).collect()
     }
+}
+
+/// Compiles the job's program, and returns its path.
+pub fn compile(site: &Site) -> Result<String> {
+    let program = site.work().join("steps").display().to_string();
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/guest/steps.c");
+    run(Command::new("mpicc.openmpi").args(["-O2", source, "-o", &program]))?;
+    Ok(program)
 }
 
 fn client_log(site: &Site) -> PathBuf {

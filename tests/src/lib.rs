@@ -8,7 +8,6 @@ pub mod browser;
 pub mod demo;
 pub mod kvm;
 pub mod outcome;
-pub mod released;
 pub mod scenario;
 pub mod site;
 pub mod testbed;

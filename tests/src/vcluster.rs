@@ -15,15 +15,10 @@ pub fn images() -> Result<PathBuf> {
         fs::read_to_string(&file).map_err(Error::io(file))
     });
     let recipe = recipe.into_iter().collect::<Result<String>>()?;
-    cached_images("vcluster", &program("trimtab-vc")?, &recipe)
-}
-
-/// The store of this name, whose `mpi` is built with `trimtab_vc` whenever the recipe has changed.
-pub(crate) fn cached_images(name: &str, trimtab_vc: &Path, recipe: &str) -> Result<PathBuf> {
     // The image is made of this system's packages, and `cargo xtask ground` shares the cache between systems.
     let release = fs::read_to_string("/etc/os-release").map_err(Error::io("read /etc/os-release"))?;
     let codename = release.lines().find_map(|line| line.strip_prefix("VERSION_CODENAME="));
-    let dir = target_dir().join(format!("testbed-cache/{name}-{}", codename.unwrap_or_default()));
+    let dir = target_dir().join(format!("testbed-cache/vcluster-{}", codename.unwrap_or_default()));
     let make =
         |dir: &PathBuf| fs::create_dir_all(dir).map_err(Error::io(format!("create {}", dir.display())));
     make(&dir)?;
@@ -34,7 +29,7 @@ pub(crate) fn cached_images(name: &str, trimtab_vc: &Path, recipe: &str) -> Resu
         return Ok(store);
     }
     drop(fs::remove_dir_all(&store));
-    let mut build = Command::new(trimtab_vc);
+    let mut build = Command::new(program("trimtab-vc")?);
     // The fastest compression is good enough.
     build.args(["image", "build", "mpi", "--store"]).arg(&store).env("LEVEL", "1");
     let said = build.output().map_err(Error::io("trimtab-vc"))?;

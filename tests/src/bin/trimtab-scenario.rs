@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use trimtab_tests::scenario::{conclude, finish, hosts, prepare, vcluster};
 use trimtab_tests::site::containers;
-use trimtab_tests::{apps, demo, released, testbed};
+use trimtab_tests::{apps, demo, testbed};
 
 /// Scenarios on a private, real libvirt host.
 #[derive(Parser)]
@@ -52,9 +52,6 @@ enum Command {
     /// Call the services of a test host too often, or with too much (used by tests)
     #[command(hide = true, subcommand)]
     Calls(vcluster::calls::Calls),
-    /// Build the programs of earlier releases (used by `cargo xtask test`)
-    #[command(hide = true)]
-    Released,
     /// Start two libvirt hosts with guests and run a command, which can reach them with `node NAME`
     Hosts {
         /// Start trimtab-vcd on the hosts instead of guests
@@ -110,14 +107,6 @@ fn main() -> ExitCode {
         let made = calls.make().inspect_err(|error| eprintln!("error: {error}"));
         return made.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
     }
-    if let Command::Released = &cli.command {
-        let build = |commit| released::programs_of(commit).map(drop);
-        let built = [released::COMMIT, released::LATE_0_2]
-            .into_iter()
-            .try_for_each(build)
-            .inspect_err(|error| eprintln!("error: {error}"));
-        return built.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
-    }
     if let Err(error) = prepare() {
         return conclude(&Err(error));
     }
@@ -144,7 +133,7 @@ fn main() -> ExitCode {
             return run_beside_hosts(command, load);
         }
         Command::Apps(options) => apps::bench::run(options),
-        Command::Finish { .. } | Command::Nodes { .. } | Command::Calls(_) | Command::Released => Ok(true),
+        Command::Finish { .. } | Command::Nodes { .. } | Command::Calls(_) => Ok(true),
     };
     conclude(&result)
 }

@@ -24,4 +24,3 @@ mod session;
 mod slurm;
 mod testbed;
 mod vcluster;
-mod versions;

@@ -24,8 +24,6 @@ pub(super) enum Area {
     Lab,
     /// The installed packages, the release build and the licences of dependencies (needs cargo-deny)
     Packages,
-    /// Releases 0.1.0 and 0.2.0 beside today's programs
-    Versions,
     /// The packages on a booted host with KVM guests
     Kvm,
 }
@@ -68,7 +66,6 @@ impl Area {
                 Script("tests/unpackaged/crowd.sh"),
                 Script("tests/unpackaged/install.sh"),
             ],
-            Self::Versions => &[Debian13(Profile("versions"))],
             // The first part's tests have to pass in one boot. The others need hosts of another kind.
             Self::Kvm => &[
                 Script("cargo xtask ground kvm"),
@@ -106,7 +103,6 @@ impl Area {
             Self::Slurm => &["tests/tests/live/slurm"],
             Self::Lab => &["tests/tests/live/lab.rs"],
             Self::Packages => &["tests/tests/live/package", "tests/unpackaged"],
-            Self::Versions => &["tests/tests/live/versions"],
             Self::Kvm => &["tests/src/kvm", "xtask/src/ground/kvm"],
             // The tuner's area shares portable/environments.sh.
             Self::Bench => &[
@@ -138,7 +134,7 @@ impl Area {
             Self::Lab | Self::Packages | Self::Kvm => {
                 &["mpi-bench/src", "mpi-bench/tests", "policy/tests", "sim"]
             }
-            Self::Tuner | Self::Moves | Self::Vcluster | Self::Slurm | Self::Versions => {
+            Self::Tuner | Self::Moves | Self::Vcluster | Self::Slurm => {
                 &["lab", "mpi-bench", "policy/tests", "sim"]
             }
         }

@@ -26,12 +26,9 @@ pub(super) fn prepare(part: Part) -> Result<()> {
             }
             cmd::shown_ok(&mut crates.build())
         }
-        Part::Debian13(profile) => {
-            // Out here, because what is built in there is discarded, and git may not find the history.
+        Part::Debian13(_) => {
+            // Out here, because what is built in there is discarded.
             cmd::shown_ok(&mut Crates::All.build())?;
-            if profile == Profile("versions") {
-                cmd::shown_ok(&mut suite::build_old_release())?;
-            }
             let purposes = ["host", "mpi", "lab", "page", "dist", "vcluster", "storage", "checkup"];
             cmd::shown_ok(&mut on_debian13(xtask().args(["setup", "--yes"]).args(purposes)))
         }

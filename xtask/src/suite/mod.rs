@@ -52,10 +52,3 @@ impl Crates {
         command
     }
 }
-
-/// Builds the earlier releases, which live tests run. Needs [`Crates::build`] first.
-pub(crate) fn build_old_release() -> Command {
-    let mut command = Command::new(workspace::target_dir().join("debug/trimtab-scenario"));
-    command.arg("released");
-    command
-}

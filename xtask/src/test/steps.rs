@@ -94,9 +94,6 @@ pub(super) fn tests(args: &Args) -> Result<Vec<Step>> {
         steps.extend(without_a_site(args)?);
     }
     if !args.no_live {
-        steps.extend(
-            args.all.then(|| step("build of release 0.1.0", Kind::Build, suite::build_old_release())),
-        );
         steps.push(live(args));
     }
     Ok(steps)

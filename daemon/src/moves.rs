@@ -6,13 +6,9 @@ mod event;
 mod target;
 
 pub use event::MoveEvent;
-pub use trimtab_cluster::controller::{
-    CALLED_OFF, Candidate, JOB_ACTIVE, MoveSpec, Outcome, PAUSED, Stop, Verdicts,
-};
-pub use trimtab_cluster::state::Stage;
 
+use crate::inspection::Inspector;
 use crate::inspection::domain::Domain;
-use crate::inspection::{Conditions, Inspector};
 use crate::libvirt::moving::setback;
 use crate::libvirt::{Hypervisor, LibvirtError};
 use event::Events;
@@ -25,6 +21,7 @@ use tokio::task::AbortHandle;
 use trimtab_base::units::GuestId;
 use trimtab_client::host::certificates;
 use trimtab_cluster::controller::{Call, Done, Ticket};
+use trimtab_cluster::domain::Conditions;
 use trimtab_cluster::promise::MoveId;
 use trimtab_cluster::safety::Inventory;
 use trimtab_tuner::rules::Rules;

@@ -11,9 +11,9 @@ use trimtab_cluster::wire::{Frame, Message};
 const MINUTE: MonoNs = MonoNs(60_000_000_000);
 
 pub(crate) fn run(bytes: &[u8]) {
-    let Some(frame) = Frame::decode(bytes.to_vec()) else { return };
+    let Some(frame) = Frame::decode(bytes) else { return };
     let written = frame.encode();
-    assert_eq!(Frame::decode(written.clone()).map(|again| again.encode()), Some(written));
+    assert_eq!(Frame::decode(&written).map(|again| again.encode()), Some(written));
     let guest = |n: u8| Guest {
         name: n.to_string(),
         cores: 3.0,

@@ -14,10 +14,11 @@ pub(crate) fn run(bytes: &[u8]) {
     if let Ok(wanted) = text.parse::<Selector>() {
         assert_eq!(wanted.to_string().parse(), Ok(wanted));
     }
-    if let Ok(order) = Order::parse(bytes) {
-        assert_eq!(Order::parse(&order.to_json()).ok(), Some(order));
+    let message = [&Order::Room.to_bytes()[..1], bytes].concat();
+    if let Ok(order) = Order::parse(&message) {
+        assert_eq!(Order::parse(&order.to_bytes()).ok(), Some(order));
     }
-    drop(Answer::parse(bytes));
+    drop(Answer::parse(&message));
     if let Err(error) = Config::parse("fuzz.toml".as_ref(), text) {
         assert!(error.to_string().starts_with("fuzz.toml:"), "{error}");
     }

@@ -199,7 +199,7 @@ fn judge(site: &Site, at: usize, guest: &Inventory) -> Result<Passage, String> {
     let qemu = if host.has_old_qemu { 7_002_000 } else { 10_000_000 };
     let findings =
         Findings { qemu, twin: host.domain(guest.guest).map(|_| Twin::Active), ..Findings::default() };
-    let mut passage = safety::judge(guest, Some(&findings))?;
+    let mut passage = safety::judge(guest, &findings)?;
     let source = || site.hosts.iter().find_map(|host| host.domain(guest.guest));
     let copied = (guest.setting == Disks::Copied).then(source).flatten().filter(|it| it.guest.disks_mib > 0);
     passage.copies.extend(copied.map(|it| {
@@ -209,7 +209,6 @@ fn judge(site: &Site, at: usize, guest: &Inventory) -> Result<Passage, String> {
             from: Source::File(path.clone()),
             pool: "images".to_owned(),
             path,
-            is_new: true,
             format: "raw".to_owned(),
             capacity_bytes: bytes,
             data_bytes: bytes,

@@ -75,6 +75,8 @@ pub struct Host {
     pub link_mbit_per_s: Option<f64>,
     /// It has qemu 7.2 instead of 10.0.
     pub has_old_qemu: bool,
+    /// Stands for its version of the protocol. Only hosts with the same number understand each other.
+    pub release: u8,
     /// The longest that a call waits until libvirt works on it.
     pub call_ms: u64,
     /// Knobs cannot be put back.
@@ -126,6 +128,7 @@ impl Host {
             mib_per_s: 1_100.0,
             link_mbit_per_s: None,
             has_old_qemu: false,
+            release: 0,
             call_ms: 4,
             knobs_are_stuck: false,
             misses_marks: false,

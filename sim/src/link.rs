@@ -49,6 +49,7 @@ pub(crate) fn obey(site: &mut Site, life: Life, command: LinkCommand) {
                 && let Some(at) = arrival(site, from, asker.host, &frame)
             {
                 site.requests.remove(&request);
+                let frame = as_heard(site, from, asker.host, frame);
                 report(site, at, asker, Report::Answer(number, Ok(frame)));
             }
         }
@@ -91,8 +92,20 @@ fn send(
     if let Some(to) = to
         && let Some(at) = arrival(site, from, to.host, &frame)
     {
+        let frame = as_heard(site, from, to.host, frame);
         report(site, at, to, wrap(frame));
     }
+}
+
+/// All hosts run this program, so a frame between two releases gets its other version on the way.
+fn as_heard(site: &Site, from: usize, to: usize, frame: Vec<u8>) -> Vec<u8> {
+    let sender = Some(&site.hosts[from]).filter(|it| it.release != site.hosts[to].release);
+    let altered = || {
+        let keys = sender?.disk.member.as_ref()?.keys.ciphers();
+        let (version, plain, _) = keys.decrypt(&frame)?;
+        Some(keys.encrypt(version + 1, &plain, [0; 24]))
+    };
+    altered().unwrap_or(frame)
 }
 
 /// Counts a frame, and returns when it arrives, if it does.

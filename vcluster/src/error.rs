@@ -97,7 +97,10 @@ pub enum Error {
     /// An order has not left this host, which says nothing about the other one.
     #[error("trimtabd on this host passes on no orders: {0}")]
     NoRelay(String),
-    #[error("incompatible version of trimtab-vcd: {0}")]
+    /// The other host is there, but takes no orders until both run the same version.
+    #[error("{0}")]
+    OtherVersion(String),
+    #[error("a malformed message or state: {0}")]
     Protocol(serde_json::Error),
     #[error("{0}: {1}")]
     OnHost(String, Box<Error>),
@@ -118,6 +121,11 @@ impl Error {
 
     pub(crate) fn on(self, host: &str) -> Self {
         Self::OnHost(host.to_owned(), Box::new(self))
+    }
+
+    /// Whether a host counts as lost only because it is of another version.
+    pub(crate) fn is_for_version(&self) -> bool {
+        matches!(self, Self::HostLost(_, why) if matches!(**why, Self::OtherVersion(_)))
     }
 
     /// The error for an order that `host` has not answered.

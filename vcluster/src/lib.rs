@@ -40,7 +40,7 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// For `skip_serializing_if`: older versions refuse fields that they do not know, and messages are limited in size.
+/// For `skip_serializing_if`: messages are limited in size.
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }

@@ -1,4 +1,5 @@
-//! The protocol between the host that coordinates a cluster and the hosts that run its nodes: JSON, inside trimtabd's encrypted frames.
+//! The protocol between the host that coordinates a cluster and the hosts that run its nodes: the protocol's version and JSON,
+//! inside trimtabd's encrypted frames.
 //!
 //! ```text
 //! Prepare ─> Boot ─> Status, Status, ... ─> End, until it is Ended
@@ -11,7 +12,7 @@ mod hosts_file;
 mod status;
 
 pub use crate::clock::now_s;
-pub use hosts_file::{HostsFile, hosts_text};
+pub use hosts_file::HostsFile;
 pub use status::{Crowded, Directive, Goal, HostState, Leave, Status};
 
 use crate::data::{DataSet, Servers};
@@ -23,17 +24,19 @@ use crate::place::{Parkable, Room};
 use crate::record::{NodeState, Record, Shape};
 use crate::transfer::Ticket;
 use crate::usage::Usage;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
+use trimtab_cluster::protocol;
 
 /// A request from the coordinating host. The strings are cluster ids.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Order {
-    /// Report the capacity for nodes. Older versions refuse this order.
+    /// Report the capacity for nodes.
     Room,
-    /// Report how nodes and other hosts reach this one. Older versions refuse this order.
+    /// Report how nodes and other hosts reach this one.
     Contact,
     /// Reserve room and addresses, and fetch the image.
     Prepare(Allocation),
@@ -59,8 +62,7 @@ pub enum Order {
     Discard(String, Epoch),
     /// An order for the host's coordinator.
     Coordinator(CoordinatorOrder),
-    /// An order whose answer has not come in time, with its sender and a number. It is answered with [`Order::Reply`]. Older versions
-    /// refuse this order.
+    /// An order whose answer has not come in time, with its sender and a number. It is answered with [`Order::Reply`].
     Again(String, u64, Box<Order>),
     /// The answer to the order with this number; `None` while that is being carried out.
     Reply(u64, Option<Box<Answer>>),
@@ -85,7 +87,7 @@ pub enum CoordinatorOrder {
     Call(String, Call),
     /// Coordinate this cluster from now on. Its state is sent in pieces.
     TakeOver(Piece),
-    /// Report what the user with this uid has or is about to get there. Older versions refuse this order.
+    /// Report what the user with this uid has or is about to get there.
     Usage(u32),
     /// Mirror a cluster with checkpoints, and take it over if this order stops coming.
     Deputize {
@@ -95,9 +97,6 @@ pub enum CoordinatorOrder {
         coordinator: String,
         /// See [`Epoch::term`].
         term: u32,
-        /// The sender knows [`Answer::Promised`].
-        #[serde(default)]
-        is_patient: bool,
     },
 }
 
@@ -185,9 +184,6 @@ pub struct Contact {
     pub address: Option<Ipv4Addr>,
     /// What opens its port for images.
     pub ticket: Ticket,
-    /// See [`BootConfig::is_tagged`].
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub knows_tags: bool,
 }
 
 /// The size limit of `org.trimtab1.Orders` for an order or an answer, less what [`Order::Again`] adds.
@@ -196,45 +192,54 @@ const MAX_MESSAGE_BYTES: usize = (15 << 10) - 128;
 const MAX_NODES: usize = 800;
 
 /// Serializes plain data, which cannot fail.
-fn json<T: Serialize>(value: &T) -> Vec<u8> {
-    serde_json::to_vec(value).unwrap_or_default()
+fn encode<T: Serialize>(value: &T) -> Vec<u8> {
+    [vec![protocol::VERSION], serde_json::to_vec(value).unwrap_or_default()].concat()
+}
+
+fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
+    // Releases up to 0.3.0 begin with their JSON, whose first character is no version either.
+    let (version, json) = bytes.split_first().unwrap_or((&0, &[]));
+    protocol::check(*version).map_err(|_| {
+        Error::OtherVersion("the two hosts' trimtab-vcd are of different versions".to_owned())
+    })?;
+    serde_json::from_slice(json).map_err(Error::Protocol)
 }
 
 impl Order {
     /// Whether this order and its answers are small enough to travel between hosts.
     pub fn fits(&self) -> bool {
-        json(self).len() <= MAX_MESSAGE_BYTES
+        encode(self).len() <= MAX_MESSAGE_BYTES
             && !matches!(self, Self::Prepare(allocation) if allocation.nodes.len() > MAX_NODES)
     }
 
     /// Serializes the order for sending.
-    pub fn to_json(&self) -> Vec<u8> {
-        json(self)
+    pub fn to_bytes(&self) -> Vec<u8> {
+        encode(self)
     }
 
     /// Parses a received order.
     ///
     /// # Errors
-    /// It is malformed, or from an incompatible version.
+    /// It is malformed, or of another version.
     pub fn parse(bytes: &[u8]) -> Result<Self> {
-        serde_json::from_slice(bytes).map_err(Error::Protocol)
+        decode(bytes)
     }
 }
 
 impl Answer {
     /// Serializes the answer, shortening console lines until it fits into a message.
-    pub fn into_json(self) -> Vec<u8> {
-        json(&self.shortened())
+    pub fn into_bytes(self) -> Vec<u8> {
+        encode(&self.shortened())
     }
 
     pub(crate) fn shortened(mut self) -> Self {
-        if json(&self).len() > MAX_MESSAGE_BYTES
+        if encode(&self).len() > MAX_MESSAGE_BYTES
             && let Self::Record(record, _) = &mut self
         {
             record.nodes.clear();
         }
         for length in [60, 20, 0] {
-            if json(&self).len() > MAX_MESSAGE_BYTES
+            if encode(&self).len() > MAX_MESSAGE_BYTES
                 && let Self::Status(status) = &mut self
             {
                 // The first failure is the one that the user gets to see.
@@ -261,9 +266,9 @@ impl Answer {
     /// Parses a received answer.
     ///
     /// # Errors
-    /// It is malformed, or from an incompatible version.
+    /// It is malformed, or of another version.
     pub fn parse(bytes: &[u8]) -> Result<Self> {
-        serde_json::from_slice(bytes).map_err(Error::Protocol)
+        decode(bytes)
     }
 }
 
@@ -289,9 +294,6 @@ pub struct Allocation {
     /// If no addresses are free, it borrows those of parked clusters.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_urgent: bool,
-    /// While it is parked, its addresses may be lent. Older coordinators would not wait for them to come back.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub may_lend: bool,
     /// Its one node runs all ranks of the job, so that trimtabd may treat it as a gang.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_gang: bool,
@@ -345,7 +347,7 @@ pub struct BootConfig {
     pub slurm: Option<Slurm>,
     /// The user that logins run as; root if `None`.
     pub user: Option<User>,
-    /// The hosts' addresses on the nodes' network, from which users log in. Empty from older versions, and once all nodes have booted.
+    /// The hosts' addresses on the nodes' network, from which users log in.
     #[serde(default, skip_serializing_if = "is_default")]
     pub logins: Vec<Ipv4Addr>,
     /// The nodes' filters know each other by a tag in their MACs, instead of by a list of addresses.
@@ -407,8 +409,6 @@ pub enum Answer {
     Parkable(Vec<Parkable>),
     /// What a user has.
     Usage(Usage),
-    /// A deputy waits longer than older versions before it takes over.
-    Promised,
 }
 
 impl From<Result<()>> for Answer {

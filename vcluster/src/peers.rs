@@ -165,7 +165,7 @@ impl Peers {
             self.refresh().await?;
         }
         let id = id().ok_or_else(|| Error::Remote(format!("trimtabd knows no host {host}")))?;
-        Answer::parse(&self.trimtabd.send(&id, &order.to_json()).await?)
+        Answer::parse(&self.trimtabd.send(&id, &order.to_bytes()).await?)
     }
 
     /// Reserves CPU and memory on this host for 10 s.
@@ -199,9 +199,10 @@ impl Peers {
     async fn answer(self: Arc<Self>, number: u32, answer: Result<impl Future<Output = Answer>>) {
         let answer = match answer {
             Ok(answer) => answer.await,
+            // The version of this answer tells the sender, if that is the cause.
             Err(why) => Answer::Refused(why.to_string()),
         };
-        self.trimtabd.answer(number, &answer.into_json()).await;
+        self.trimtabd.answer(number, &answer.into_bytes()).await;
     }
 }
 

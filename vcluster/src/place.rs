@@ -67,7 +67,7 @@ impl Room {
     }
 }
 
-/// A host's free cards, scratch space and bandwidth. An older host has none.
+/// A host's free cards, scratch space and bandwidth.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Extras {

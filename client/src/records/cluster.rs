@@ -73,6 +73,8 @@ record! {
         pub reason: Option<String>,
         /// The version of its trimtabd.
         pub version: Option<String>,
+        /// The version of its protocol, if that differs from this host's. It takes no part then.
+        pub other_protocol: Option<u32>,
     }
 }
 
@@ -88,7 +90,7 @@ pub struct EvacuationRecord {
     pub error: Option<String>,
     /// The migration in progress, as text.
     pub moving: Option<String>,
-    /// What stays besides running guests, one line each. Older daemons do not send it.
+    /// What stays besides running guests, one line each.
     pub left_behind: Option<Vec<String>>,
 }
 

@@ -78,6 +78,11 @@ impl ClusterRecord {
 }
 
 impl PeerRecord {
+    /// Whether it speaks this host's protocol.
+    pub fn takes_part(&self) -> bool {
+        self.other_protocol.is_none()
+    }
+
     /// Whether it takes guests.
     pub fn admission(&self) -> Option<Admission> {
         self.admission.as_ref()?.parse().ok()

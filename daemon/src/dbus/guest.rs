@@ -47,12 +47,6 @@ impl ExportedInterface for Guest {
 
 #[interface(name = "org.trimtab1.Guest")]
 impl Guest {
-    /// An older name of NotTuned.
-    #[zbus(property)]
-    fn left_alone(&self) -> Result<String, Error> {
-        self.record().and_then(|guest| guest.not_tuned).ok_or_else(|| self.not_found("LeftAlone"))
-    }
-
     // Documented in `GuestRecord`.
     #[zbus(property)]
     async fn figure(

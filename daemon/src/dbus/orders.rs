@@ -75,7 +75,7 @@ impl ExportedInterface for Orders {
 #[interface(name = "org.trimtab1.Orders")]
 impl Orders {
     /// Give the service on another host an order, and get its answer. host: identity of the peer.
-    /// Errors: InvalidArgs, Failed (it is not there, or did not answer), NotAuthorized.
+    /// Errors: InvalidArgs, Conflict (it runs another version), Failed (it is not there, or did not answer), NotAuthorized.
     #[zbus(out_args("answer"))]
     async fn send(
         &self,
@@ -89,6 +89,10 @@ impl Orders {
             return Err(Error::InvalidArgs(format!("{} bytes are too long for an order", order.len())));
         }
         self.allow(connection, &header).await?;
+        let view = self.shared.handle.view.borrow().clone();
+        if let Some(outsider) = view.cluster.peers.get(&host).and_then(|peer| peer.outsider.as_ref()) {
+            return Err(Error::Conflict(format!("it {}", outsider.version)));
+        }
         match ask_host(&self.shared.handle, host, Message::Order(order)).await? {
             Message::Order(answer) => Ok(answer),
             _ => Err(Error::Failed("the answer was to something else".to_owned())),

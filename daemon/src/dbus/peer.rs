@@ -8,7 +8,6 @@ use trimtab_client::records::PeerRecord;
 use trimtab_client::records::round::cpus;
 use trimtab_cluster::peer::HostId;
 use trimtab_cluster::summary::Summary;
-use trimtab_cluster::version::Version;
 use trimtab_cluster::wire::Message;
 use zbus::interface;
 
@@ -75,7 +74,10 @@ impl Peer {
     /// Its host name.
     #[zbus(property)]
     fn name(&self) -> Result<String, Error> {
-        self.summary_field(|it| Some(it.name.clone()))
+        self.view_field(|peer| {
+            let outsider = peer.outsider.as_ref().map(|it| &it.name);
+            peer.summary.as_ref().map(|it| &it.name).or(outsider).cloned()
+        })
     }
 
     /// Where it takes frames: an IP address with a port.
@@ -129,6 +131,12 @@ impl Peer {
     /// The version of its trimtabd.
     #[zbus(property)]
     fn version(&self) -> Result<String, Error> {
-        self.summary_field(|it| Some(it.version.unwrap_or(Version::UNTOLD).to_string()))
+        self.summary_field(|it| Some(it.version?.to_string()))
+    }
+
+    /// The version of its protocol, if that differs from this host's. It takes no part then.
+    #[zbus(property)]
+    fn other_protocol(&self) -> Result<u32, Error> {
+        self.view_field(|peer| Some(peer.outsider.as_ref()?.version.0.into()))
     }
 }

@@ -2,12 +2,14 @@
 
 use super::domain::{Domain, layer};
 use super::poison::SAFE_QEMU;
-use super::{Conditions, Inspector, Result, explain, files, host_cpu, servers};
+use super::{Inspector, Result, explain, files, servers};
 use crate::libvirt::disks;
 use crate::libvirt::lookups::{Listed, Lookups};
 use std::path::Path;
 use std::time::Duration;
 use trimtab_base::units::GuestId;
+use trimtab_client::host::host_cpu;
+use trimtab_cluster::domain::Conditions;
 use trimtab_cluster::migration::Disks;
 use trimtab_cluster::safety::{Disk, Inventory, Role, Source, Tie};
 use trimtab_tuner::rules;
@@ -111,8 +113,8 @@ impl<L: Lookups> Inspector<L> {
         tokens.filter(|token| !token.strip_prefix("disk:").is_some_and(is_written)).cloned().collect()
     }
 
-    /// Rules out what this host alone can tell to be unsafe, in terms that an older target heeds too. That one would create
-    /// its copy before the source could object.
+    /// Rules out what this host alone can tell to be unsafe. It does so in the inventory, because the target creates its copies
+    /// before the source hears its verdict.
     async fn restrict(&self, it: &mut Inventory) -> Result<()> {
         for disk in it.disks.iter_mut().filter(|disk| disk.role != Role::ReadOnly) {
             let Some(top) = disk.chain.first() else { continue };
@@ -127,8 +129,6 @@ impl<L: Lookups> Inspector<L> {
                     Role::Special(format!("on a file system that may be missing there ({})", mount.kind));
             } else if files::is_exported(&path).await? {
                 disk.role = Role::Special("in an NFS export that may not be mounted there".to_owned());
-            } else if top.sight.stamp().is_none_or(|stamp| stamp.inode.is_none()) {
-                disk.role = Role::hidden();
             }
         }
         Ok(())

@@ -2,10 +2,11 @@
 
 use super::claims::Claims;
 use super::ledger::{Entry, Ledger, State};
-use super::{Inspector, Result, display, explain, files, host_cpu, pool_of, probe, servers};
+use super::{Inspector, Result, display, explain, files, pool_of, probe, servers};
 use crate::libvirt::LibvirtError;
 use crate::libvirt::lookups::{Listed, Lookups};
 use std::collections::{BTreeMap, BTreeSet};
+use trimtab_client::host::host_cpu;
 use trimtab_cluster::migration::Disks;
 use trimtab_cluster::promise::MoveId;
 use trimtab_cluster::safety::{
@@ -23,7 +24,7 @@ impl<L: Lookups> Inspector<L> {
     /// Why the guest cannot come.
     pub async fn judge(&self, guest: &Inventory) -> Result<Passage> {
         let left = self.left_by(guest, &*self.ledger.lock().await);
-        safety::judge(guest, Some(&self.findings(guest, left).await?))
+        safety::judge(guest, &self.findings(guest, left).await?)
     }
 
     /// Judges a guest whose move is about to begin, and creates the files for its copies.
@@ -49,7 +50,7 @@ impl<L: Lookups> Inspector<L> {
             }
         }
         let mut found = self.findings(guest, left).await?;
-        let mut passage = safety::judge(guest, Some(&found))?;
+        let mut passage = safety::judge(guest, &found)?;
         if passage.copies.is_empty() && passage.nvram.is_none() {
             return Ok(passage);
         }
@@ -62,7 +63,7 @@ impl<L: Lookups> Inspector<L> {
                 Err(why) => claims.unread = Some(why),
             }
         }
-        passage = safety::judge(guest, Some(&found))?;
+        passage = safety::judge(guest, &found)?;
         // An image that cannot be read may name any ordinary path as its backing file, but none with this move's number.
         for copy in passage.copies.iter_mut().filter(|_| claims.unread.is_some()) {
             let dir = copy.path.rsplit_once('/').map_or("", |(dir, _)| dir);

@@ -5,6 +5,7 @@ use crate::libvirt::fake::{FakeGuest, FakeHypervisor};
 use crate::libvirt::lookups::{Definitions, Listed, Network};
 use std::fs;
 use tempfile::TempDir;
+use trimtab_cluster::domain::{Conditions, Ending};
 use trimtab_cluster::migration::Disks;
 use trimtab_cluster::peer::HostId;
 use trimtab_cluster::promise::MoveId;
@@ -197,8 +198,8 @@ impl Host {
     }
 }
 
-fn target(passage: &Passage) -> (&str, bool) {
-    (passage.copies[0].path.rsplit('/').next().unwrap(), passage.copies[0].is_new)
+fn target(passage: &Passage) -> &str {
+    passage.copies[0].path.rsplit('/').next().unwrap()
 }
 
 #[tokio::test]
@@ -207,7 +208,7 @@ async fn a_copy_gets_a_new_file_which_goes_again_if_the_guest_stays() {
     let guest = host.send_away().await;
     // Another guest will create this one some day.
     host.define(OTHER, disk(&host.path("a-g.raw")));
-    assert_eq!(target(&host.daemon().prepare(id(2), &guest).await.unwrap()), ("a-g-2.raw", true));
+    assert_eq!(target(&host.daemon().prepare(id(2), &guest).await.unwrap()), "a-g-2.raw");
     let is_there = || Path::new(&host.path("a-g-2.raw")).exists();
     assert!(host.daemon().abandon(id(3)).await.unwrap().is_empty() && is_there());
     host.define(G, String::new());
@@ -237,7 +238,7 @@ async fn a_file_is_not_deleted_once_it_may_be_somebodys() {
 #[tokio::test]
 async fn an_old_copy_is_named_and_neither_rewritten_nor_deleted() {
     let (host, guest) = Host::with_old_copy().await;
-    assert_eq!(target(&host.daemon().prepare(id(2), &guest).await.unwrap()), ("a-g.raw", true));
+    assert_eq!(target(&host.daemon().prepare(id(2), &guest).await.unwrap()), "a-g.raw");
     host.daemon().abandon(id(2)).await.unwrap();
     assert_eq!(fs::read(host.path("a.raw")).unwrap(), b"old");
     for has_changed in [false, true] {

@@ -91,7 +91,6 @@ mod tests {
             from,
             pool: "p".into(),
             path: path.into(),
-            is_new: true,
             format: "qcow2".into(),
             capacity_bytes: 1,
             data_bytes: 1,

@@ -1,12 +1,12 @@
 //! Calls reach libvirt, and its answers come back as the controller knows them. The order of calls is tested in trimtab-sim.
 
 use super::*;
-use crate::inspection::Ending;
 use crate::libvirt::fake::{FakeGuest, FakeHypervisor};
-use crate::libvirt::moving::{Act, Activity, Migration};
 use std::time::Duration;
 use tokio::time::timeout;
 use trimtab_cluster::controller::Setback;
+use trimtab_cluster::domain::Ending;
+use trimtab_cluster::domain::{Act, Activity, Migration};
 use trimtab_cluster::peer::HostId;
 use trimtab_cluster::safety::Passage;
 

@@ -10,7 +10,8 @@ use tokio::sync::{mpsc, watch};
 use trimtab_base::units::{GuestId, UnixMs};
 use trimtab_cluster::peer::HostId;
 use trimtab_cluster::plan::{self, Constraints, Guest, Host};
-use trimtab_cluster::summary::Admission;
+use trimtab_cluster::summary::{Admission, Summary};
+use trimtab_cluster::version::Version;
 use trimtab_tuner::advice::Advice;
 use trimtab_tuner::decision::{Decision, GuestSpeed, Step, Verdict};
 use trimtab_tuner::family::placement::{self, EMULATOR, vcpu};
@@ -299,8 +300,9 @@ fn cluster() -> ClusterView {
     let other = Host::new("hostb".to_owned(), Some(8.0), Some(64 << 10), Vec::new());
     let peer = PeerView {
         address: ([10, 0, 0, 2], 7246).into(),
-        summary: Some(other.summary.clone()),
+        summary: Some(Summary { version: Some(Version(0, 1, 0)), ..other.summary.clone() }),
         reason: None,
+        outsider: None,
     };
     ClusterView {
         copy_mib_per_s: None,

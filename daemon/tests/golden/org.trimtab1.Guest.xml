@@ -1,7 +1,4 @@
   <interface name="org.trimtab1.Guest">
-    <property name="LeftAlone" type="s" access="read">
-      <annotation name="org.gtk.GDBus.DocString" value="An older name of NotTuned."/>
-    </property>
     <property name="Name" type="s" access="read">
       <annotation name="org.gtk.GDBus.DocString" value="Current name of the domain."/>
     </property>

@@ -3,7 +3,7 @@
       <arg name="host" type="s" direction="in"/>
       <arg name="order" type="ay" direction="in"/>
       <arg name="answer" type="ay" direction="out"/>
-      <annotation name="org.gtk.GDBus.DocString" value="Give the service on another host an order, and get its answer. host: identity of the peer. Errors: InvalidArgs, Failed (it is not there, or did not answer), NotAuthorized."/>
+      <annotation name="org.gtk.GDBus.DocString" value="Give the service on another host an order, and get its answer. host: identity of the peer. Errors: InvalidArgs, Conflict (it runs another version), Failed (it is not there, or did not answer), NotAuthorized."/>
     </method>
     <method name="Members">
       <arg name="address" type="s" direction="out"/>

@@ -32,6 +32,9 @@
     <property name="Name" type="s" access="read">
       <annotation name="org.gtk.GDBus.DocString" value="Its host name."/>
     </property>
+    <property name="OtherProtocol" type="u" access="read">
+      <annotation name="org.gtk.GDBus.DocString" value="The version of its protocol, if that differs from this host's. It takes no part then."/>
+    </property>
     <property name="Reason" type="s" access="read">
       <annotation name="org.gtk.GDBus.DocString" value="Why it takes no guests; missing if no reason is known."/>
     </property>

@@ -46,8 +46,6 @@ pub struct HostSnapshot {
     pub guests: Vec<GuestSnapshot>,
     /// Whether `cluster.mode` allows moves outside an evacuation.
     pub may_move_guests: bool,
-    /// Whether `cluster.disks` is `copied`.
-    pub copies_disks: bool,
     /// Name of the guest that is being migrated away, if any.
     pub outgoing: Option<String>,
     /// See [`Summary::overcommit_percent`].
@@ -137,11 +135,6 @@ impl LocalHost {
         self.snapshot.may_move_guests
     }
 
-    /// Whether `cluster.disks` is `copied`.
-    pub(super) fn copies_disks(&self) -> bool {
-        self.snapshot.copies_disks
-    }
-
     /// The summary for deciding whether another guest fits here. New guests count in full.
     pub(super) fn summary(&self) -> Summary {
         self.summarize(self.cpu(Load::mean))
@@ -192,7 +185,6 @@ impl LocalHost {
             excess_mib: memory.map_or(0, |memory| promised_mib.saturating_sub(memory.total_mib)),
             overcommit_percent: self.snapshot.overcommit_percent,
             version: Version::own(),
-            inspects: true,
             copy_mib_per_s: self.snapshot.copy_mib_per_s,
             route: self.snapshot.route,
             memory_wait: self.memory_wait(),

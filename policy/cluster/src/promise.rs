@@ -4,7 +4,6 @@ pub use super::guest::Needs;
 
 use super::peer::HostId;
 use super::plan::{self, Guest};
-use super::state::shown_as;
 use super::summary::Summary;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -15,29 +14,6 @@ use trimtab_base::units::{GuestId, MonoNs};
 const PROMISE_TTL_MS: u64 = 10_000;
 /// Lifetime of a make-room request that is not repeated.
 const MAKE_ROOM_TTL_MS: u64 = 30_000;
-
-/// A reason for a refusal that clears up by itself. Only its text goes over the wire, so older hosts know it by that.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Temporary {
-    JustStarted,
-    Busy,
-}
-
-impl Temporary {
-    /// Reads a peer's reason.
-    pub(super) fn parse(why: &str) -> Option<Self> {
-        shown_as(why, [Self::JustStarted, Self::Busy])
-    }
-}
-
-impl fmt::Display for Temporary {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::JustStarted => "its daemon has just started",
-            Self::Busy => "another guest is on its way there",
-        })
-    }
-}
 
 /// The cluster-wide id of a move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -57,7 +33,7 @@ pub enum Question {
     Reserve(MoveId, Needs),
     /// Cancel a promise.
     Release(MoveId),
-    /// Ask what it would cost to make room for a guest; with `true`, make the room. Older versions do not answer.
+    /// Ask what it would cost to make room for a guest; with `true`, make the room.
     MakeRoom(MoveId, Needs, bool),
 }
 
@@ -68,6 +44,8 @@ pub enum Answer {
     Promised(MoveId),
     /// The request is refused for this reason.
     Refused(MoveId, String),
+    /// The reservation is refused for this reason, which clears up by itself.
+    NotNow(MoveId, String),
     /// The promise is cancelled.
     Released(MoveId),
     /// Making room requires migrating this many MiB; 0 means that it is ready.
@@ -121,10 +99,7 @@ impl Promises {
                 self.kept.take_if(|(kept, _)| *kept == id);
                 Answer::Released(id)
             }
-            Question::Reserve(id, needs) => match self.reserve(now, id, needs, host) {
-                Ok(()) => Answer::Promised(id),
-                Err(why) => Answer::Refused(id, why),
-            },
+            Question::Reserve(id, needs) => self.reserve(now, id, needs, host),
             // This needs the guest list, so `Node::make_room` handles it.
             Question::MakeRoom(id, ..) => Answer::Refused(id, "not asked here".to_owned()),
         }
@@ -153,25 +128,25 @@ impl Promises {
         self.kept.as_ref()
     }
 
-    fn reserve(&mut self, now: MonoNs, id: MoveId, needs: Needs, host: &Summary) -> Result<(), String> {
+    fn reserve(&mut self, now: MonoNs, id: MoveId, needs: Needs, host: &Summary) -> Answer {
         self.expire(now);
         if let Some(promise) = self.held.get_mut(&id) {
             promise.until = promise.until.map(|_| expiry(now));
-            return Ok(());
+            return Answer::Promised(id);
         }
         if now < self.not_before {
-            return Err(Temporary::JustStarted.to_string());
+            return Answer::NotNow(id, "its daemon has just started".to_owned());
         }
         if needs.copy && self.held.values().any(|other| other.needs.copy) {
-            return Err(Temporary::Busy.to_string());
+            return Answer::NotNow(id, "another guest is on its way there".to_owned());
         }
         let own = self.kept.take_if(|(kept, promise)| is_for_guest(&needs.guest, id, *kept, promise));
         if let Err(why) = plan::check_needs(&self.with(host), &needs) {
             self.kept = own.or(self.kept.take());
-            return Err(why);
+            return Answer::Refused(id, why);
         }
         self.held.insert(id, Promise { needs, since: now, count: 1, until: Some(expiry(now)) });
-        Ok(())
+        Answer::Promised(id)
     }
 
     /// The summary with all promised and set-aside room counted as used.

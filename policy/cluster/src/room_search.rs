@@ -126,7 +126,7 @@ impl<const MAX_ROUNDS: u32, const PAUSE_ROUNDS: u32> RoomSearch<MAX_ROUNDS, PAUS
                 let chosen = attempt.chosen.as_mut().filter(|(host, _)| *host == from);
                 chosen.is_some_and(|(_, ready)| !std::mem::replace(ready, *mib == 0) && *ready)
             }
-            Answer::Refused(id, _) | Answer::Blocked(id, _) if *id == attempt.id => {
+            Answer::Refused(id, _) | Answer::NotNow(id, _) | Answer::Blocked(id, _) if *id == attempt.id => {
                 attempt.offers.remove(&from);
                 attempt.chosen.take_if(|(host, _)| *host == from).is_some()
             }

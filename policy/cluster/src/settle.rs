@@ -139,11 +139,6 @@ pub enum SettleStep {
 }
 
 impl Instance {
-    /// Whether the other host has to be consulted. `open` means that the journal has an unfinished move of this guest.
-    pub fn in_doubt(&self, open: bool) -> bool {
-        !self.busy && (open || matches!(self.state, State::Incoming | State::Held))
-    }
-
     /// Decides the next step. `asked` is the local instance at the time of the request, `other` the peer's answer.
     pub fn settle(&self, side: Side, asked: &Self, other: &Self) -> SettleStep {
         if asked != self || other.id != self.id || self.busy || other.busy {

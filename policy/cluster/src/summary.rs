@@ -84,7 +84,7 @@ pub struct Summary {
     pub more_labels: bool,
     /// Fingerprint of the next cluster key, during a rotation.
     pub next_key: Option<u32>,
-    /// The cgroup version of the guests' CPU controller. Older daemons do not send it.
+    /// The cgroup version of the guests' CPU controller.
     pub cpu_groups: Option<CpuGroups>,
     /// Memory actually in use, if known. Only used in messages.
     pub used_mib: Option<u64>,
@@ -92,10 +92,8 @@ pub struct Summary {
     pub excess_mib: u64,
     /// How far `cluster.memory_factor` inflates the total: 50 for a factor of 1.5.
     pub overcommit_percent: u16,
-    /// The release that its daemon belongs to. 0.1.0 does not send it.
+    /// The release that its daemon belongs to.
     pub version: Option<Version>,
-    /// The host checks guests before they move (`safety`). Older daemons do not.
-    pub inspects: bool,
     /// The rate that a move may use beside the host's jobs, if they need its link.
     pub copy_mib_per_s: Option<u16>,
     /// Share of the time that guests stall on memory. Known only for the local host.
@@ -240,7 +238,6 @@ mod tests {
             excess_mib: 64 << 20,
             overcommit_percent: 900,
             version: Version::own(),
-            inspects: true,
             copy_mib_per_s: Some(u16::MAX),
             normal_pages_mib: None,
             memory_wait: 0.0,

@@ -1,4 +1,5 @@
-//! The release of Trimtab that a host runs. It is only shown to the admin: no decision depends on it.
+//! The release of Trimtab that a host runs. It is only shown to the admin: whether hosts work together depends on
+//! [`crate::protocol`].
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -8,9 +9,6 @@ use std::fmt;
 pub struct Version(pub u16, pub u16, pub u16);
 
 impl Version {
-    /// The one release whose hosts do not tell their version.
-    pub const UNTOLD: Self = Self(0, 1, 0);
-
     /// This program's; `None` if a number is too large.
     pub fn own() -> Option<Self> {
         Some(Self(

@@ -1,6 +1,7 @@
 //! What a host publishes about its cluster.
 
 use super::health::Sign;
+use super::outsider::Outsider;
 use super::peer::HostId;
 use super::plan::MovePlan;
 use super::power::Mac;
@@ -21,7 +22,7 @@ pub struct ClusterView {
     pub state: ClusterState,
     /// This host's cluster address.
     pub address: Option<SocketAddr>,
-    /// The other hosts that are alive.
+    /// The other hosts that are alive, including those of another version.
     pub peers: BTreeMap<HostId, PeerView>,
     /// Planned moves of this host's guests.
     pub plan: Arc<MovePlan>,
@@ -108,6 +109,8 @@ pub struct PeerView {
     pub summary: Option<Summary>,
     /// Why it takes no guests, if a reason is known.
     pub reason: Option<String>,
+    /// Set if it is of another version. It has no summary then.
+    pub outsider: Option<Outsider>,
 }
 
 /// The health and power of this host.

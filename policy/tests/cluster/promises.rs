@@ -44,11 +44,11 @@ fn the_same_question_gets_the_same_answer_until_the_promise_ends() {
     let (host, mut promises) = (host(), Promises::new(at(0)));
     let mut ask = |s, question| promises.answer(at(s), question, &host);
     let why = "its daemon has just started".to_owned();
-    assert_eq!(ask(9, reserve(1, 500, true)), Answer::Refused(id(1), why));
+    assert_eq!(ask(9, reserve(1, 500, true)), Answer::NotNow(id(1), why));
     assert_eq!(ask(10, reserve(1, 500, true)), Answer::Promised(id(1)));
     assert_eq!(ask(11, reserve(2, 500, false)), Answer::Refused(id(2), NO_MEMORY.to_owned()));
     let why = "another guest is on its way there".to_owned();
-    assert_eq!(ask(11, reserve(3, 100, true)), Answer::Refused(id(3), why));
+    assert_eq!(ask(11, reserve(3, 100, true)), Answer::NotNow(id(3), why));
     assert_eq!(ask(15, reserve(1, 500, true)), Answer::Promised(id(1)), "renewed");
     assert_eq!(ask(24, reserve(2, 500, false)), Answer::Refused(id(2), NO_MEMORY.to_owned()));
     assert_eq!(ask(25, reserve(2, 500, false)), Answer::Promised(id(2)));

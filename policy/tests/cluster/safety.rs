@@ -123,7 +123,7 @@ fn only_a_local_cd_that_is_missing_on_local_storage_is_ejected() {
             .media
             .insert(image.source.clone(), Medium { is_removable, is_optional: true, ..Medium::default() });
         guest.disks.push(Disk { role: Role::ReadOnly, ..disk("sda", vec![image]) });
-        judge(&guest, Some(&there)).ok().map(|passage| passage.ejected.len())
+        judge(&guest, &there).ok().map(|passage| passage.ejected.len())
     };
     assert_eq!([ejects(local("a"), nothing(), true), ejects(nfs("a"), nfs("b"), true)], [Some(1), Some(0)]);
     assert_eq!(ejects(local("a"), nothing(), false), None);
@@ -172,9 +172,9 @@ fn a_guest_stays_with_its_reason() {
     ];
     for (change, expected) in cases {
         let (mut guest, mut there) = pair();
-        assert!(judge(&guest, Some(&there)).is_ok());
+        assert!(judge(&guest, &there).is_ok());
         change(&mut guest, &mut there);
-        let why = judge(&guest, Some(&there)).unwrap_err();
+        let why = judge(&guest, &there).unwrap_err();
         assert!(why.contains(expected), "{why}");
     }
 }
@@ -184,7 +184,7 @@ fn verdicts(here: Sight, other: Sight) -> [Result<Passage, String>; 2] {
     let (mut guest, mut there) = pair();
     guest.disks[0].chain = vec![add(&mut there, "/p/a.img", here, other)];
     let allowed = Inventory { allowed: ["disk:vda".to_owned()].into(), ..guest.clone() };
-    [guest, allowed].map(|guest| judge(&guest, Some(&there)))
+    [guest, allowed].map(|guest| judge(&guest, &there))
 }
 
 #[test]
@@ -212,10 +212,10 @@ fn a_guest_that_returns_gets_a_new_file_and_needs_room_for_it() {
     there.vacant.remove(&path);
     add(&mut there, &path, local("a"), local("b"));
     there.old_copies.push(OldCopy { disk, path, format, capacity_bytes: 60 * MIB, used_bytes: 9 * MIB });
-    let copy = judge(&guest, Some(&there)).unwrap().copies.remove(0);
-    assert_eq!((copy.path.as_str(), copy.is_new), ("/p/a-g.img", true));
+    let copy = judge(&guest, &there).unwrap().copies.remove(0);
+    assert_eq!(copy.path, "/p/a-g.img");
     there.pools[0].free_bytes = 0;
-    assert!(judge(&guest, Some(&there)).unwrap_err().contains("old copies there take 9 MiB"));
+    assert!(judge(&guest, &there).unwrap_err().contains("old copies there take 9 MiB"));
 }
 
 #[test]
@@ -223,19 +223,6 @@ fn nobody_is_advised_to_vouch_for_a_device() {
     let device = |host: &str| Sight::Device { number: host.into(), name: None };
     let [plain, vouched] = verdicts(device("a"), device("b"));
     assert!(!plain.unwrap_err().contains("allow") && vouched.unwrap().copies.is_empty());
-}
-
-#[test]
-fn the_source_takes_no_harmful_verdict_or_advice_from_an_older_target() {
-    let (mut guest, there) = pair();
-    let mut passage = review(&guest, judge(&guest, Some(&there))).unwrap();
-    passage.copies[0].is_new = false;
-    assert!(review(&guest, Ok(passage)).unwrap_err().contains("overwrite /p/a.img"));
-    guest.nvram = Some(layer("/n/v.fd", nfs("a")));
-    assert!(review(&guest, Ok(Passage { nvram: Some("/n/v.fd".into()), ..Passage::default() })).is_err());
-    let harmless = "c (to move it anyway: <allow>network:n</allow>)";
-    let why = format!("a (to move it anyway: <allow>disk:vda</allow>); b: remove that; {harmless}");
-    assert_eq!(review(&guest, Err(why)), Err(format!("a; b; {harmless}")));
 }
 
 #[test]
@@ -254,19 +241,10 @@ fn variables_never_meet_a_file_that_may_be_another_guests() {
         let (mut guest, mut there) = pair();
         there.vacant.extend((other == nothing()).then(|| "/n/g_VARS.fd".to_owned()));
         guest.nvram = Some(add(&mut there, "/n/g_VARS.fd", here, other));
-        let verdict = judge(&guest, Some(&there));
+        let verdict = judge(&guest, &there);
         let found = verdict.as_ref().map(|it| it.nvram.as_deref()).map_err(|why| why.contains("UEFI"));
         assert_eq!(found, expected, "{case}");
     }
-}
-
-#[test]
-fn to_an_old_daemon_goes_only_what_the_source_can_show() {
-    let (mut guest, _) = pair();
-    guest.disks[0].chain[0].sight = nfs("a");
-    assert!(judge(&guest, None).unwrap_err().contains("upgrade"));
-    guest.disks[0].chain[0].sight = Sight::Servers(vec![Server::default()]);
-    assert_eq!(judge(&guest, None).unwrap().copies, []);
 }
 
 #[test]
@@ -338,7 +316,7 @@ proptest! {
         there.claimed = claimed.iter().filter_map(|at| there.vacant.iter().nth(at * 3).cloned()).collect();
         let unshared = chains.iter().enumerate().filter(|(_, chain)| chain.iter().any(|kind| *kind != 0));
         let unshared: Vec<String> = unshared.map(|(at, _)| at.to_string()).collect();
-        let verdict = judge(&guest, Some(&there));
+        let verdict = judge(&guest, &there);
         let tops_are_local = chains.iter().all(|chain| chain[0] != 0 || chain.iter().all(|kind| *kind == 0));
         prop_assert_eq!(verdict.is_ok(), unshared.is_empty() || setting == Disks::Copied && tops_are_local, "{:?}", verdict);
         if let Ok(Passage { copies, .. }) = verdict {

@@ -1,4 +1,4 @@
-//! Frames: who can read them, how often, and across versions.
+//! Frames: who can read them, how often, and what becomes of those of other versions.
 
 use core::net::SocketAddr;
 use proptest::prelude::*;
@@ -6,12 +6,10 @@ use trimtab_base::units::{GuestId, MonoNs};
 use trimtab_cluster::node::{Dispatch, Event, Node, Setup};
 use trimtab_cluster::own::{GuestSnapshot, HostSnapshot};
 use trimtab_cluster::peer::{HostId, Peer};
-use trimtab_cluster::plan::{Constraints, Guest};
-use trimtab_cluster::promise::{Answer, MoveId, Needs, Question};
+use trimtab_cluster::plan::Constraints;
+use trimtab_cluster::protocol::{OtherVersion, VERSION};
 use trimtab_cluster::room::{Cpu, Memory};
-use trimtab_cluster::safety::Request;
 use trimtab_cluster::summary::{Admission, Label, Summary};
-use trimtab_cluster::version::Version;
 use trimtab_cluster::wire::{Dropped, Frame, Keys, MAX_FRAME, Message, Wire};
 
 const OLD: [u8; 32] = [1; 32];
@@ -75,7 +73,7 @@ fn host(number: u64) -> Node {
         Peer { host: HostId(number), boot: 1, rejoins: 0, address: ([10, 0, 0, number as u8], 1).into() };
     let keys = Keys::new(&OLD, Some(&NEW));
     let seed = [number as u8; 32];
-    let setup = Setup { own, name: String::new(), keys, known: [].into(), window_s: 60.0, seed };
+    let setup = Setup { own, name: format!("h{number}"), keys, known: [].into(), window_s: 60.0, seed };
     Node::new(MonoNs(0), setup)
 }
 
@@ -105,30 +103,6 @@ fn a_host_tells_who_runs_there_as_far_as_a_frame_goes() {
     assert!(answer.len() <= MAX_FRAME, "{} bytes", answer.len());
     let Ok(Message::Guests(names, more)) = a.on_answer(at(2), &answer) else { panic!("another answer") };
     assert!(names.len() > 40 && names.len() + more as usize == 100, "{} and {more}", names.len());
-}
-
-#[test]
-fn a_host_that_takes_copies_takes_none_from_a_daemon_that_does_not_check_them() {
-    for (copies_disks, checks, is_taken) in [(true, false, false), (true, true, true), (false, false, true)] {
-        let (mut source, mut target) = (wire(1, Keys::new(&OLD, None)), host(2));
-        let memory = Some(Memory { total_mib: 4096, free_mib: 4096 });
-        target.observe(
-            at(20),
-            HostSnapshot { cores: Some(4.0), memory, copies_disks, ..HostSnapshot::default() },
-        );
-        let id = MoveId { host: HostId(1), boot: 1, count: 1 };
-        if checks {
-            let request = Message::Inspect(1, Request::Prepare(id, Box::default()));
-            let dispatch = target.on_request(at(20), &source.seal(None, request, [1; 24]));
-            assert!(matches!(dispatch, Ok(Dispatch::Inspect(HostId(1), 1, _))));
-        }
-        let needs = Needs { copy: true, ..Needs::new_guest(Guest::new("g", 1.0, 128)) };
-        let question = source.seal(None, Message::Ask(Question::Reserve(id, needs)), [2; 24]);
-        let Ok(Dispatch::Reply(answer)) = target.on_request(at(20), &question) else {
-            panic!("not answered")
-        };
-        assert_eq!(source.open(&answer).unwrap().message == Message::Answer(Answer::Promised(id)), is_taken);
-    }
 }
 
 #[test]
@@ -181,38 +155,52 @@ fn only_so_many_places_are_remembered() {
     assert_eq!((node.peers().count(), node.known().len()), (300, 64));
 }
 
-fn frame(message: Message) -> Frame {
-    Frame { from: HostId(1), boot: 2, count: 3, to: None, message }
+fn bytes(hex: &str) -> Vec<u8> {
+    (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).expect("hex")).collect()
+}
+
+/// A `Join` as releases 0.1.0 to 0.3.0 write it: from host 300, called "b", in its boot 2.
+const OLD_JOIN: &str = "ac0202030000ac02020100c0000201c0200162";
+
+#[test]
+fn a_frame_that_a_release_has_encrypted_is_of_another_version_and_no_forgery() {
+    let sealed = "010707070707070707070707070707070707070707070707079c2e8be8bcc9497609743a75707fc97dc8d8de5598c3a941f9";
+    assert_eq!(host(2).on_frame(at(1), &bytes(sealed)), Err(Dropped::Version(OtherVersion(1), None)));
 }
 
 #[test]
-fn neighbouring_versions_understand_each_other() {
-    let now = frame(summary()).encode();
-    // The version before this one did not know the last field, the next one knows more.
-    assert_eq!(Frame::decode(now[..now.len() - 1].to_vec()), Some(frame(summary())));
-    assert_eq!(Frame::decode([&now[..], &[1, 2, 3]].concat()), Some(frame(summary())));
-    let kind = now.iter().position(|byte| *byte == 2).map(|boot| boot + 3).unwrap();
-    let mut newer = now.clone();
-    newer[kind] = 99;
-    assert_eq!(Frame::decode(newer), None, "a message that only a newer version knows");
+fn a_host_of_any_other_version_is_named_and_takes_no_part() {
+    for version in (0..=u8::MAX).filter(|it| *it != VERSION) {
+        let (mut node, keys) = (host(2), Keys::new(&OLD, None));
+        let join = keys.encrypt(version, &bytes(OLD_JOIN), [1; 24]);
+        let Ok(Dispatch::Reply(answer)) = node.on_request(at(1), &join) else { panic!("not answered") };
+        let order =
+            Frame { from: HostId(300), boot: 2, count: 4, to: None, message: Message::Order(vec![1]) };
+        let refused = node.on_request(at(1), &keys.encrypt(version, &order.encode(), [2; 24]));
+        assert_eq!((answer[0], refused), (VERSION, Err(Dropped::Version(OtherVersion(version), None))));
+        assert_eq!((outsiders(&node), node.peers().count()), (vec!["b"], 0));
+        assert_eq!(node.peers_without_next_key(), ["b (another version)"]);
+        node.tick(at(610));
+        assert!(outsiders(&node).is_empty(), "it has not been heard for ten minutes");
+    }
 }
 
-/// What 0.2.0 has added to the summary. `released_frames/` has the frames of earlier releases.
+fn outsiders(node: &Node) -> Vec<&str> {
+    node.outsiders().map(|(_, host)| host.name.as_str()).collect()
+}
+
 #[test]
-fn a_summary_goes_on_with_the_version_and_whether_guests_are_inspected() {
-    let Message::Summary(untold) = summary() else { unreachable!() };
-    let told = Summary { version: Some(Version(0, 2, 0)), inspects: true, ..untold };
-    let hex: String =
-        frame(Message::Summary(told)).encode().iter().map(|byte| format!("{byte:02x}")).collect();
-    let released = include_str!("../../../tests/released/c00ea48/frames.txt");
-    let released =
-        released.lines().find_map(|line| line.strip_prefix("summary ")?.split(' ').next()).unwrap();
-    assert!(hex.starts_with(&format!("{released}0100020001")), "{hex}");
+fn a_replay_does_not_make_an_upgraded_host_old_again() {
+    let (mut node, keys) = (host(2), Keys::new(&OLD, None));
+    let old = keys.encrypt(1, &bytes(OLD_JOIN), [1; 24]);
+    assert!(node.on_frame(at(1), &old).is_err() && outsiders(&node) == ["b"]);
+    node.on_frame(at(2), &Wire::new(HostId(300), 3, keys).seal(None, summary(), [2; 24])).unwrap();
+    assert!(node.on_frame(at(3), &old).is_err() && outsiders(&node).is_empty());
 }
 
 proptest! {
     #[test]
     fn no_bytes_make_the_decoder_panic(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
-        let _ = Frame::decode(bytes);
+        let _ = Frame::decode(&bytes);
     }
 }

@@ -16,3 +16,4 @@ mod power;
 mod reasons;
 mod room;
 mod transfer;
+mod upgrade;

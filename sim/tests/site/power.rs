@@ -161,6 +161,13 @@ faults! {
         site.network.mend();
         assert!(site.run_until(60_000, |site| site.hosts[SLEEPER].is_on()));
     });
+    a_host_that_wakes_with_another_version_is_not_woken_again: while_off(|site| {
+        site.hosts[SLEEPER].release = 1;
+        power(site, 0, PowerCommand::Wake("h2".to_owned()));
+        site.run_for(200_000);
+        assert!(site.hosts[0].has_noted("h2 is back, but runs another version"));
+        assert!(!site.hosts[0].has_noted("does not wake") && machine(site, 1).hosts_off.is_empty());
+    });
     a_host_that_never_wakes_is_reported: while_off(|site| {
         site.hosts[SLEEPER].wake_ms = None;
         power(site, 1, PowerCommand::Wake("h2".to_owned()));
@@ -192,6 +199,18 @@ fn only_a_proven_host_that_nobody_holds_goes_off_and_a_person_wins() {
     site.boot(5);
     site.run_for(300_000);
     assert!(says(&site, 5, "a person has started"));
+}
+
+#[test]
+fn no_host_goes_off_while_one_runs_another_version() {
+    let mut site = proven(5, 1);
+    site.hosts[4].release = 1;
+    site.run_for(300_000);
+    assert!(off(&site).is_empty() && says(&site, 0, "not all hosts run the same version"));
+    site.kill_daemon(4);
+    site.hosts[4].release = 0;
+    site.start_daemon(4);
+    assert!(site.run_until(300_000, |site| !off(site).is_empty()));
 }
 
 #[test]

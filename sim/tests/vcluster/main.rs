@@ -24,6 +24,7 @@ mod state;
 mod story;
 mod trimtabd;
 mod unreadable;
+mod upgrade;
 mod users;
 mod world;
 

@@ -119,6 +119,9 @@ pub(crate) struct Host {
     pub is_libvirt_stopped: bool,
     /// Its trimtabd or trimtab-link is stopped.
     pub has_no_relay: bool,
+    /// Stand for the versions of its trimtabd and its trimtab-vcd. Only programs with the same number understand each other.
+    pub daemon_release: u8,
+    pub service_release: u8,
     /// Other guests take all its CPUs.
     pub is_crowded: bool,
     /// It balances, and predicts that a move takes so long.

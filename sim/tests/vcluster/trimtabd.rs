@@ -27,12 +27,19 @@ fn transit(state: &mut State, from: usize, to: usize, message: &[u8]) -> Option<
     time
 }
 
+/// All hosts run this program, so a message between two releases gets its other version on the way.
+fn as_heard(state: &State, from: usize, to: usize, message: &[u8]) -> Vec<u8> {
+    let differs = state.hosts[from].service_release != state.hosts[to].service_release;
+    [&[message[0] + u8::from(differs)], &message[1..]].concat()
+}
+
 fn lateness(state: &mut State) -> Duration {
     state.some_ms(state.lateness_ms.clone())
 }
 
-fn peer(state: &mut State, at: usize) -> Peer {
+fn peer(state: &mut State, own: usize, at: usize) -> Peer {
     let host = &state.hosts[at];
+    let takes_part = host.daemon_release == state.hosts[own].daemon_release;
     let used =
         if host.is_crowded { state.vcpus } else { host.domains.values().map(|it| it.node.vcpus).sum() };
     let load = Load {
@@ -41,7 +48,7 @@ fn peer(state: &mut State, at: usize) -> Peer {
         memory_mib: state.memory_mib,
         memory_free_mib: state.memory_mib,
     };
-    let load = (host.admission == HostState::Open && !host.is_off).then_some(load);
+    let load = (host.admission == HostState::Open && !host.is_off && takes_part).then_some(load);
     state.hits += u32::from(host.is_crowded);
     Peer { id: at.to_string(), name: host_name(at), address: address(at), load }
 }
@@ -73,7 +80,7 @@ impl Trimtabd for Process {
     async fn members(&self) -> Option<Members> {
         let mut state = self.step().filter(|state| !state.hosts[self.host].has_no_relay)?;
         let listed = (0..state.hosts.len()).filter(|at| *at != self.host && !state.hosts[*at].is_unlisted);
-        let peers = Vec::from_iter(listed).into_iter().map(|at| peer(&mut state, at)).collect();
+        let peers = Vec::from_iter(listed).into_iter().map(|at| peer(&mut state, self.host, at)).collect();
         Some(Members { address: address(self.host), peers })
     }
 
@@ -84,15 +91,21 @@ impl Trimtabd for Process {
             return Err(Error::NoRelay("it is stopped".to_owned()));
         }
         let (from, to, end) = (self.host, peer.parse().expect("an id"), Instant::now() + ASK_LIMIT);
+        let [own, other] = [from, to].map(|at| self.world.lock().hosts[at].daemon_release);
+        if own != other {
+            sleep(Duration::from_millis(1)).await;
+            return Err(Error::OtherVersion("it runs another version".to_owned()));
+        }
         let (reply, replied) = oneshot::channel();
         if let Some(time) = self.step().and_then(|mut state| transit(&mut state, from, to, order)) {
             let time = time
-                + if order.starts_with(br#"{"reply""#) {
+                + if order[1..].starts_with(br#"{"reply""#) {
                     lateness(&mut self.world.lock())
                 } else {
                     Duration::ZERO
                 };
-            let question = Question { from, order: order.to_vec(), arrived: Instant::now() + time, reply };
+            let order = as_heard(&self.world.lock(), from, to, order);
+            let question = Question { from, order, arrived: Instant::now() + time, reply };
             let world = self.world.clone();
             // It arrives even if its sender is killed or gives up.
             tokio::spawn(async move {
@@ -137,7 +150,8 @@ impl Trimtabd for Process {
             && let Some(question) = state.hosts[self.host].unanswered.remove(&number)
             && let Some(time) = transit(&mut state, self.host, question.from, answer)
         {
-            drop(question.reply.send((answer.to_vec(), time + lateness(&mut state))));
+            let answer = as_heard(&state, self.host, question.from, answer);
+            drop(question.reply.send((answer, time + lateness(&mut state))));
         }
     }
 

@@ -1,10 +1,9 @@
-//! Virtual clusters: their records, the orders between hosts, and the files of a parked one.
+//! Virtual clusters: their records, and the files of a parked one.
 
 use crate::bus::{Bus, TRIMTAB_VCD};
 use crate::lists::{assert_kept, field_lines, parsed, released};
 use serde_json::{Value, json};
 use std::time::{Duration, UNIX_EPOCH};
-use trimtab_vc::order::{Answer, Order};
 
 /// trimtab-vcd exchanges these as JSON on D-Bus, and trimtab-vc prints the record.
 #[test]
@@ -23,18 +22,6 @@ fn requests_and_records_of_virtual_clusters_survive_a_round_trip() {
     assert_eq!((&new["stages"], &new["node_states"]), (&old["stages"], &old["node_states"]));
     let [old, new] = [old, new].map(|value| field_lines([("cluster", value.to_string())]));
     assert!(old.is_subset(&new), "gone: {:?}", Vec::from_iter(old.difference(&new)));
-}
-
-/// What is read and written again has to be what a host that has not been upgraded sends and expects.
-#[test]
-fn orders_and_answers_between_hosts_survive_a_round_trip() {
-    let all = |name| ["c00ea48", "6dec2fdc"].map(|commit| released(&format!("{commit}/{name}")).1).concat();
-    for line in all("orders.jsonl").lines() {
-        assert_kept(line, &parsed(line), &parsed(Order::parse(line.as_bytes()).expect(line).to_json()));
-    }
-    for line in all("answers.jsonl").lines() {
-        assert_kept(line, &parsed(line), &parsed(Answer::parse(line.as_bytes()).expect(line).into_json()));
-    }
 }
 
 /// Writes a released file below the bus's directory, as one of this host and this user.
@@ -97,6 +84,8 @@ fn take_over(bus: &Bus, commit: &str, part: &str, free: u32) {
     for (name, mut old) in files {
         // After a reboot, the bus name of its client may be somebody else's.
         old.as_object_mut().unwrap().remove("caller");
+        // It told whether the coordinator was new enough to lend addresses, as all are now.
+        old.pointer_mut("/part").and_then(Value::as_object_mut).map(|part| part.remove("may_lend"));
         assert_kept(name, &old, &parsed(std::fs::read(bus.dir().join("clusters").join(name)).unwrap()));
     }
 }

@@ -201,9 +201,8 @@ impl Allocations {
     pub(super) fn lendable(&self) -> Vec<Ipv4Addr> {
         let borrowed: BTreeSet<&Ipv4Addr> = self.entries().flat_map(|entry| &entry.borrowed).collect();
         // A restart does not wait for addresses to come back.
-        let may_lend = |it: &Allocation| it.may_lend && it.epoch.is_none();
         let parked =
-            self.entries().filter(|entry| may_lend(&entry.allocation) && entry.goal() == Goal::Parked);
+            self.entries().filter(|entry| entry.allocation.epoch.is_none() && entry.goal() == Goal::Parked);
         let nodes = parked.flat_map(|entry| entry.addresses.iter().zip(&entry.status.nodes));
         let saved = nodes.filter(|(_, (state, _))| *state == NodeState::Saved).map(|(address, _)| *address);
         saved.filter(|address| self.range.contains(*address) && !borrowed.contains(address)).collect()

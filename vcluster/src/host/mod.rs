@@ -203,11 +203,7 @@ impl Host {
 
     /// How nodes and other hosts reach this one.
     pub(crate) fn contact(&self) -> Contact {
-        Contact {
-            address: self.machine.system.address_towards(self.range.first),
-            ticket: self.ticket,
-            knows_tags: true,
-        }
+        Contact { address: self.machine.system.address_towards(self.range.first), ticket: self.ticket }
     }
 
     /// Whether this host takes nodes.

@@ -11,7 +11,7 @@ use crate::order::{Allocation, BootConfig, Goal};
 use crate::record::NodeState;
 use futures_util::future::join_all;
 use ipnet::Ipv4Net;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -157,13 +157,6 @@ impl Host {
             return vec![Ipv4Net::default()];
         }
         let mut hosts = boot_config.logins.clone();
-        if hosts.is_empty() {
-            // An older coordinator, which is among the sources.
-            hosts.extend(allocation.sources.iter().filter_map(|source| match source.ip() {
-                IpAddr::V4(address) => Some(address),
-                IpAddr::V6(_) => None,
-            }));
-        }
         hosts.extend(self.contact().address);
         let mut nodes = boot_config.hosts.addresses();
         if boot_config.is_tagged {

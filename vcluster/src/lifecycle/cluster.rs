@@ -32,7 +32,7 @@ pub(crate) struct Cluster {
     pub caller: Option<String>,
     /// Private and public ssh key.
     pub key: (String, String),
-    /// The addresses of the hosts from which its nodes can be reached; empty if they are not isolated.
+    /// The addresses of the hosts from which its nodes can be reached, if they are isolated.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub logins: Vec<Ipv4Addr>,
     /// The names of those hosts, if they are not all.

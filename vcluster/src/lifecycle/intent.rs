@@ -66,7 +66,7 @@ pub(crate) struct Protection {
     /// The id of one that libvirt could not restore.
     pub unrestorable: Option<u32>,
     pub is_restart_wanted: bool,
-    /// Whether its user has not asked for the last restart.
+    /// Whether the last restart was for a loss, and not for its user or an upgrade.
     pub is_for_loss: bool,
     /// The number of such restarts since the last checkpoint.
     pub fruitless: u32,

@@ -7,12 +7,10 @@ use super::polling::Reports;
 use super::time::{LEASE_S, Now};
 use crate::data::DataSet;
 use crate::error::{Error, Result};
-use crate::order::{
-    Allocation, Arrival, BootConfig, Directive, Goal, HostsFile, Order, Slurm, User, hosts_text,
-};
+use crate::order::{Allocation, Arrival, BootConfig, Directive, Goal, HostsFile, Order, Slurm, User};
 use crate::record::{NodeState, Stage};
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 
 /// How much longer than needed a host is told to keep nodes, so that it need not be told again after each late answer.
 const LIMIT_MARGIN_S: u64 = 30;
@@ -35,7 +33,6 @@ pub(crate) fn allocation(
         lease_s: LEASE_S,
         slurm_s: cluster.request.slurm.then_some(now.unix_s),
         is_urgent: cluster.request.urgent,
-        may_lend: true,
         // Slurm may put a node of its own into a job with others.
         is_gang: cluster.request.nodes == 1 && !cluster.request.slurm,
         epoch: cluster.epoch(),
@@ -47,14 +44,12 @@ pub(crate) fn allocation(
     })
 }
 
-/// The boot order. The hosts file is packed only if necessary, since older hosts cannot unpack it.
+/// The boot order.
 pub(crate) fn boot(cluster: &Cluster, slurm: Option<Slurm>, user: Option<User>) -> Order {
     let (record, logins) = (cluster.record(), cluster.logins.clone());
-    let addresses: &Vec<Ipv4Addr> = &record.nodes.iter().filter_map(|node| node.address).collect();
-    let names = record.nodes.iter().map(|node| node.name.clone());
-    let hosts = HostsFile::Text(hosts_text(addresses.iter().copied().zip(names)));
+    let hosts = HostsFile::new(&record.name, !record.slurm, record.nodes.iter().filter_map(|it| it.address));
     let (key, authorized_keys) = cluster.key.clone();
-    let mut boot_config = BootConfig {
+    let boot_config = BootConfig {
         hosts,
         key,
         authorized_keys,
@@ -64,9 +59,6 @@ pub(crate) fn boot(cluster: &Cluster, slurm: Option<Slurm>, user: Option<User>) 
         is_tagged: cluster.is_tagged,
         servers: record.data.servers.clone(),
     };
-    if !record.slurm && !Order::Boot(cluster.id.clone(), boot_config.clone()).fits() {
-        boot_config.hosts = HostsFile::packed(&record.name, addresses);
-    }
     Order::Boot(cluster.id.clone(), boot_config)
 }
 
@@ -148,14 +140,6 @@ pub(crate) fn directions(cluster: &Cluster, moves: &Moves, reports: &Reports, no
             awaits_first: cluster.awaits_first(),
             epoch: None,
         };
-        // An older host does not report these fields. The target of a move has yet to hear of the second.
-        let is_told = status.directive == wanted
-            || status.directive
-                == Directive {
-                    is_checkpoint: false,
-                    awaits_first: wanted.awaits_first && is_target,
-                    ..wanted.clone()
-                };
         let limit_s = cluster.left_s(now) + LIMIT_MARGIN_S;
         let has_limit = status.left_s.is_some_and(|it| it.abs_diff(limit_s) <= LIMIT_MARGIN_S);
         Some(Directions {
@@ -164,7 +148,7 @@ pub(crate) fn directions(cluster: &Cluster, moves: &Moves, reports: &Reports, no
             needs_boot: (status.needs_boot || status.servers != cluster.record().data.servers)
                 && (is_target || cluster.is_on(host) && intent.goal != Goal::Parked),
             vacate: strays.map(|(index, _)| index).collect(),
-            directive: (!is_told).then_some(Directive { epoch: cluster.epoch(), ..wanted }),
+            directive: (status.directive != wanted).then_some(Directive { epoch: cluster.epoch(), ..wanted }),
         })
     };
     reports.places.iter().filter_map(direct).collect()

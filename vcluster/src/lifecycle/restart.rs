@@ -29,10 +29,12 @@ const PLAN_RETRY: Duration = Duration::from_secs(5);
 pub(crate) fn after_loss(cluster: &mut Cluster, why: Error, now: Now) -> Result<()> {
     match &cluster.intent.protection {
         Some(protection) if !cluster.record().checkpoints.whole.is_empty() => {
-            if protection.fruitless >= MAX_FRUITLESS {
+            // The upgrade of many hosts, one by one, says nothing against the job.
+            let counts = !why.is_for_version();
+            if counts && protection.fruitless >= MAX_FRUITLESS {
                 return Err(Error::Fruitless(Box::new(why), MAX_FRUITLESS));
             }
-            begin(cluster, why.to_string(), true, now);
+            begin(cluster, why.to_string(), counts, now);
             Ok(())
         }
         _ => Err(why),

@@ -18,7 +18,7 @@ use std::time::Duration;
 const TENURE: Duration = Duration::from_secs(15);
 /// Longer than [`TENURE`] by more than an order may travel.
 const SILENCE: Duration = Duration::from_secs(20);
-/// How much longer than a rename a promise counts, on both sides, so that one which is 20 s late is still of use. Not so for older deputies.
+/// How much longer than a rename a promise counts, on both sides, so that one which is 20 s late is still of use.
 const PROMISE_MARGIN: Duration = Duration::from_secs(11);
 /// How many deputies a cluster has, if there are that many hosts.
 const DEPUTIES: usize = 2;
@@ -98,17 +98,14 @@ impl Deputies {
 
     /// Takes in a host's answer to an order sent at this time. It takes the place of a deputy whose promise has run out.
     pub(crate) fn answered(&self, cluster: &mut Cluster, host: String, answer: Option<&Answer>, sent: Now) {
-        let tenure = match answer {
-            Some(Answer::Promised) => Some(TENURE + PROMISE_MARGIN),
-            Some(Answer::Done) => Some(TENURE),
-            _ => None,
-        };
-        if let Some(tenure) = tenure {
+        let has_promised = answer == Some(&Answer::Done);
+        if has_promised {
             let until = cluster.tenure.promises.entry(host.clone()).or_default();
-            *until = (sent.uptime + tenure).max(*until);
+            *until = (sent.uptime + TENURE + PROMISE_MARGIN).max(*until);
         }
         let Some(protection) = &cluster.intent.protection else { return };
-        let all: BTreeSet<String> = protection.deputies.iter().cloned().chain(tenure.map(|_| host)).collect();
+        let all: BTreeSet<String> =
+            protection.deputies.iter().cloned().chain(has_promised.then_some(host)).collect();
         let rank = |host: &String| (self.overdue(cluster, host, sent), !protection.deputies.contains(host));
         let mut all: Vec<String> =
             all.into_iter().filter(|it| !cluster.is_coordinated_by(it) && rank(it).0 < GIVE_UP).collect();

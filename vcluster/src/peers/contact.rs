@@ -1,7 +1,6 @@
 //! Asks other hosts how they are reached. The answers come under the cluster's key, so only its hosts learn a ticket.
 
 use super::Peers;
-use crate::error::Result;
 use crate::locked;
 use crate::order::{Answer, Contact, Order};
 use crate::transfer::Source;
@@ -9,13 +8,10 @@ use futures_util::future::join_all;
 use std::net::{IpAddr, SocketAddr};
 
 impl Peers {
-    /// How a host is reached; `None` if it is of an older version.
-    ///
-    /// # Errors
-    /// It does not answer.
-    pub async fn contact(&self, host: &str) -> Result<Option<Contact>> {
-        let answer = self.send(host, &Order::Contact).await?;
-        Ok(if let Answer::Contact(contact) = answer { Some(contact) } else { None })
+    /// How a host is reached; `None` if it does not answer.
+    pub async fn contact(&self, host: &str) -> Option<Contact> {
+        let answer = self.send(host, &Order::Contact).await.ok()?;
+        if let Answer::Contact(contact) = answer { Some(contact) } else { None }
     }
 
     fn name_at(&self, address: IpAddr) -> Option<String> {
@@ -28,7 +24,7 @@ impl Peers {
         // Without a list of peers there are no tickets, and the download says that it has failed.
         drop(self.refresh().await);
         let source = async |&address: &SocketAddr| {
-            let contact = async { self.contact(&self.name_at(address.ip())?).await.ok()? };
+            let contact = async { self.contact(&self.name_at(address.ip())?).await };
             Source { address, ticket: contact.await.unwrap_or_default().ticket }
         };
         join_all(sources.iter().map(source)).await

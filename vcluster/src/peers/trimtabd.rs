@@ -66,7 +66,7 @@ pub trait Trimtabd: Send + Sync {
     /// `None` if trimtabd is not running.
     async fn members(&self) -> Option<Members>;
     /// Gives an order to the service on the peer with this id, and returns its answer. A failure on this host is an
-    /// [`Error::NoRelay`].
+    /// [`Error::NoRelay`], and a peer of another version an [`Error::OtherVersion`].
     async fn send(&self, peer: &str, order: &[u8]) -> Result<Vec<u8>>;
     /// Waits for an order from another host, and returns it with its number; `None` if trimtabd is not running.
     async fn next_order(&self) -> Option<(u32, Vec<u8>)>;
@@ -156,7 +156,6 @@ impl Trimtabd for TrimtabdClient {
     }
 
     async fn crowded(&self) -> Vec<Crowded> {
-        // An older trimtabd does not know the call.
         let all = async { self.orders().await?.crowded().await }.await.unwrap_or_default();
         let crowded = |(node, share, move_s): (String, f64, f64)| Crowded {
             node,
@@ -181,6 +180,7 @@ impl Trimtabd for TrimtabdClient {
             Err(BusError::Failed(why)) => {
                 Err(self.own_fault().await.map_or(Error::Remote(why), Error::NoRelay))
             }
+            Err(BusError::Conflict(why)) => Err(Error::OtherVersion(why)),
             Err(BusError::InvalidArgs(why)) => Err(Error::Remote(why)),
             Err(other) => Err(Error::NoRelay(other.to_string())),
         }

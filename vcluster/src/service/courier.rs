@@ -79,8 +79,9 @@ impl Courier {
     /// [`Error::HostLost`] after [`MAX_SILENCE`], or [`Error::NoRelay`].
     pub(super) async fn insist(&self, host: &str, order: &Order) -> Result<Answer> {
         let begun = Instant::now();
-        let why = match self.send(host, order).await {
-            Err(why @ Error::Remote(_)) => why,
+        let mut why = match self.send(host, order).await {
+            // In an upgrade, the other host may be the next within seconds.
+            Err(why @ (Error::Remote(_) | Error::OtherVersion(_))) => why,
             answer => return answer.inspect(|_| _ = locked(&self.given_up).remove(host)),
         };
         if locked(&self.given_up).get(host).is_none_or(|at| at.elapsed() > GIVEN_UP) {
@@ -101,7 +102,7 @@ impl Courier {
             tokio::select! {
                 biased;
                 answer = listen => if let Some(answer) = answer { return Ok(answer) },
-                answer = self.repeat(host, order, &again) => return answer,
+                fault = self.repeat(host, &again, &mut why) => return Err(fault),
             }
             // One that hangs in this order may still answer others.
             locked(&self.given_up).extend((heard == begun).then(|| (host.to_owned(), Instant::now())));
@@ -109,19 +110,16 @@ impl Courier {
         Err(why.unanswered_by(host))
     }
 
-    /// Returns only what does not come as a reply.
-    async fn repeat(&self, host: &str, order: &Order, again: &Order) -> Result<Answer> {
+    /// Repeats an order, and notes why it has last failed. Returns only for a fault that is not the other host's silence.
+    async fn repeat(&self, host: &str, again: &Order, last: &mut Error) -> Error {
         loop {
             let next = Instant::now() + REPEAT;
-            let answer = match self.send(host, again).await {
-                // An older host.
-                Ok(Answer::Refused(_)) => Some(self.send(host, order).await),
-                taken => taken.err().map(Err),
-            };
-            match answer {
-                None | Some(Err(Error::Remote(_))) => sleep_until(next).await,
-                Some(answer) => return answer,
+            match self.send(host, again).await {
+                Ok(_) => {}
+                Err(why @ (Error::Remote(_) | Error::OtherVersion(_))) => *last = why,
+                Err(fault) => return fault,
             }
+            sleep_until(next).await;
         }
     }
 

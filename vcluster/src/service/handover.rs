@@ -27,7 +27,7 @@ pub(super) async fn begin(own: &Coordinator, handle: &Handle, attempts: &mut Tim
         return false;
     }
     let rank = async |room: Room| {
-        let address = own.hosts.peers.contact(&room.host).await.ok().flatten().and_then(|it| it.address);
+        let address = own.hosts.peers.contact(&room.host).await.and_then(|it| it.address);
         let is_shut_out = |cluster: &Cluster| address.is_none_or(|it| !cluster.logins.contains(&it));
         (handle.read(|cluster| (is_shut_out(cluster), !cluster.is_on(&room.host))), room.host)
     };

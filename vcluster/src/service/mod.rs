@@ -273,11 +273,8 @@ impl Service {
     async fn carry_out(&self, order: Order) -> Answer {
         match order {
             Order::Coordinator(CoordinatorOrder::TakeOver(piece)) => self.take_over(&piece).await.into(),
-            Order::Coordinator(CoordinatorOrder::Deputize { cluster, coordinator, term, is_patient }) => {
-                match deputy::deputize(&self.own, &cluster, (&coordinator, term)).await {
-                    Ok(()) if is_patient => Answer::Promised,
-                    done => done.into(),
-                }
+            Order::Coordinator(CoordinatorOrder::Deputize { cluster, coordinator, term }) => {
+                deputy::deputize(&self.own, &cluster, (&coordinator, term)).await.into()
             }
             Order::Coordinator(order) => self.own.answer(order),
             order => self.own.hosts.own.execute(order).await,

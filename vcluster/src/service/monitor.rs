@@ -123,6 +123,9 @@ impl<'a> Monitor<'a> {
     async fn is_excused(&self, place: &Placement, answer: &Result<Answer>, is_patient: bool) -> bool {
         match answer {
             Err(Error::HostLost(..) | Error::NoRelay(_)) if is_patient => true,
+            Err(why) if why.is_for_version() => {
+                self.handle.read(|it| it.is_up() && it.record().checkpoints.whole.is_empty())
+            }
             Err(Error::HostLost(..) | Error::NoRelay(_)) | Ok(Answer::Refused(_)) => {
                 self.handle.read(|it| it.is(Stage::Ready) && it.record().checkpoints.whole.is_empty())
                     && self.own.has_nodes(self.handle, &place.host).await

@@ -12,7 +12,6 @@ use crate::order::{Answer, Order};
 use crate::place::Parkable;
 use crate::record::Request;
 use futures_util::future::join_all;
-use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -146,18 +145,8 @@ async fn prepare(
 async fn plan_filter(own: &Coordinator, handle: &Handle) {
     let peers = &own.hosts.peers;
     let alive = peers.site(&own.config).await.unwrap_or_else(|_| peers.names());
-    let (mut found, mut is_tagged) = (BTreeMap::new(), own.config.hosts.len() > MAX_SUBNETS);
-    for (host, contact) in alive.iter().zip(join_all(alive.iter().map(|host| peers.contact(host))).await) {
-        let Ok(contact) = contact else {
-            is_tagged &= !handle.read(|cluster| cluster.is_on(host));
-            continue;
-        };
-        if contact.is_none() {
-            tracing::warn!(host, "its trimtab-vcd is older, and does not isolate the nodes that it runs");
-        }
-        is_tagged &= contact.is_some_and(|it| it.knows_tags);
-        found.extend(contact.and_then(|it| Some((host.clone(), it.address?))));
-    }
+    let find = async |host: &String| Some((host.clone(), peers.contact(host).await?.address?));
+    let found = join_all(alive.iter().map(find)).await.into_iter().flatten().collect();
     let known = own.saved.logins(found).await;
     let address = |host: &String| known.get(host).copied().or_else(|| peers.address(host));
     let home = own.hosts.own.contact().address;
@@ -169,6 +158,7 @@ async fn plan_filter(own: &Coordinator, handle: &Handle) {
     let shuts_out = logins.len() < all.len() || absent().any(|host| address(host).is_none());
     let chosen = site().filter(|host| address(host).is_some_and(|it| logins.contains(&it))).cloned();
     let reached_from = chosen.chain([own.name().to_owned()]).filter(|_| shuts_out).collect();
+    let is_tagged = own.config.hosts.len() > MAX_SUBNETS;
     handle.change(|it| (it.logins, it.reached_from, it.is_tagged) = (logins, reached_from, is_tagged));
 }
 
@@ -180,8 +170,14 @@ async fn boot(
     addresses: &[Ipv4Addr],
 ) -> Result<()> {
     handle.change(|cluster| placing::set_addresses(cluster, addresses));
-    if own.config.isolate && !handle.read(|cluster| cluster.request.slurm) {
-        plan_filter(own, handle).await;
+    if !handle.read(|cluster| cluster.request.slurm) {
+        if own.config.isolate {
+            plan_filter(own, handle).await;
+        } else {
+            // Another host may isolate its nodes all the same.
+            let home = own.hosts.own.contact().address;
+            handle.change(|cluster| cluster.logins = Vec::from_iter(home));
+        }
     }
     let order = own.boot_order(handle).await?;
     let answers = join_all(places.iter().map(|place| own.hosts.insist(&place.host, order.clone()))).await;

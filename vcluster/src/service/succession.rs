@@ -77,12 +77,7 @@ async fn beat(own: &Coordinator, handle: &Handle, store: &Store<'_>, term: u32) 
 /// Runs forever, renewing the deputies' promises, and finding new deputies.
 async fn ask_deputies(own: &Coordinator, handle: &Handle, term: u32) {
     let (coordinator, mut deputies) = (own.name().to_owned(), Deputies::new(own.now()));
-    let order = Order::Coordinator(CoordinatorOrder::Deputize {
-        cluster: handle.id(),
-        coordinator,
-        term,
-        is_patient: true,
-    });
+    let order = Order::Coordinator(CoordinatorOrder::Deputize { cluster: handle.id(), coordinator, term });
     // A new deputy must answer at once, or its first promise would run out before the second has come.
     let ask = async |host: String, sent, is_new: bool| {
         let Hosts { peers, courier, .. } = &own.hosts;

@@ -13,7 +13,7 @@ const ORDER: &str = r#"{"prepare":{"cluster":"run-1a2b","nodes":["run-1a2b-1"],"
 
 #[test]
 fn the_seed_order_parses() {
-    assert!(trimtab_vc::order::Order::parse(ORDER.as_bytes()).is_ok());
+    assert!(serde_json::from_str::<trimtab_vc::order::Order>(ORDER).is_ok());
 }
 
 proptest! {

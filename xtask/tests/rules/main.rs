@@ -15,5 +15,6 @@ mod imports;
 mod links;
 mod modules;
 mod paths;
+mod protocol;
 mod purity;
 mod tree;

@@ -114,7 +114,12 @@ pub(crate) async fn run(client: &Client, output: &Output) -> Result<(), Failure>
         found.push(Report { host: "this host".to_owned(), guests: Err(why), disks: Vec::new() });
     }
     let directories = directories();
-    for host in client.objects().await?.peers.into_iter().filter_map(|peer| peer.name) {
+    for peer in client.objects().await?.peers {
+        let Some(host) = peer.name.clone() else { continue };
+        if !peer.takes_part() {
+            found.push(Report { host, guests: Err(peer.reason.unwrap_or_default()), disks: Vec::new() });
+            continue;
+        }
         let route = Route::to(&host, &config);
         let guests = round_trip(&route, &own);
         let tried = |(path, is_used): (&String, &bool)| Directory {

@@ -144,13 +144,19 @@ fn advertised_address(given: Option<&str>, to: Option<SocketAddr>) -> Result<Soc
 }
 
 /// A one-line cluster status.
-pub(crate) fn summary(cluster: &ClusterRecord, peers: usize) -> String {
-    let others = match (cluster.state(), peers) {
+pub(crate) fn summary(cluster: &ClusterRecord, peers: &[PeerRecord]) -> String {
+    let (members, outsiders): (Vec<_>, Vec<_>) = peers.iter().partition(|peer| peer.takes_part());
+    let mut others = match (cluster.state(), members.len()) {
+        (ClusterState::Ok, 0) if !outsiders.is_empty() => "no other host takes part".to_owned(),
         (ClusterState::Ok, 0) => "no other host is there".to_owned(),
         (ClusterState::Ok, 1) => "1 other host".to_owned(),
-        (ClusterState::Ok, _) => format!("{peers} other hosts"),
+        (ClusterState::Ok, count) => format!("{count} other hosts"),
         (other, _) => other.to_string(),
     };
+    if !outsiders.is_empty() {
+        let names: Vec<_> = outsiders.iter().filter_map(|peer| peer.name.as_deref()).collect();
+        others += &format!("; another version runs on {}", names.join(", "));
+    }
     let reason = cluster.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
     match cluster.admission() {
         Some(Admission::Open) => others,
@@ -196,7 +202,7 @@ fn table(peers: &[PeerRecord]) -> Table {
             number(peer.cpus_waiting, 2).into(),
             gib(peer.memory_free_mib).into(),
             gib(peer.memory_mib).into(),
-            or_absent(peer.version.as_deref()).into(),
+            or_absent(peer.version.as_deref().or(peer.other_protocol.map(|_| "other"))).into(),
         ]);
     }
     table

@@ -75,7 +75,8 @@ async fn collect(client: &Client) -> Result<Families, ClientError> {
     let mut all = Families::new(&catalogue, &status, &host, &objects.guests, &counters);
     if objects.cluster.state() != ClusterState::Alone {
         let about = "Other hosts of the cluster that answer.";
-        all.add("trimtab_cluster_peers", about, [].into(), objects.peers.len() as f64);
+        let count = objects.peers.iter().filter(|peer| peer.takes_part()).count();
+        all.add("trimtab_cluster_peers", about, [].into(), count as f64);
     }
     if let Some(reason) = objects.cluster.reason {
         all.add("trimtab_cordon_info", "Why this host takes no guests.", [("reason", reason)].into(), 1.0);

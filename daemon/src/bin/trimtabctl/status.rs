@@ -17,7 +17,7 @@ pub(crate) async fn show(client: &Client, output: &Output, bus: &Bus) -> Result<
     let status = client.status().await?;
     let counters = client.read(client.manager().counters("")).await?;
     let objects = client.objects().await?;
-    let others = cluster::summary(&objects.cluster, objects.peers.len());
+    let others = cluster::summary(&objects.cluster, &objects.peers);
     // Only this call needs the control loop. Show the rest even if the loop is stuck.
     let loads = client.read(client.manager().cpu_loads()).await;
     let gains = Gains::of(&objects.guests);

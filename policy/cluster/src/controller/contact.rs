@@ -66,6 +66,10 @@ impl Contact {
 
     /// Sends a request to a peer.
     pub(super) fn ask(&mut self, host: HostId, question: Message, asker: Asker, out: &mut Outbox) {
+        let outsider = self.node.iter().flat_map(Node::outsiders).find(|(id, _)| *id == host);
+        if let Some((_, it)) = outsider {
+            return asker.tell(Err(format!("it {}", it.version)), out);
+        }
         match self.node.as_mut().and_then(|node| node.seal_request(host, question)) {
             Some((to, frame)) => {
                 let number = self.next_request();

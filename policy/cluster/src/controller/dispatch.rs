@@ -13,7 +13,8 @@ use crate::health::{Kind, Signs};
 use crate::machine::Saved;
 use crate::member::Member;
 use crate::node::Node;
-use crate::peer::Peer;
+use crate::outsider::Outsider;
+use crate::peer::{HostId, Peer};
 use crate::plan::MovePlan;
 use crate::power::{PowerConfig, Sleep};
 use crate::summary::Summary;
@@ -174,8 +175,13 @@ impl Controller {
     pub fn view(&self) -> ClusterView {
         let peer = |(peer, summary): (&Peer, Option<&Summary>)| {
             let reason = self.node().and_then(|node| node.board().get(peer.host)?.reason.clone());
-            (peer.host, PeerView { address: peer.address, reason, summary: summary.cloned() })
+            (peer.host, PeerView { address: peer.address, reason, summary: summary.cloned(), outsider: None })
         };
+        let outsider = |(host, it): (HostId, &Outsider)| {
+            let reason = Some(format!("it {}, and takes no part", it.version));
+            (host, PeerView { address: it.address, reason, summary: None, outsider: Some(it.clone()) })
+        };
+        let outsiders = self.node().into_iter().flat_map(Node::outsiders).map(outsider);
         ClusterView {
             copy_mib_per_s: self.node().and_then(|node| node.summary().copy_mib_per_s),
             crowded: self.node().map(|node| node.crowded().to_vec()).unwrap_or_default(),
@@ -189,7 +195,7 @@ impl Controller {
                 .gate
                 .is_evacuating(&self.parts.contact)
                 .then(|| self.parts.scheduler.evacuation.view.clone()),
-            peers: self.node().into_iter().flat_map(Node::peers).map(peer).collect(),
+            peers: self.node().into_iter().flat_map(Node::peers).map(peer).chain(outsiders).collect(),
             plan: match self.node() {
                 Some(_) => Arc::clone(&self.parts.scheduler.plan),
                 None => Arc::new(MovePlan::nothing(&[], IN_NO_CLUSTER)),

@@ -29,7 +29,7 @@ pub(super) fn on_link(parts: &mut Parts, facts: &Facts<'_>, event: LinkEvent) {
         }
         LinkEvent::Report(Report::Frame(origin, frame)) => {
             if let Some(Err(why)) = parts.contact.node.as_mut().map(|node| node.on_frame(facts.now, &frame)) {
-                report_dropped(origin, why, &mut parts.out);
+                report_dropped(origin, &why, &mut parts.out);
             }
         }
         LinkEvent::Report(Report::Question(origin, number, frame)) => {
@@ -79,7 +79,7 @@ fn on_question(parts: &mut Parts, facts: &Facts<'_>, origin: Origin, question: u
             return parts.orders.receive(facts.now, host, question, order, &mut parts.out);
         }
         Err(why) => {
-            report_dropped(origin, why, &mut parts.out);
+            report_dropped(origin, &why, &mut parts.out);
             None
         }
     };
@@ -87,7 +87,7 @@ fn on_question(parts: &mut Parts, facts: &Facts<'_>, origin: Origin, question: u
 }
 
 /// Logs a dropped frame. Forged and replayed frames count towards blocking their sender.
-fn report_dropped(origin: Origin, why: Dropped, out: &mut Outbox) {
+fn report_dropped(origin: Origin, why: &Dropped, out: &mut Outbox) {
     out.log(Level::Debug, format!("a frame from {} {why}", origin.address));
     if matches!(why, Dropped::Forged | Dropped::Replayed) {
         out.push(Effect::Link(LinkCommand::BadFrame(origin)));

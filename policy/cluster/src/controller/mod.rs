@@ -40,6 +40,6 @@ pub use event::{Client, CommandError, Effect, Event, Level, Request, Response};
 pub use facts::{ClusterOptions, Facts, GuestFacts, GuestLoad, Interval, Settings};
 pub use outcome::{CALLED_OFF, JOB_ACTIVE, Outcome, PAUSED, Setback, Stop};
 pub use snapshot::RESERVE_MIB;
-pub use tasks::check::{Candidate, Verdicts};
+pub use tasks::check::Verdicts;
 pub use tasks::inquiry::PATIENCE_MS;
 pub use tasks::open::MoveSpec;

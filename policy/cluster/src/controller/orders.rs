@@ -119,7 +119,9 @@ impl Orders {
         let node = contact.node.as_mut().ok_or_else(|| CommandError::NotFound(IN_NO_CLUSTER.to_owned()))?;
         let name = guest.name.clone();
         let id = self.promised.remove(&name).unwrap_or_else(|| node.next_move_id());
-        if let Answer::Refused(_, why) = node.promise(now, Question::Reserve(id, Needs::new_guest(guest))) {
+        if let Answer::Refused(_, why) | Answer::NotNow(_, why) =
+            node.promise(now, Question::Reserve(id, Needs::new_guest(guest)))
+        {
             return Err(CommandError::Conflict(why));
         }
         self.promised.insert(name, id);

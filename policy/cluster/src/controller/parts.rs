@@ -97,7 +97,8 @@ impl Parts {
     pub(super) fn drain_node(&mut self, facts: &Facts<'_>) {
         self.out.effects.extend(self.contact.node.iter_mut().flat_map(Node::take_outbox).map(Effect::Link));
         while let Some(event) = self.contact.node.as_mut().and_then(Node::next_event) {
-            self.out.view_changed |= matches!(event, node::Event::Up(_) | node::Event::Down(_));
+            self.out.view_changed |=
+                matches!(event, node::Event::Up(_) | node::Event::Down(_) | node::Event::Outsider(_));
             match event {
                 node::Event::Up(Peer { host, address, .. }) => {
                     self.out.log(Level::Info, format!("host {host} is there, at {address}"));
@@ -109,6 +110,10 @@ impl Parts {
                 }
                 node::Event::Down(Peer { host, address, .. }) => {
                     self.out.log(Level::Warn, format!("host {host} is gone, last at {address}"));
+                }
+                node::Event::Outsider(host) => {
+                    self.out
+                        .log(Level::Warn, format!("{host}, and takes no part; it is at {}", host.address));
                 }
                 node::Event::Plan(mut plan) => {
                     let node = self.contact.node.as_ref().filter(|_| plan.moves.is_empty());

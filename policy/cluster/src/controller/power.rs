@@ -157,6 +157,8 @@ impl Power {
             (facts.is_paused, "Trimtab is paused"),
             (self.settings.mode == Mode::Enforce && !duties.may_move, "cluster.mode is not \"enforce\""),
             (!self.waker.calls().is_empty(), "it waits for a host that it has called"),
+            // The load on such hosts is unknown, and they could not wake this one.
+            (node.outsiders().next().is_some(), "not all hosts run the same version"),
             (duties.sends_orders, "it looks after a virtual cluster on other hosts"),
             // Migrations are work, too.
             (has_other_work && !self.sleep.stage().is_going(), "it runs other work than guests"),

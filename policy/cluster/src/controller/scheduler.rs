@@ -141,8 +141,7 @@ impl Scheduler {
             cpu_groups: node.cpu_groups(to),
             ..Migration::default()
         };
-        let target_inspects = node.summary_of(to)?.inspects;
-        Some(MoveSpec { guest, mark, needs, migration, conditions: settings.conditions(), target_inspects })
+        Some(MoveSpec { guest, mark, needs, migration, conditions: settings.conditions() })
     }
 
     /// The first planned move that has not been checked.

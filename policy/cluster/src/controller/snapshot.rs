@@ -6,7 +6,7 @@ use super::facts::{Facts, GuestFacts, Interval};
 use super::moves::Moves;
 use super::verdicts::Book;
 use crate::config::ClusterMode;
-use crate::migration::{Disks, Route};
+use crate::migration::Route;
 use crate::own::{GuestSnapshot, HostSnapshot};
 use crate::plan::Constraints;
 use crate::room::Memory;
@@ -102,7 +102,6 @@ impl Totals {
                 .map(|(_, available_mib)| available_mib),
             memory_wait_s: self.memory_wait_s,
             may_move_guests: settings.mode == ClusterMode::Enforce,
-            copies_disks: settings.disks == Disks::Copied,
             admission: gate.admission(cx.contact),
             cpu_model: cx.options.cpu_model,
             cpu_groups: interval.cpu_groups,

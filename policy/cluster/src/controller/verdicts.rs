@@ -6,7 +6,7 @@
 use super::context::Context;
 use super::facts::GuestFacts;
 use super::moves::Moves;
-use super::tasks::check::{Candidate, Verdicts};
+use super::tasks::check::Verdicts;
 use crate::domain::Conditions;
 use crate::node::Node;
 use crate::peer::HostId;
@@ -106,7 +106,7 @@ impl Book {
         planned: Option<(GuestId, HostId)>,
         moves: &Moves,
         cx: &Context<'_>,
-    ) -> Option<(GuestId, Vec<Candidate>)> {
+    ) -> Option<(GuestId, Vec<HostId>)> {
         let guest = planned.map(|(guest, _)| guest).or_else(|| self.due(moves, cx))?;
         let hosts = self.candidates(guest, planned.map(|(_, host)| host), cx);
         if hosts.is_empty() {
@@ -135,12 +135,11 @@ impl Book {
     }
 
     /// The hosts to ask: `first`, then some that have refused, then those that have not.
-    fn candidates(&self, guest: GuestId, first: Option<HostId>, cx: &Context<'_>) -> Vec<Candidate> {
-        let known = |it: &Candidate| self.guests.get(&guest)?.hosts.get(&it.host);
+    fn candidates(&self, guest: GuestId, first: Option<HostId>, cx: &Context<'_>) -> Vec<HostId> {
+        let known = |it: &HostId| self.guests.get(&guest)?.hosts.get(it);
         let peers = cx.node().into_iter().flat_map(Node::peers);
-        let all = peers
-            .filter_map(|(peer, summary)| Some(Candidate { host: peer.host, inspects: summary?.inspects }));
-        let (mut asked, mut rest): (Vec<_>, Vec<_>) = all.partition(|it| Some(it.host) == first);
+        let all = peers.filter_map(|(peer, summary)| summary.and(Some(peer.host)));
+        let (mut asked, mut rest): (Vec<_>, Vec<_>) = all.partition(|it| Some(*it) == first);
         rest.retain(|it| known(it).is_none_or(|(from, _)| *from <= cx.facts.now));
         rest.sort_by_key(|it| (known(it).is_none(), known(it).map(|(from, _)| *from)));
         let (refusing, others): (Vec<_>, Vec<_>) =

@@ -2,6 +2,7 @@
 
 use crate::board::Board;
 use crate::link::LinkCommand;
+use crate::outsider::{Outsider, Outsiders};
 use crate::peer::{HostId, Peer};
 use crate::peers::{self, Peers};
 use crate::plan::MovePlan;
@@ -34,6 +35,8 @@ pub enum Event {
     Up(Peer),
     /// A peer has left or was declared dead.
     Down(Peer),
+    /// A host of another version has introduced itself.
+    Outsider(Outsider),
     /// A new plan for the local guests.
     Plan(MovePlan),
     /// The next key is now in use.
@@ -64,6 +67,7 @@ pub(super) struct Gossip {
     pub(super) wire: Wire,
     pub(super) known: BTreeSet<SocketAddr>,
     pub(super) summaries: PeerSummaries,
+    pub(super) outsiders: Outsiders,
     pub(super) board: Board,
     /// The local summary as it was last sent.
     pub(super) announced: Summary,
@@ -84,6 +88,7 @@ impl Gossip {
             wire: Wire::new(setup.own.host, setup.own.boot, setup.keys),
             known: setup.known,
             summaries: PeerSummaries::default(),
+            outsiders: Outsiders::default(),
             board: Board::new(setup.own.host, setup.own.boot),
             announced,
             former_key_until: None,
@@ -115,6 +120,7 @@ impl Gossip {
         if now >= self.next_gossip {
             self.last_gossip = now;
             self.next_gossip = later(now, GOSSIP_EVERY_S);
+            self.outsiders.expire(now);
             self.send_round(summary);
         }
     }
@@ -137,7 +143,14 @@ impl Gossip {
     }
 
     pub(super) fn open(&mut self, now: MonoNs, bytes: &[u8]) -> Result<Frame, Dropped> {
-        let frame = self.wire.open(bytes)?;
+        let opened = self.wire.open(bytes);
+        if let Err(Dropped::Version(version, Some((peer, name)))) = &opened {
+            self.summaries.forget(peer.host);
+            self.events.extend(self.outsiders.add(now, *peer, name.clone(), *version).map(Event::Outsider));
+            self.remember_address(peer.address);
+        }
+        let frame = opened?;
+        self.outsiders.remove(frame.from);
         self.check_key_switch(now);
         Ok(frame)
     }
@@ -167,14 +180,13 @@ impl Gossip {
             summary.map_or_else(|| peer.address.to_string(), |summary| summary.name.clone())
         };
         let off = self.board.sleepers().map(|(_, host)| format!("{} (off)", host.name));
-        self.members().filter(|(_, summary)| lacks(*summary)).map(name).chain(off).collect()
+        let outsiders = self.outsiders.all().map(|(_, host)| format!("{} (another version)", host.name));
+        self.members().filter(|(_, summary)| lacks(*summary)).map(name).chain(off).chain(outsiders).collect()
     }
 
     /// Answers a join request. Migration addresses hosts by name, so a duplicate name is refused.
     pub(super) fn on_join_request(&mut self, now: MonoNs, peer: Peer, name: &str, own: &Summary) -> Message {
-        if let Some(same) =
-            self.member_named(name, own).filter(|same| !name.is_empty() && same.host != peer.host)
-        {
+        if let Some(same) = self.member_named(name, own).filter(|same| same.host != peer.host) {
             let why = format!(
                 "there is a host {name} already, at {}: one of them needs another name",
                 same.address

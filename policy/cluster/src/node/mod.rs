@@ -12,6 +12,7 @@ pub use gossip::{Event, Setup};
 use super::board::{Board, Notice, Posting};
 use super::link::LinkCommand;
 use super::migration::History;
+use super::outsider::Outsider;
 use super::own::{HostSnapshot, LocalHost};
 use super::peer::{HostId, Peer};
 use super::plan::{Guest, Move, MovePlan};
@@ -49,19 +50,13 @@ pub enum Dispatch {
 pub struct Node {
     gossip: Gossip,
     planner: Planner,
-    /// The boot number of each peer that has asked for a check. Its summary may not have come yet.
-    inspecting: BTreeMap<HostId, u32>,
 }
 
 impl Node {
     /// Creates a node that has no peers yet.
     pub fn new(now: MonoNs, setup: Setup) -> Self {
         let planner = Planner::new(now, LocalHost::new(setup.name.clone(), setup.window_s));
-        Self {
-            gossip: Gossip::new(now, setup, planner.summary.clone()),
-            planner,
-            inspecting: BTreeMap::new(),
-        }
+        Self { gossip: Gossip::new(now, setup, planner.summary.clone()), planner }
     }
 
     /// This daemon's identity.
@@ -72,6 +67,11 @@ impl Node {
     /// All live peers, each with its latest summary.
     pub fn peers(&self) -> impl Iterator<Item = (&Peer, Option<&Summary>)> {
         self.gossip.members()
+    }
+
+    /// The hosts of another version that have lately introduced themselves.
+    pub fn outsiders(&self) -> impl Iterator<Item = (HostId, &Outsider)> {
+        self.gossip.outsiders.all()
     }
 
     /// Up to 64 peer addresses, to be saved for the next start.
@@ -149,7 +149,11 @@ impl Node {
     /// # Errors
     /// Why the question was dropped.
     pub fn on_request(&mut self, now: MonoNs, bytes: &[u8]) -> Result<Dispatch, Dropped> {
-        let frame = self.gossip.open(now, bytes)?;
+        let frame = match self.gossip.open(now, bytes) {
+            // The version of the reply tells a host why it cannot join.
+            Err(Dropped::Version(_, Some(_))) => return Ok(Dispatch::Reply(self.join_request())),
+            opened => opened?,
+        };
         let answer = match frame.message {
             Message::Join(peer, name) if peer.host == frame.from => {
                 self.gossip.on_join_request(now, peer, &name, &self.planner.summary)
@@ -165,18 +169,7 @@ impl Node {
                 let why = "trimtabd there may not take it: see trimtabctl cluster check";
                 Message::Answer(Answer::Refused(id, why.to_owned()))
             }
-            // Such a source copies every disk into whatever file has its path here.
-            Message::Ask(Question::Reserve(id, needs))
-                if needs.copy
-                    && self.planner.own.copies_disks()
-                    && !self.is_inspecting(frame.from, frame.boot) =>
-            {
-                let why =
-                    "it takes copied disks only from a trimtabd that checks them first: upgrade the one here";
-                Message::Answer(Answer::Refused(id, why.to_owned()))
-            }
             Message::Inspect(number, request) => {
-                self.inspecting.insert(frame.from, frame.boot);
                 return Ok(Dispatch::Inspect(frame.from, number, request));
             }
             Message::Ask(question) => {
@@ -197,11 +190,6 @@ impl Node {
             _ => return Err(Dropped::Unknown),
         };
         Ok(Dispatch::Reply(self.seal_reply(frame.from, answer)))
-    }
-
-    fn is_inspecting(&self, host: HostId, boot: u32) -> bool {
-        self.inspecting.get(&host) == Some(&boot)
-            || self.gossip.summaries.last(host).is_some_and(|it| it.inspects)
     }
 
     /// Encrypts a reply to a peer.

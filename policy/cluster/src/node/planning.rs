@@ -6,7 +6,7 @@ use crate::migration::{Calibration, History};
 use crate::own::LocalHost;
 use crate::peer::HostId;
 use crate::plan::{self, Guest, Host, Move, MovePlan, Rejected};
-use crate::promise::{Answer, MoveId, Needs, Promises, Question, Temporary};
+use crate::promise::{Answer, MoveId, Needs, Promises, Question};
 use crate::room_search::{MAX_ASKED, RoomSearch, Unplaced};
 use crate::summary::{Label, Summary};
 use crate::view::Crowded;
@@ -90,8 +90,14 @@ impl Planner {
         }
         match answer {
             _ if self.room_search.answer(from, answer) => self.plan_soon(now),
-            Answer::Refused(id, _) if self.room_search.is_about(*id) => {}
-            Answer::Refused(id, why) if id.boot != 0 => self.back_off_from(now, from, why),
+            Answer::Refused(id, _) | Answer::NotNow(id, _) if self.room_search.is_about(*id) => {}
+            Answer::Refused(id, why) | Answer::NotNow(id, why) if id.boot != 0 => {
+                // An evacuation keeps polling a busy target.
+                if matches!(answer, Answer::NotNow(..)) && self.summary.is_evacuating() {
+                    self.back_offs.remove(&from);
+                }
+                self.back_off_from(now, from, why);
+            }
             Answer::Promised(_) => drop(self.back_offs.remove(&from)),
             _ => {}
         }
@@ -109,11 +115,7 @@ impl Planner {
     }
 
     pub(super) fn back_off_from(&mut self, now: MonoNs, host: HostId, why: &str) {
-        // An evacuation keeps polling a busy target.
-        let last = self
-            .back_offs
-            .get(&host)
-            .filter(|_| !(self.summary.is_evacuating() && Temporary::parse(why).is_some()));
+        let last = self.back_offs.get(&host);
         let seconds = last.map_or(BACK_OFF_S, |last| (last.seconds * 2).min(MAX_BACK_OFF_S));
         self.back_offs.insert(host, BackOff { until: later(now, seconds), seconds, why: why.to_owned() });
     }

@@ -7,7 +7,7 @@ use crate::power::{self, PowerConfig, PowerNotice, Seen, Stage, Survey};
 use crate::summary::Summary;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use trimtab_base::units::MonoNs;
 
 static NO_NOTICE: PowerNotice = PowerNotice { stage: Stage::On, takes_part: false, calls: BTreeMap::new() };
@@ -19,8 +19,10 @@ pub(super) fn survey<'a>(gossip: &'a Gossip, planner: &'a Planner) -> Survey<'a>
     let own = Seen { summary: Some(&planner.summary), notice: &gossip.board.own().power };
     let up: BTreeMap<_, _> = peers.chain([(gossip.peers.own().host, own)]).collect();
     let off = gossip.board.sleepers().map(|(it, sleeper)| (it.host, sleeper));
-    let off = off.filter(|(host, _)| !up.contains_key(host)).collect();
-    Survey::new(up, off)
+    let outsiders: BTreeSet<_> = gossip.outsiders.all().map(|(host, _)| host).collect();
+    // A host that has come back with another version cannot take back its notice.
+    let off = off.filter(|(host, _)| !up.contains_key(host) && !outsiders.contains(host)).collect();
+    Survey::new(up, off).with_outsiders(outsiders)
 }
 
 pub(super) fn check_departure(gossip: &Gossip, planner: &Planner, now: MonoNs) -> Result<(), String> {

@@ -3,7 +3,7 @@
 use super::{Call, PowerConfig, PowerNotice, Size, Sleeper};
 use crate::peer::HostId;
 use crate::summary::{Admission, Summary};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// This many hosts always stay on.
 pub(super) const MIN_HOSTS: usize = 2;
@@ -48,6 +48,8 @@ pub struct Survey<'a> {
     pub(super) up: BTreeMap<HostId, Seen<'a>>,
     /// The hosts that are off on purpose.
     pub off: BTreeMap<HostId, &'a Sleeper>,
+    /// The hosts that are up, but of another version.
+    pub(super) outsiders: BTreeSet<HostId>,
     /// The calls of all hosts.
     pub calls: BTreeMap<HostId, Call>,
     /// The hosts that take guests, and their capacity together.
@@ -84,6 +86,12 @@ impl<'a> Survey<'a> {
             }
         }
         Self { up, ..all }
+    }
+
+    /// Adds the hosts of another version.
+    #[must_use]
+    pub fn with_outsiders(self, outsiders: BTreeSet<HostId>) -> Self {
+        Self { outsiders, ..self }
     }
 
     /// The hosts that can be called: first those on their way off, which then stay on.

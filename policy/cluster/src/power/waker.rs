@@ -152,6 +152,10 @@ impl Waker {
         let is_alone = all.up.len() == 1;
         let has_rejoined = std::mem::replace(&mut self.was_alone, is_alone) && !is_alone;
         self.calls.retain(|id, (since, name, call)| {
+            if all.outsiders.contains(id) {
+                self.notes.push(format!("{name} is back, but runs another version"));
+                return false;
+            }
             let up = all.up.get(id);
             // This host may have been cut off, so that its signals reached nobody.
             if has_rejoined && up.is_none() {

@@ -92,7 +92,7 @@ mod tests {
             unwritable: unwritable.map(|it| (source(), it)).into_iter().collect(),
             ..Findings::default()
         };
-        super::super::judge(&guest, Some(&findings)).err().unwrap_or_else(|| "moves".into())
+        super::super::judge(&guest, &findings).err().unwrap_or_else(|| "moves".into())
     }
 
     #[test]
@@ -120,7 +120,7 @@ mod tests {
         ] {
             let guest = Inventory { fsids: fsids(here), ..Inventory::default() };
             let findings = Findings { fsids: fsids(there), ..Findings::default() };
-            let said = super::super::judge(&guest, Some(&findings)).err().unwrap_or_else(|| "moves".into());
+            let said = super::super::judge(&guest, &findings).err().unwrap_or_else(|| "moves".into());
             assert!(said.contains(expected) && !said.contains("<allow>"), "{here:?}, {there:?}: {said}");
         }
     }

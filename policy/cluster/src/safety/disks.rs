@@ -1,7 +1,7 @@
 //! Judges each disk by itself: it is shown to be shared, or it is copied from local storage into a new local file, or the guest stays.
 
 use super::media;
-use super::reasons::{Reasons, TOO_OLD};
+use super::reasons::Reasons;
 use super::report::{Disk, DiskCopy, Findings, Inventory, Layer, Pool, Role, Source};
 use super::sight::{Found, Likeness, Sight};
 use crate::migration::Disks;
@@ -22,7 +22,7 @@ pub fn reserve_bytes(size_bytes: u64) -> u64 {
 }
 
 /// Returns the copies, and whether libvirt has to be told that the other disks are shared.
-pub(super) fn judge(there: Option<&Findings>, reasons: &mut Reasons<'_>) -> (Vec<DiskCopy>, bool) {
+pub(super) fn judge(there: &Findings, reasons: &mut Reasons<'_>) -> (Vec<DiskCopy>, bool) {
     let guest = reasons.guest;
     let (mut copies, mut shares) = (Vec::new(), false);
     let mut needed: BTreeMap<&str, (&Pool, u64)> = BTreeMap::new();
@@ -33,7 +33,7 @@ pub(super) fn judge(there: Option<&Findings>, reasons: &mut Reasons<'_>) -> (Vec
     }) {
         if is_shared(disk, there, reasons) {
             shares = true;
-        } else if let Some(there) = there {
+        } else {
             match copy(disk, there, &copies, reasons) {
                 Ok((copy, pool, bytes)) => {
                     let sum = &mut needed.entry(&pool.file_system).or_insert((pool, 0)).1;
@@ -50,7 +50,7 @@ pub(super) fn judge(there: Option<&Findings>, reasons: &mut Reasons<'_>) -> (Vec
             let [bytes, free, reserve] = [bytes, pool.free_bytes, reserve].map(|it| it.div_ceil(1 << 20));
             reasons.add(format!(
                 "no room for its disks in storage pool {} there: they need {bytes} MiB, {free} MiB are free, and {reserve} MiB stay free{}",
-                pool.name, there.map(|it| old_copies(it, pool)).unwrap_or_default()
+                pool.name, old_copies(there, pool)
             ));
         }
     }
@@ -68,12 +68,7 @@ fn old_copies(there: &Findings, pool: &Pool) -> String {
 }
 
 /// Compares a layer with what the target has in its place.
-pub(super) fn likeness(layer: &Layer, there: Option<&Findings>) -> Likeness {
-    let Some(there) = there else {
-        let is_remote =
-            matches!(&layer.sight, Sight::Servers(all) if !all.is_empty() && all.iter().all(|it| !it.is_own));
-        return if is_remote { Likeness::Same } else { Likeness::Unknown };
-    };
+pub(super) fn likeness(layer: &Layer, there: &Findings) -> Likeness {
     let other = there.sights.get(&layer.source).unwrap_or(&Sight::Unknown);
     match layer.sight.likeness(other) {
         // A socket leads to a process of the kernel that it was bound on.
@@ -86,11 +81,11 @@ pub(super) fn likeness(layer: &Layer, there: Option<&Findings>) -> Likeness {
 }
 
 /// Whether a disk needs no copy: it is shared, or its admin says so, or it has been given a reason to stay.
-fn is_shared(disk: &Disk, there: Option<&Findings>, reasons: &mut Reasons<'_>) -> bool {
+fn is_shared(disk: &Disk, there: &Findings, reasons: &mut Reasons<'_>) -> bool {
     let (name, token) = (&disk.name, format!("disk:{}", disk.name));
     for (depth, layer) in disk.chain.iter().enumerate() {
         let source = &layer.source;
-        let other = there.and_then(|there| there.sights.get(source));
+        let other = there.sights.get(source);
         let exists = other.is_some_and(|it| !matches!(it, Sight::Absent | Sight::Path(_, Found::Nothing)));
         let why = match likeness(layer, there) {
             Likeness::Same => continue,
@@ -115,13 +110,12 @@ fn is_shared(disk: &Disk, there: Option<&Findings>, reasons: &mut Reasons<'_>) -
                 let is_hidden =
                     |sight: &Sight| matches!(sight, Sight::Path(_, Found::Hidden | Found::Nothing));
                 let cause = match other {
-                    None => TOO_OLD,
                     Some(other) if is_hidden(other) || is_hidden(&layer.sight) => {
                         "trimtabd cannot see it: make its directory a storage pool on both hosts"
                     }
                     Some(Sight::Absent) => "no such device is active there",
                     Some(Sight::Servers(_)) => "that server may be another one there",
-                    Some(_) => "the hosts do not identify it alike",
+                    _ => "the hosts do not identify it alike",
                 };
                 format!(
                     "its disk {name} ({source}) cannot be shown to be the same storage there, since {cause}"
@@ -163,7 +157,7 @@ fn copy<'a>(
 ) -> Result<(DiskCopy, &'a Pool, u64), String> {
     let guest = reasons.guest;
     let top = &disk.chain[0].source;
-    let unshared = disk.chain.iter().find(|it| likeness(it, Some(there)) != Likeness::Same);
+    let unshared = disk.chain.iter().find(|it| likeness(it, there) != Likeness::Same);
     let fail = |why: &str| {
         format!(
             "its disk {} ({}) is not shared with that host, and {why}",
@@ -174,7 +168,7 @@ fn copy<'a>(
     check_copyable(disk, guest).map_err(|why| fail(&why))?;
     let capacity_bytes = disk.capacity_bytes.ok_or_else(|| fail("libvirt does not tell its size now"))?;
     let other = there.sights.get(top);
-    if likeness(&disk.chain[0], Some(there)) != Likeness::Distinct {
+    if likeness(&disk.chain[0], there) != Likeness::Distinct {
         return Err(fail(&format!("lies under {top}, which may be shared: put both on shared storage")));
     }
     if !disk.chain[0].sight.is_local() || !other.is_some_and(|it| it.is_local() || *it == Sight::Absent) {
@@ -215,7 +209,6 @@ fn copy<'a>(
         from: top.clone(),
         pool: pool.name.clone(),
         path,
-        is_new: true,
         format: disk.format.clone(),
         capacity_bytes,
         data_bytes: sum(1),
@@ -234,7 +227,7 @@ fn check_copyable(disk: &Disk, guest: &Inventory) -> Result<(), String> {
         (Role::ReadOnly, _) => {
             return Err(format!("is read-only, so it cannot be copied: {}", media::remedy(disk, guest)));
         }
-        (Role::Special(what), _) if disk.role != Role::hidden() => what.as_str(),
+        (Role::Special(what), _) => what.as_str(),
         (_, Layer { source: Source::File(_) | Source::Volume(..), sight: Sight::Path(..) }) => {
             match (disk.format.as_str(), guest.setting) {
                 ("raw" | "qcow2", Disks::Copied) => return Ok(()),

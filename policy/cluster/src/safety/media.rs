@@ -12,15 +12,15 @@ fn medium<'a>(disk: &'a Disk, guest: &'a Inventory) -> Option<(&'a Layer, &'a Me
 }
 
 /// Whether the target has the same contents under the same name.
-pub(super) fn is_equal(disk: &Disk, guest: &Inventory, there: Option<&Findings>) -> bool {
-    medium(disk, guest).zip(there).is_some_and(|((image, medium), there)| {
+pub(super) fn is_equal(disk: &Disk, guest: &Inventory, there: &Findings) -> bool {
+    medium(disk, guest).is_some_and(|(image, medium)| {
         medium.digest.is_some() && medium.digest.as_ref() == there.digests.get(&image.source)
     })
 }
 
 /// Whether it is a CD that the guest arrives without. One on a share that the target has not mounted is not given up.
-pub(super) fn is_ejected(disk: &Disk, guest: &Inventory, there: Option<&Findings>) -> bool {
-    medium(disk, guest).zip(there).is_some_and(|((image, medium), there)| {
+pub(super) fn is_ejected(disk: &Disk, guest: &Inventory, there: &Findings) -> bool {
+    medium(disk, guest).is_some_and(|(image, medium)| {
         let is_missing = matches!(there.sights.get(&image.source), Some(Sight::Path(mount, Found::Nothing)) if mount.is_local());
         is_missing && image.sight.is_local() && medium.is_removable && (medium.is_optional || guest.allowed.contains(EJECT))
     })

@@ -11,7 +11,6 @@ mod disks;
 mod media;
 mod reasons;
 mod report;
-mod review;
 mod sight;
 mod state;
 
@@ -21,12 +20,11 @@ pub use report::{
     Disk, DiskCopy, Export, Findings, Inventory, Layer, Listener, Medium, Need, OldCopy, Passage, Pool,
     Presence, Request, Response, Role, Source, Tie, Twin, Unwritable,
 };
-pub use review::review;
 pub use sight::{Found, Likeness, Mount, Server, Sight, Stamp};
 pub use state::{new_nvram, own_nvram};
 
 use crate::channel::PARALLEL_QEMU;
-use reasons::{Reasons, TOO_OLD};
+use reasons::Reasons;
 
 /// The part of [`judge`] that needs no target, so that no host is asked about a guest that none could take.
 ///
@@ -51,32 +49,26 @@ pub fn judge_alone(guest: &Inventory) -> Result<(), String> {
     reasons.end()
 }
 
-/// Decides on one guest and one target. `there` is `None` for a target whose daemon is too old to report anything.
+/// Decides on one guest and one target.
 ///
 /// # Errors
 /// Why the guest stays, and what would help.
-pub fn judge(guest: &Inventory, there: Option<&Findings>) -> Result<Passage, String> {
+pub fn judge(guest: &Inventory, there: &Findings) -> Result<Passage, String> {
     judge_alone(guest)?;
     let mut reasons = Reasons::new(guest);
-    if let Some(cpu) = &guest.cpu {
-        let fits = there
-            .map_or_else(|| Err(format!("it uses this host's CPU, and {TOO_OLD}")), |it| cpu.fits(&it.cpu));
-        fits.unwrap_or_else(|why| {
-            reasons.unless_allowed("cpu", &format!("{why}: give it a named CPU model"));
-        });
+    if let Some(Err(why)) = guest.cpu.as_ref().map(|cpu| cpu.fits(&there.cpu)) {
+        reasons.unless_allowed("cpu", &format!("{why}: give it a named CPU model"));
     }
-    if let Some(there) = there {
-        judge_twin(there, &mut reasons);
-        judge_needs(there, &mut reasons);
-        judge_display(there, &mut reasons);
-        access::judge(there, &mut reasons);
-    }
+    judge_twin(there, &mut reasons);
+    judge_needs(there, &mut reasons);
+    judge_display(there, &mut reasons);
+    access::judge(there, &mut reasons);
     let (copies, vouches) = disks::judge(there, &mut reasons);
     let nvram = state::judge_nvram(there, &mut reasons);
     state::judge_tpm(there, &mut reasons);
     let ejected = guest.disks.iter().filter(|disk| media::is_ejected(disk, guest, there));
     let ejected = ejected.map(|disk| disk.chain[0].source.clone()).collect();
-    let takes_streams = there.is_some_and(|it| it.qemu >= PARALLEL_QEMU);
+    let takes_streams = there.qemu >= PARALLEL_QEMU;
     reasons.end().map(|()| Passage { copies, vouches, nvram, ejected, takes_streams })
 }
 

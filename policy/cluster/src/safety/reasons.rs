@@ -2,17 +2,12 @@
 
 use super::report::Inventory;
 
-/// Why little can be shown about a host whose daemon has no [`Findings`] to give.
-pub(super) const TOO_OLD: &str = "trimtabd there is too old to check it: upgrade it";
 /// The most reasons that are spelled out for one guest and host.
 const MAX_REASONS: usize = 4;
 
-/// What stands before and after a token that a reason offers.
-pub(super) const OFFER: (&str, &str) = (" (to move it anyway: <allow>", "</allow>)");
-
 /// Whether a reason may offer its token. A guest that leaves its network loses only connections, and libvirt itself refuses one
 /// whose display cannot listen. Every other token can cost data.
-pub(super) fn is_harmless(token: &str) -> bool {
+fn is_harmless(token: &str) -> bool {
     token.starts_with("network:") || token == "listen"
 }
 
@@ -37,7 +32,7 @@ impl<'a> Reasons<'a> {
     pub(super) fn unless_allowed(&mut self, token: &str, why: &str) {
         if !self.guest.allowed.contains(token) {
             self.add(if is_harmless(token) {
-                [why, OFFER.0, token, OFFER.1].concat()
+                format!("{why} (to move it anyway: <allow>{token}</allow>)")
             } else {
                 why.to_owned()
             });

@@ -1,5 +1,4 @@
-//! What the two hosts of a move tell each other. Except for [`Findings`], these types are sent, so their layout is fixed.
-//! Only [`Inventory`] and [`Passage`], which end their messages, can get further fields at their ends.
+//! What the two hosts of a move tell each other, and the [`Findings`] by which the target judges it.
 
 use super::cpu::Cpu;
 use super::sight::Sight;
@@ -37,7 +36,7 @@ pub struct Inventory {
     pub needs: BTreeMap<Need, Presence>,
     /// What no other host can give it.
     pub ties: Vec<Tie>,
-    /// Its read-only images. Older daemons neither send nor read this field and those after it.
+    /// Its read-only images.
     pub media: BTreeMap<Source, Medium>,
     /// Where its display has to listen.
     pub listeners: BTreeSet<Listener>,
@@ -121,14 +120,6 @@ pub enum Role {
     Defined,
     /// It could not, because it is this: "encrypted", "shareable".
     Special(String),
-}
-
-impl Role {
-    /// A writable disk in a directory that trimtabd cannot enter, which may lead to a share. Only an exclusive creation of the copy makes
-    /// that safe. A daemon that lacks it knows no difference to any other special disk, and refuses.
-    pub fn hidden() -> Self {
-        Self::Special("in a closed directory, which needs a newer trimtabd there".to_owned())
-    }
 }
 
 /// An image or a state file, and what a host finds in its place.
@@ -347,10 +338,8 @@ pub struct DiskCopy {
     pub from: Source,
     /// The storage pool on the target.
     pub pool: String,
-    /// The file on the target.
+    /// The file that the target creates.
     pub path: String,
-    /// The target creates that file. Only an older daemon offers an [`OldCopy`] instead, which the source refuses.
-    pub is_new: bool,
     /// The format of both images.
     pub format: String,
     /// The size of both as the guest sees it.

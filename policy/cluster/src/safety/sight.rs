@@ -73,7 +73,7 @@ pub struct Stamp {
 /// What a server's name means on one host.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Server {
-    /// Its addresses, with spaces between them. `None` for the host's own name, and from an older daemon for a name in DNS.
+    /// Its addresses, with spaces between them. `None` for the host's own name.
     pub address: Option<String>,
     /// It is the host itself.
     pub is_own: bool,

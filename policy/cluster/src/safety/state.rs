@@ -1,7 +1,7 @@
 //! Judges UEFI variables and TPM state. qemu carries both in its stream; the danger is in what happens to their files.
 
 use super::disks::likeness;
-use super::reasons::{Reasons, TOO_OLD};
+use super::reasons::Reasons;
 use super::report::{Findings, Source};
 use super::sight::{Found, Likeness, Mount, Sight};
 use crate::promise::MoveId;
@@ -29,16 +29,11 @@ pub fn new_nvram(guest: &str, path: &str, id: MoveId) -> String {
 }
 
 /// Returns the target's file for the variables, which qemu overwrites; `None` if it needs none.
-pub(super) fn judge_nvram(there: Option<&Findings>, reasons: &mut Reasons<'_>) -> Option<String> {
+pub(super) fn judge_nvram(there: &Findings, reasons: &mut Reasons<'_>) -> Option<String> {
     let guest = reasons.guest;
     let layer = guest.nvram.as_ref().filter(|it| likeness(it, there) != Likeness::Same)?;
     let source = &layer.source;
-    let Some(there) = there else {
-        let why = format!("its UEFI variables would overwrite any {source} there, and {TOO_OLD}");
-        reasons.unless_allowed("nvram", &why);
-        return None;
-    };
-    let (other, likeness) = (there.sights.get(source), likeness(layer, Some(there)));
+    let (other, likeness) = (there.sights.get(source), likeness(layer, there));
     // libvirt makes a file that it does not find from the template, even on top of a shared one.
     let is_written = likeness == Likeness::Distinct || matches!(other, Some(Sight::Path(_, Found::Nothing)));
     if is_written && !(layer.sight.is_local() && other.is_some_and(Sight::is_local)) {
@@ -67,18 +62,15 @@ pub(super) fn judge_nvram(there: Option<&Findings>, reasons: &mut Reasons<'_>) -
 }
 
 /// libvirt deletes the state on the host that the guest leaves, or fails to reach. If it is shared, that is the only one.
-pub(super) fn judge_tpm(there: Option<&Findings>, reasons: &mut Reasons<'_>) {
+pub(super) fn judge_tpm(there: &Findings, reasons: &mut Reasons<'_>) {
     let guest = reasons.guest;
     let Some(layer) = &guest.tpm else { return };
     let path = layer.source.to_string();
-    let Some(there) = there else {
-        return reasons.add(format!("its TPM state may be shared, and {TOO_OLD}"));
-    };
     let other = there.sights.get(&layer.source);
     let mounts = layer.sight.mount().zip(other.and_then(|it| it.mount()));
     let both = |is: fn(&Mount) -> bool| mounts.is_some_and(|(a, b)| is(a) && is(b));
     let is_kept = both(Mount::is_recognised) && guest.libvirt.min(there.libvirt) >= KEEPS_SHARED_TPM;
-    match likeness(layer, Some(there)) {
+    match likeness(layer, there) {
         Likeness::Same if is_kept => {}
         // A network file system may not show a new directory at once.
         Likeness::Distinct if both(Mount::is_local) => {

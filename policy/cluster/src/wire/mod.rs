@@ -3,9 +3,8 @@
 //! ```text
 //! version 1 B | nonce 24 B | XChaCha20-Poly1305 of ( sender, boot, count, receiver, message ) | tag 16 B
 //! ```
-//! All hosts share one key. Sender, boot and count protect against replay. The content is postcard, which is positional, so a new
-//! version may only append message types, or fields at the end of a message. Readers skip extra fields and read missing ones as
-//! zero. Adjacent versions thus interoperate, which allows rolling upgrades.
+//! All hosts share one key. Sender, boot and count protect against replay. The content is postcard, and [`crate::protocol`] has the
+//! version.
 
 mod replay;
 
@@ -14,6 +13,7 @@ pub use super::network::MAX_FRAME;
 use super::board::Posting;
 use super::peer::{HostId, Peer};
 use super::promise::{Answer, Question};
+use super::protocol::{self, OtherVersion, VERSION};
 use super::safety::{Request, Response};
 use super::settle::Instance;
 use super::summary::Summary;
@@ -25,16 +25,12 @@ use std::collections::BTreeMap;
 use trimtab_base::job::Report;
 use trimtab_base::units::GuestId;
 
-/// Version of the frames that are sent.
-pub const VERSION: u8 = 1;
 const NONCE: usize = 24;
-/// Zero padding added before decoding, to stand in for fields that an older sender lacks.
-const PADDING: usize = 64;
 
 /// A message between hosts.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Message {
-    /// Introduces the sender. Older versions leave the host name empty.
+    /// Introduces the sender, with its host name. It stays the first message, in this form, in every version.
     Join(Peer, String),
     /// A SWIM packet.
     Peers(Vec<u8>),
@@ -50,13 +46,13 @@ pub enum Message {
     Order(Vec<u8>),
     /// Requests the receiver's guest list. The reply has as many names as fit, and the number left out.
     Guests(Vec<String>, u32),
-    /// Notices of the sender and of other hosts. Older versions ignore them.
+    /// Notices of the sender and of other hosts.
     Notices(Vec<Posting>),
-    /// A request to check a guest, with a number that its sender never uses again. Only for a host whose summary says `inspects`.
+    /// A request to check a guest, with a number that its sender never uses again.
     Inspect(u64, Request),
     /// The response to `Inspect`.
     Inspected(Response),
-    /// Where the sender stands with a job. Older versions ignore it.
+    /// Where the sender stands with a job.
     Job(Report),
 }
 
@@ -85,22 +81,20 @@ impl Frame {
     }
 
     /// Deserialises a decrypted frame; `None` if it is not understood.
-    pub fn decode(mut open: Vec<u8>) -> Option<Self> {
-        // Fields that an older sender lacks decode from zeros as 0, false, `None` or empty.
-        open.resize(open.len() + PADDING, 0);
-        postcard::take_from_bytes(&open).ok().map(|(frame, _)| frame)
+    pub fn decode(plain: &[u8]) -> Option<Self> {
+        postcard::from_bytes(plain).ok()
     }
 }
 
 /// Why a frame was dropped.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Dropped {
     /// Authentication failed: wrong key, or corrupted. All other variants are authentic frames.
     #[error("no key of the cluster opens it")]
     Forged,
-    /// From a daemon that is more than one version older or newer.
-    #[error("version {0} is not understood, {VERSION} is")]
-    Version(u8),
+    /// From a daemon of another version, with its identity and name if the frame is a [`Message::Join`].
+    #[error("is from a host that {0}")]
+    Version(OtherVersion, Option<(Peer, String)>),
     /// The message type is unknown or unexpected.
     #[error("message not known")]
     Unknown,
@@ -142,6 +136,26 @@ impl Keys {
         seal.first_chunk().map(|bytes| u32::from_le_bytes(*bytes))
     }
 
+    /// Encrypts the plain text of a frame of this version. A nonce must never be reused.
+    ///
+    /// # Panics
+    /// If the text exceeds the cipher's limit of 256 GiB.
+    pub fn encrypt(&self, version: u8, plain: &[u8], nonce: [u8; NONCE]) -> Vec<u8> {
+        let sealed = self.used.encrypt(&XNonce::from(nonce), Payload { msg: plain, aad: &[version] });
+        [&[version][..], &nonce, &sealed.expect("shorter than 256 GiB")].concat()
+    }
+
+    /// A frame's version, its plain text, and whether it was encrypted with the next key; `None` if no key opens it.
+    pub fn decrypt(&self, bytes: &[u8]) -> Option<(u8, Vec<u8>, bool)> {
+        let (&version, sealed) = bytes.split_first()?;
+        let (nonce, sealed) = sealed.split_first_chunk::<NONCE>()?;
+        let keys = [(self.next.as_ref(), true), (Some(&self.used), false), (self.former.as_ref(), false)];
+        keys.into_iter().find_map(|(key, is_next)| {
+            let plain = key?.decrypt(&XNonce::from(*nonce), Payload { msg: sealed, aad: &[version] });
+            Some((version, plain.ok()?, is_next))
+        })
+    }
+
     /// Whether the previous key is still accepted.
     pub fn has_former(&self) -> bool {
         self.former.is_some()
@@ -170,20 +184,10 @@ impl Wire {
     }
 
     /// Encrypts a message for one host, or for any. A nonce must never be reused.
-    ///
-    /// # Panics
-    /// If the message exceeds the cipher's limit of 256 GiB.
     pub fn seal(&mut self, to: Option<HostId>, message: Message, nonce: [u8; NONCE]) -> Vec<u8> {
         self.count += 1;
         let frame = Frame { from: self.own, boot: self.boot, count: self.count, to, message };
-        let open = frame.encode();
-        let payload = Payload { msg: &open, aad: &[VERSION] };
-        let sealed = self.keys.used.encrypt(&XNonce::from(nonce), payload).expect("shorter than 256 GiB");
-        let mut bytes = Vec::with_capacity(1 + NONCE + sealed.len());
-        bytes.push(VERSION);
-        bytes.extend(nonce);
-        bytes.extend(sealed);
-        bytes
+        self.keys.encrypt(VERSION, &frame.encode(), nonce)
     }
 
     /// Decrypts a frame and checks its version, recipient and freshness.
@@ -191,29 +195,31 @@ impl Wire {
     /// # Errors
     /// Why it was dropped.
     pub fn open(&mut self, bytes: &[u8]) -> Result<Frame, Dropped> {
-        let (version, sealed) = bytes.split_first().ok_or(Dropped::Forged)?;
-        let (nonce, sealed) = sealed.split_first_chunk::<NONCE>().ok_or(Dropped::Forged)?;
-        let Keys { used, next, former } = &self.keys;
-        let decrypt = |key: &XChaCha20Poly1305| {
-            key.decrypt(&XNonce::from(*nonce), Payload { msg: sealed, aad: &[*version] }).ok()
-        };
-        let known = || [Some(used), former.as_ref()].into_iter().flatten().find_map(decrypt);
-        let with_next = next.as_ref().and_then(decrypt);
-        let changes = with_next.is_some();
-        let open = with_next.or_else(known).ok_or(Dropped::Forged)?;
-        if version.abs_diff(VERSION) > 1 {
-            return Err(Dropped::Version(*version));
+        let (version, plain, has_next_key) = self.keys.decrypt(bytes).ok_or(Dropped::Forged)?;
+        let frame = Frame::decode(&plain);
+        if let Err(other) = protocol::check(version) {
+            return Err(Dropped::Version(other, frame.and_then(|frame| self.introduction(&frame))));
         }
-        let frame = Frame::decode(open).ok_or(Dropped::Unknown)?;
-        if frame.from == self.own || frame.to.is_some_and(|to| to != self.own) {
-            return Err(Dropped::Misdirected);
-        }
-        if !self.seen.entry(frame.from).or_default().is_new(frame.boot, frame.count) {
-            return Err(Dropped::Replayed);
-        }
-        if changes {
+        let frame = frame.ok_or(Dropped::Unknown)?;
+        self.accept(&frame)?;
+        if has_next_key {
             self.keys.change();
         }
         Ok(frame)
+    }
+
+    /// Who a host of another version says it is. A replay must not make an upgraded host pass for an old one.
+    fn introduction(&mut self, frame: &Frame) -> Option<(Peer, String)> {
+        let Message::Join(peer, name) = &frame.message else { return None };
+        (peer.host == frame.from && self.accept(frame).is_ok()).then(|| (*peer, name.clone()))
+    }
+
+    /// Checks a frame's recipient and freshness.
+    fn accept(&mut self, frame: &Frame) -> Result<(), Dropped> {
+        if frame.from == self.own || frame.to.is_some_and(|to| to != self.own) {
+            return Err(Dropped::Misdirected);
+        }
+        let is_new = self.seen.entry(frame.from).or_default().is_new(frame.boot, frame.count);
+        if is_new { Ok(()) } else { Err(Dropped::Replayed) }
     }
 }

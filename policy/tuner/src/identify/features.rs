@@ -250,11 +250,6 @@ impl Features {
             (self.roles.iter().filter(|r| !r.role.is_service()), self.throttled_per_run());
         vcpus.filter(|r| r.run + r.wait + throttled * r.run >= ALWAYS_BUSY).count() as u32
     }
-    /// Whether it has several vCPUs, and each is busy.
-    pub fn all_vcpus_busy(&self) -> bool {
-        let count = self.roles.iter().filter(|r| !r.role.is_service()).count();
-        count > 1 && self.busy_vcpus() as usize == count
-    }
     /// Whether it is a service: it answers at its clients' rate, and rests in between. Only its latency then shows how well it does.
     pub fn serves(&self) -> bool {
         let busy = self.busiest_vcpu() + self.in_flight.unwrap_or(0.0);

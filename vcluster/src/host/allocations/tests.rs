@@ -16,7 +16,6 @@ fn allocation(cluster: u8, nodes: usize) -> Allocation {
         lease_s: 10,
         slurm_s: None,
         is_urgent: false,
-        may_lend: true,
         is_gang: false,
         epoch: None,
         devices: BTreeSet::new(),

@@ -55,7 +55,7 @@ async fn fetch(client: &Client) -> Result<Box<Snapshot>, ClientError> {
     let (status, objects, decisions, mut moves) =
         tokio::try_join!(client.status(), client.objects(), client.decisions(query), client.moves(query))?;
     moves.retain(|it| it.seconds.is_none());
-    let cluster_summary = cluster::summary(&objects.cluster, objects.peers.len());
+    let cluster_summary = cluster::summary(&objects.cluster, &objects.peers);
     Ok(Box::new(Snapshot { status, guests: objects.guests, decisions, cluster_summary, moves }))
 }
 

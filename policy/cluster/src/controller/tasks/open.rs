@@ -27,8 +27,6 @@ pub struct MoveSpec {
     pub migration: Migration,
     /// The settings under which the guest is checked.
     pub conditions: Conditions,
-    /// The target's daemon takes part in that check.
-    pub target_inspects: bool,
 }
 
 /// A migration to or from this host.

@@ -71,10 +71,7 @@ impl Preparation {
             Step::TakingInventory => {
                 self.inventory = done.inventory().map_err(Outcome::failed)?;
                 safety::judge_alone(&self.inventory).map_err(Outcome::Unsafe)?;
-                match spec.target_inspects {
-                    true => Step::Reminding(Reminder::start(Some(to), 1, io)),
-                    false => depart(safety::judge(&self.inventory, None), &self.inventory, spec, io)?,
-                }
+                Step::Reminding(Reminder::start(Some(to), 1, io))
             }
             Step::Reminding(reminder) => match reminder.resume(done, io) {
                 None => return Ok(false),
@@ -88,9 +85,7 @@ impl Preparation {
             Step::RecordingRequest => self.inquire(it, io)?,
             Step::Inquiring(inquiry) => match inquiry.resume(done, it.signals.stop.is_some(), io) {
                 None => return Ok(false),
-                Some(Ok(verdict)) => {
-                    depart(safety::review(&self.inventory, verdict), &self.inventory, spec, io)?
-                }
+                Some(Ok(verdict)) => depart(verdict, &self.inventory, spec, io)?,
                 Some(Err(why)) => return Err(it.signals.stop.map_or(Outcome::failed(why), Outcome::from)),
             },
             Step::RecordingDeparture => {
@@ -176,7 +171,7 @@ fn check_promise(answer: Message, waited_s: f64) -> Result<(), String> {
             Err("it took too long to answer".to_owned())
         }
         Message::Answer(Answer::Promised(_)) => Ok(()),
-        Message::Answer(Answer::Refused(_, why)) => Err(why),
+        Message::Answer(Answer::Refused(_, why) | Answer::NotNow(_, why)) => Err(why),
         _ => Err("it answers something else".to_owned()),
     }
 }

@@ -6,7 +6,7 @@
 #   end-input              lets the job see the end of its input, which nothing else does
 #   follow [marks]         sends its output, as `STREAM CHUNK OFFSET LENGTH` and these bytes; each must be answered with a line. With `marks`,
 #                          the last answer follows LENGTH, so that the follower sees when the node has gone back to a checkpoint. Ends with
-#                          `exit STATUS 1`, then `late` if the time limit has ended it and `full` if output was lost, or with `replaced`
+#                          `exit STATUS`, then `late` if the time limit has ended it and `full` if output was lost, or with `replaced`
 #                          if another follower has come
 #   follow marks sums      the same, but an answer has a second word, and each stream begins with an empty part
 #   agent COMMAND...       runs what starts a daemon of a script's mpirun, and says if that daemon is killed
@@ -197,5 +197,5 @@ case $1 in
       # Looking often would take CPU time from the job.
       elif [ $((idle += 1)) -le 20 ]; then sleep .1; else sleep 1; fi
     done
-    echo "exit $status 1$([ ! -L late ] || echo ' late')$([ ! -L full ] || echo ' full')";;
+    echo "exit $status$([ ! -L late ] || echo ' late')$([ ! -L full ] || echo ' full')";;
 esac

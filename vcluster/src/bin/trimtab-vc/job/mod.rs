@@ -72,7 +72,7 @@ pub(crate) async fn run(bus: &Bus, output: &Output, args: &RunArgs) -> Result<u8
         let start =
             async || launch.start(Nodes { record: &client.status(name).await?, ssh }, shared, &stdin).await;
         client.despite_parking(output, name, start).await?;
-        // An older trimtab-vcd does not know the call.
+        // The job runs by now, and a silent coordinator must not end it.
         if let Err(why) = client.alarm(name, launch.grace_s).await
             && args.checkpoint_every_s.is_some()
         {

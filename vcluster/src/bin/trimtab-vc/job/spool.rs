@@ -127,6 +127,7 @@ impl Shown {
             let number = |text: &str| text.parse::<u64>().map_err(|_| bad());
             let (stream, chunk, offset, length, mark, sum) = match line.split(' ').collect::<Vec<_>>()[..] {
                 ["replaced"] => return Ok(End::Replaced),
+                // Scripts in old checkpoints send a number after the status.
                 ["exit", status, ref rest @ ..] => {
                     let status = status.parse().map_err(|_| bad())?;
                     self.finish(&show).await;

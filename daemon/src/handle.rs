@@ -1,6 +1,5 @@
 //! The interface between the control loop and the D-Bus server: a snapshot to read and a queue for requests.
 
-pub use trimtab_cluster::command::{ClusterCommand, KeyStep, PowerCommand};
 pub use trimtab_cluster::view::{ClusterView, EvacuationView, MoveView, PeerView};
 
 use std::collections::BTreeMap;
@@ -9,6 +8,7 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use trimtab_base::units::{GuestId, UnixMs};
 use trimtab_client::figure::Reading;
 use trimtab_client::records::{GuestRecord, LayoutRecord, ManagerRecord, NoteRecord, SpeedRecord};
+use trimtab_cluster::command::ClusterCommand;
 use trimtab_cluster::peer::HostId;
 use trimtab_cluster::plan::{Guest, MovePlan};
 use trimtab_cluster::wire::Message;

@@ -3,7 +3,6 @@
 //! `cluster.key` is the same on all hosts: the current key and, during a rotation, the next one, as one line of hex each.
 //! `cluster.toml` is specific to this host. Both are replaced atomically, and survive a power cut.
 
-pub use trimtab_client::host::random;
 pub use trimtab_cluster::member::{Keys, Member, real_hostname};
 
 use super::addresses::nearest;
@@ -184,7 +183,7 @@ mod tests {
         let here = here("a", "10.0.0.1", 0);
         assert_eq!(Member::start(dir.path(), &here), Ok(None));
         let address = "10.0.0.1:7246".parse().unwrap();
-        let keys = Keys { used: random().unwrap(), next: Some([7; 32]) };
+        let keys = Keys { used: trimtab_client::host::random().unwrap(), next: Some([7; 32]) };
         let (host, known, admission) = (HostId(u64::MAX), [address].into(), Admission::Cordoned);
         let runs_on = [("g".to_owned(), "a-1-1".to_owned())].into();
         let member =

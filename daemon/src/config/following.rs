@@ -3,7 +3,8 @@
 //! A [`Config`] keeps the values as they were written: after a reload, they follow the interval that is in force, not one that awaits a
 //! restart.
 
-use super::{ClusterMode, Config};
+use super::Config;
+use trimtab_cluster::config::ClusterMode;
 use trimtab_tuner::config::{PolicyConfig, Raised};
 use trimtab_tuner::decision::Mode;
 

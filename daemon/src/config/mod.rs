@@ -17,13 +17,13 @@ mod tests;
 
 pub use error::{ConfigError, ConfigErrors};
 pub use sections::{Config, DbusSection, LibvirtSection, SensorsSection, StoreSection};
-pub use trimtab_cluster::config::{ClusterMode, ClusterSection, HealthSection};
 
 pub(crate) use layers::MAX_BYTES;
 
 use layers::{Fragment, Layers};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use trimtab_cluster::config::ClusterSection;
 use trimtab_tuner::config::Violation;
 use trimtab_tuner::rules::Rules;
 

@@ -3,6 +3,7 @@
 use super::*;
 use proptest::prelude::*;
 use std::fs;
+use trimtab_cluster::config::ClusterMode;
 use trimtab_tuner::decision::Mode;
 
 struct Dirs {

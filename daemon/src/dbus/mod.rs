@@ -19,7 +19,6 @@ mod record;
 mod recording;
 mod request;
 
-pub use trimtab_client::auth::{Action, AuthConfig, Authorizer};
 pub use trimtab_client::bus::{BadBus, Bus};
 
 use crate::handle::{Handle, View};
@@ -27,6 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
+use trimtab_client::auth::{AuthConfig, Authorizer};
 use trimtab_client::gate::{self, Limits};
 use trimtab_client::proxy::{CLUSTER_PATH, NAME, ORDERS_NAME, PATH};
 use zbus::Connection;

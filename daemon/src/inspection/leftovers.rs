@@ -1,8 +1,9 @@
 //! Keeps account of what moves leave on a host, and names it.
 
 use super::ledger::{Entry, Prepared, State};
-use super::{Ending, Inspector, Result, explain};
+use super::{Inspector, Result, explain};
 use crate::libvirt::lookups::{Listed, Lookups};
+use trimtab_cluster::domain::Ending;
 use trimtab_cluster::peer::HostId;
 use trimtab_cluster::promise::MoveId;
 use trimtab_cluster::safety::{Found, Inventory, OldCopy, Passage};

@@ -23,8 +23,6 @@ mod target;
 mod tests;
 
 pub use target::nearly_full;
-pub use trimtab_client::host::{Cpu, host_cpu};
-pub use trimtab_cluster::domain::{Conditions, Ending};
 
 use crate::libvirt::LibvirtError;
 use crate::libvirt::lookups::{Lookups, Network};

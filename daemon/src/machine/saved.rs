@@ -1,9 +1,8 @@
 //! `machine.json` in the state directory: what is known about this machine and must outlive a reboot.
 
-pub use trimtab_cluster::machine::Saved;
-
 use crate::cluster::member::{read_or_set_aside, real_hostname, replace};
 use std::path::Path;
+use trimtab_cluster::machine::Saved;
 
 const FILE: &str = "machine.json";
 

@@ -8,11 +8,11 @@
 use super::SensorsConfig;
 use super::cgroup::Hierarchies;
 use super::files::HostFile;
-use super::topology;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use trimtab_base::topology::{CpuSet, Topology};
 use trimtab_client::host::parse::cpu_list;
+use trimtab_client::host::topology;
 
 /// libvirt's partition for guests: under systemd, and without.
 const PARTITIONS: [&str; 2] = ["machine.slice", "machine"];

@@ -26,7 +26,6 @@ mod vhost;
 
 pub use energy::Energy;
 pub use hardware::Hardware;
-pub use trimtab_client::host::topology;
 
 use allowed::TopologySensor;
 use cgroup::{GuestGroup, Hierarchies};

@@ -3,9 +3,10 @@
 use crate::bus::PrivateBus;
 use crate::fake::{BURNER, FakeLoop, NOON, WRITER};
 use std::collections::HashMap;
+use trimtab_client::auth::AuthConfig;
 use trimtab_client::proxy::{GUEST, MANAGER, NAME, PATH};
 use trimtab_client::{Client, HistoryQuery};
-use trimtabd::dbus::{AuthConfig, ServeError, Server, serve};
+use trimtabd::dbus::{ServeError, Server, serve};
 use zbus::message::Body;
 use zbus::{OwnedVariant, Variant};
 

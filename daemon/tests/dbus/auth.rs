@@ -8,8 +8,9 @@ use crate::polkit::{Polkit, missing};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use trimtab_client::Client;
+use trimtab_client::auth::AuthConfig;
 use trimtab_client::proxy::Error;
-use trimtabd::dbus::{AuthConfig, serve};
+use trimtabd::dbus::serve;
 
 /// The policy file that is installed.
 fn policy_file() -> &'static Path {

@@ -5,9 +5,10 @@ use crate::bus::PrivateBus;
 use crate::fake::{FakeLoop, WRITER, id};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
+use trimtab_client::auth::AuthConfig;
 use trimtab_client::proxy::Error;
 use trimtab_client::{Client, ClientError};
-use trimtabd::dbus::{AuthConfig, BusState, serve};
+use trimtabd::dbus::{BusState, serve};
 use trimtabd::handle::Handle;
 
 /// The longest back-off and a loaded machine.

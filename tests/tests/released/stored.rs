@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::Command;
 use trimtab_base::topology::CpuSet;
 use trimtab_base::units::{GuestId, UnixMs};
+use trimtab_cluster::machine::Saved;
 use trimtab_cluster::peer::HostId;
 use trimtab_cluster::summary::Admission;
 use trimtab_store::{DecisionFilter, Options, Store};
@@ -14,7 +15,7 @@ use trimtab_tuner::sample::CpuGroups;
 use trimtabd::cluster::member::{Host, Member, MemberFiles as _};
 use trimtabd::journal;
 use trimtabd::libvirt::{held, metadata};
-use trimtabd::machine::saved::{Saved, SavedFile as _};
+use trimtabd::machine::saved::SavedFile as _;
 
 /// Every row of a journal written by an earlier version can still be read.
 #[test]

@@ -3,12 +3,14 @@
 use super::*;
 use crate::cluster::link::LinkEvent;
 use crate::cluster::member::{Keys, Member};
-use crate::config::{ClusterMode, ClusterSection, Config};
+use crate::config::Config;
 use crate::control_loop::cluster::ClusterOptions;
-use crate::handle::{ClusterCommand, OrderRequest};
+use crate::handle::OrderRequest;
 use crate::libvirt::metadata::of_domain;
 use crate::machine::MachineEvent;
 use crate::moves::MoveEvent;
+use trimtab_cluster::command::ClusterCommand;
+use trimtab_cluster::config::{ClusterMode, ClusterSection};
 use trimtab_cluster::controller::{self, Done, Interval};
 use trimtab_cluster::health::{Kind, Reading};
 use trimtab_cluster::link::{Origin, Report};

@@ -1,9 +1,9 @@
 //! Topology from the fixture trees, and following changes.
 
 use super::fake_host::FakeHost;
-use crate::sensors::topology::{online, read};
 use std::sync::Arc;
 use trimtab_base::topology::{Cpu, CpuSet, Topology};
+use trimtab_client::host::topology::{online, read};
 
 fn topology(name: &str) -> Topology {
     let host = FakeHost::with_topology(name);

@@ -69,6 +69,19 @@ fn a_job_that_is_being_parked_waits() {
     });
 }
 
+/// Its nodes stand still, so they answer no probe, and the wait is longer than for a silent host.
+#[tokio::test(start_paused = true)]
+async fn a_job_that_takes_its_first_checkpoint_waits() {
+    let mut site = running(1, Request { lifetime_s: None, ..request("a", 2, 2) }).await;
+    site.slow_copies(Duration::from_secs(5));
+    site.reach("a", Some(Call::Checkpoint), &|site| nodes(site) == 0).await;
+    for host in [SECOND, FIRST] {
+        upgrade(&mut site, host, true);
+        site.run_for(8 * MINUTE).await;
+    }
+    assert!(site.runs("a"), "{:?}", site.ending("a"));
+}
+
 #[test]
 fn a_parked_job_with_checkpoints_loses_no_work() {
     with_job(&async |site, seed| {

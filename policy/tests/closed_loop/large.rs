@@ -308,7 +308,7 @@ const PHASES: usize = 3;
 const PHASE_S: u32 = 120;
 
 /// A random host, and the loads of its guests in each phase.
-fn random_host(seed: u64) -> (World, Vec<Vec<Load>>) {
+pub(crate) fn random_host(seed: u64) -> (World, Vec<Vec<Load>>) {
     let mut draw = Draw(seed);
     let (cpus, threads, nodes) = (draw.of(&[16, 32, 48, 64, 96, 128]), draw.of(&[1, 2]), draw.of(&[1, 2]));
     let large = Large::new(draw.of(&[0.03, 0.07, 0.14, 0.28]), true);

@@ -24,6 +24,7 @@ mod passing;
 mod probation;
 mod quiet;
 mod recorded;
+mod reference;
 mod reported;
 mod rules;
 mod services;

@@ -15,7 +15,7 @@ const TUNING_S: u32 = 15 * 60;
 const STRIDE_S: u32 = 30;
 
 /// 30 burners and 30 writers without metadata, each with its memory on one node.
-fn sixty(seed: u64) -> World {
+pub(crate) fn sixty(seed: u64) -> World {
     let draw = &mut Draw(seed);
     let mut w = SHAPE.host(Constants::drawn(draw), seed);
     for _ in 0..30 {

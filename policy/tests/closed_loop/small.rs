@@ -10,7 +10,7 @@ use trimtab_base::units::GuestId;
 use trimtab_tuner::family::priority::NICE;
 use trimtab_tuner::sample::GuestMeta;
 
-fn unmarked(seed: u64, has_perf: bool) -> World {
+pub(crate) fn unmarked(seed: u64, has_perf: bool) -> World {
     let mut w = random_host(seed);
     for guest in w.host.guests.values_mut() {
         guest.meta = GuestMeta { weight: guest.meta.weight, ..GuestMeta::default() }.into();

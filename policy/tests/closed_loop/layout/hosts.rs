@@ -8,10 +8,10 @@ use trimtab_tuner::sample::GuestMeta;
 
 const BYTES_PER_VCPU: u64 = 2 << 30;
 
-pub(super) struct Site {
-    pub(super) w: World,
-    pub(super) shape: Shape,
-    pub(super) draw: Draw,
+pub(crate) struct Site {
+    pub(crate) w: World,
+    pub(crate) shape: Shape,
+    pub(crate) draw: Draw,
     /// The vCPUs that its admin hands out.
     budget: u32,
     started: u32,
@@ -19,7 +19,7 @@ pub(super) struct Site {
 
 impl Site {
     /// Three in four admins count cores and fill half to all of them. The others sell every thread.
-    pub(super) fn random(seed: u64) -> Self {
+    pub(crate) fn random(seed: u64) -> Self {
         let mut draw = Draw(seed);
         let cpus = draw.of(&[32, 48, 64, 96, 128, 128, 192, 256, 384, 512]);
         let threads_per_core = if cpus > 256 { 2 } else { draw.of(&[1, 2, 2]) };
@@ -41,7 +41,7 @@ impl Site {
     }
 
     /// Starts a guest of 4 vCPUs up to all that are left. One in five has a size that is no multiple of anything.
-    pub(super) fn start(&mut self) -> Option<GuestId> {
+    pub(crate) fn start(&mut self) -> Option<GuestId> {
         let Self { w, shape, draw, budget, started } = self;
         let left = *budget - w.host.guests.values().map(|it| it.vcpus).sum::<u32>();
         let sizes = [4, 8, 12, 16, 24, 32, 48, 64, 96, 128, 192, 256, left];

@@ -2,7 +2,7 @@
 
 mod cases;
 mod checker;
-mod hosts;
+pub(crate) mod hosts;
 mod search;
 
 use crate::hosts::{Shape, deny_perf, during, guest, mean, pin, print, seeds, start};

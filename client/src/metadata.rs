@@ -26,7 +26,7 @@
 pub use trimtab_base::job::MAX_JOB_CHARS;
 
 use std::str::FromStr;
-use trimtab_tuner::family::FAMILIES;
+use trimtab_tuner::control::FAMILIES;
 use trimtab_tuner::knob::FamilyName;
 use trimtab_tuner::sample::GuestMeta;
 
@@ -72,7 +72,7 @@ pub fn parse(guest: &str, xml: &str) -> (GuestMeta, Vec<MetaError>) {
 
 /// Names that `exclude` takes.
 fn families() -> impl Iterator<Item = FamilyName> {
-    FAMILIES.iter().map(|family| family.spec().name)
+    FAMILIES.iter().map(|family| family.name)
 }
 
 struct Reader<'a> {
@@ -211,7 +211,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
     use trimtab_cluster::plan::Constraints;
-    use trimtab_tuner::family::priority;
+    use trimtab_tuner::control::priority;
 
     fn good(xml: &str) -> GuestMeta {
         let (meta, errors) = parse("g1", xml);
@@ -239,7 +239,7 @@ mod tests {
             "<guest>\n  <weight> 2048 </weight>\n <job>mpi-7</job><exclude>priority</exclude>\n</guest>",
         );
         assert_eq!((meta.weight, meta.job.as_deref(), meta.excluded), (Some(2048), Some("mpi-7"), false));
-        assert_eq!(meta.excluded_knobs.into_iter().collect::<Vec<_>>(), [priority::SPEC.name]);
+        assert_eq!(meta.excluded_knobs.into_iter().collect::<Vec<_>>(), [priority::FAMILY.name]);
         assert!(good("<guest><off/></guest>").excluded);
         assert_eq!(good("<guest><vcpus max='8'/></guest>").vcpus_max, Some(8));
         assert!(!bad("<guest><vcpus max='0'/></guest>").0.excluded);

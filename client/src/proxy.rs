@@ -5,7 +5,6 @@
 pub use trimtab_cluster::channel::leak;
 pub use trimtab_cluster::link::PORT as CLUSTER_PORT;
 pub use trimtab_cluster::migration::{MOVED, NO_CERTIFICATE, expand_uri, with_advice};
-pub use trimtab_tuner::decision::BEFORE_THAT;
 
 use crate::records::{
     CpuLoadRecord, DecisionRecord, EvacuationRecord, LayoutRecord, LossRecord, MigrationRecord, NoteRecord,

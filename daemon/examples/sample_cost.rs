@@ -19,16 +19,16 @@ use tokio::sync::watch;
 use trimtab_base::topology::CpuSet;
 use trimtab_base::units::{GuestId, MonoNs, UnixMs};
 use trimtab_tuner::config::{MemoryConfig, PolicyConfig};
+use trimtab_tuner::control::gang::QUOTA;
+use trimtab_tuner::control::placement::{EMULATOR, iothread, vcpu};
+use trimtab_tuner::control::priority::SHARES;
+use trimtab_tuner::control::{memory, vcpus};
 use trimtab_tuner::decision::{Effect, Mode, Outcome};
 use trimtab_tuner::engine::{Engine, Start};
-use trimtab_tuner::family::gang::QUOTA;
-use trimtab_tuner::family::placement::{EMULATOR, iothread, vcpu};
-use trimtab_tuner::family::priority::SHARES;
-use trimtab_tuner::family::{memory, vcpus};
 use trimtab_tuner::knob::{Knob, KnobValue, Name};
 use trimtab_tuner::rules::{Rule, Rules};
 use trimtab_tuner::sample::{BlockSample, Definition, DiskPlace, GuestState, MemoryStats};
-use trimtabd::actuators::Turned;
+use trimtabd::actuators::Written;
 use trimtabd::control_loop::guests::GuestQuery;
 use trimtabd::control_loop::legacy::Legacy;
 use trimtabd::control_loop::{ControlLoop, LoopOptions, Work};
@@ -120,7 +120,7 @@ fn measure(args: &Args, pids: &Path) -> anyhow::Result<Vec<Row>> {
         guests,
         vcpus: args.vcpus,
         all,
-        turned: BTreeMap::new(),
+        written: BTreeMap::new(),
         now_ms: 1_000,
         spent_ns: 0,
     };
@@ -188,7 +188,7 @@ struct World {
     /// Whether guests have knobs of all families.
     all: bool,
     /// Knobs that the policy turned: what a read-back would find.
-    turned: BTreeMap<(GuestId, Knob), KnobValue>,
+    written: BTreeMap<(GuestId, Knob), KnobValue>,
     now_ms: u64,
     /// CPU time that the loop spent since it was last asked for.
     spent_ns: u64,
@@ -250,12 +250,13 @@ impl World {
                 Work::Perform(_, effects) => {
                     let mut more = Vec::new();
                     for effect in effects {
-                        let Effect::Turn(turn) = effect else { continue };
-                        for step in &turn.steps {
-                            self.turned.insert((step.guest, step.knob), step.to.clone());
+                        let Effect::Write(batch) = effect else { continue };
+                        for step in &batch.steps {
+                            self.written.insert((step.guest, step.knob), step.to.clone());
                         }
-                        let turned = Turned { saved: true, outcomes: vec![Outcome::Done; turn.steps.len()] };
-                        more.extend(self.counted(|control| control.on_turned(now, wall, &turn, &turned)));
+                        let written =
+                            Written { saved: true, outcomes: vec![Outcome::Done; batch.steps.len()] };
+                        more.extend(self.counted(|control| control.on_written(now, wall, &batch, &written)));
                     }
                     more
                 }
@@ -281,7 +282,7 @@ impl World {
         let numbers = [(SHARES, 1024)].into_iter().chain(more.into_iter().filter(|_| self.all));
         let untouched = affinities.chain(numbers.map(|(knob, number)| (knob, KnobValue::Number(number))));
         untouched
-            .map(|(knob, value)| (knob, self.turned.get(&(id, knob)).cloned().unwrap_or(value)))
+            .map(|(knob, value)| (knob, self.written.get(&(id, knob)).cloned().unwrap_or(value)))
             .collect()
     }
 }

@@ -51,7 +51,7 @@ pub fn write(store: &Store, wall: UnixMs, effect: Effect) {
             store.learn(LessonRow { profile: String::new(), recipe: HABITS.to_owned(), body });
         }
         // The actuator handles knob changes.
-        Effect::Turn(_) => {}
+        Effect::Write(_) => {}
     }
 }
 
@@ -69,7 +69,10 @@ pub fn decision_row(d: &Decision) -> DecisionRow {
 /// The body is invalid; the message names the row.
 pub fn decode_decision(row: &DecisionRow) -> Result<Decision, String> {
     let body = without_figures(&row.body);
-    serde_json::from_str(&body).map_err(|error| format!("journal: decision {}: {error}", row.id))
+    let read: Decision =
+        serde_json::from_str(&body).map_err(|error| format!("journal: decision {}: {error}", row.id))?;
+    // 0.3.0 has stored this only in words.
+    Ok(Decision { was_kept: read.was_kept || read.outcome.contains("; before that, "), ..read })
 }
 
 /// Removes the values from `web 12.50 -> 9.00 ms by its own figure`, which 0.3.0 has stored. Every user may read decisions and notes.

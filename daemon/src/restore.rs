@@ -2,27 +2,30 @@
 //! journal.
 //!
 //! Used when the service has failed for good, when the package is removed, and on hosts without a daemon that receive a tuned guest.
-//! Guests are restored concurrently, so a hung one delays no other.
+//! A stopping daemon does the same for the guests that its engine has not finished with. Guests are restored concurrently, so a hung one delays no other.
 
 use crate::actuators::Actuator;
 use crate::cli::{Cli, RestoreScope};
 use crate::config::Config;
-use crate::control_loop::legacy::Legacy;
-use crate::libvirt::{GuestRef, Hypervisor, LibvirtDbus, LibvirtEvent, remains};
+use crate::control_loop::undo::Leftovers;
+use crate::libvirt::{GuestRef, Hypervisor, LibvirtDbus, LibvirtError, LibvirtEvent, remains};
 use crate::run::Clock;
 use crate::sensors::cpu_groups;
 use crate::setup::{Registry, libvirt_config, store_options, unfinished_work, with_cli_overrides};
 use anyhow::{Context as _, bail, ensure};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
+use trimtab_base::units::GuestId;
 use trimtab_client::bus::Bus;
 use trimtab_client::proxy::NAME;
 use trimtab_store::Store;
-use trimtab_tuner::decision::{Holdings, Step, Turn};
-use trimtab_tuner::family::{Families, Undo};
-use trimtab_tuner::knob::{Knob, KnobValue};
-use trimtab_tuner::knobs::Knobs;
+use trimtab_tuner::control::Families;
+use trimtab_tuner::decision::Holdings;
+use trimtab_tuner::engine::Restoration;
+use trimtab_tuner::knob::Knob;
 
 /// Timeout for connecting to libvirt.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -41,10 +44,6 @@ pub async fn restore(
     scope: RestoreScope,
     registry: &Registry,
 ) -> anyhow::Result<()> {
-    let lifted = registry.families.0.iter().any(|family| family.spec().undo == Undo::AtEveryExit);
-    if scope == RestoreScope::Temporary && !lifted {
-        return Ok(());
-    }
     let config = with_cli_overrides(cli, config)?;
     let address: Bus = config.dbus.bus.parse()?;
     let bus = address.builder().build().await.context("cannot reach the bus")?;
@@ -60,7 +59,7 @@ pub async fn restore(
     // The guests' metadata is enough if there is no journal.
     let journal = store_options(&config, &address).map(|options| Store::load(&options)).unwrap_or_default();
     let (legacy, _) = unfinished_work(&journal);
-    let left = restore_all(&actuator, &*libvirt, scope, registry.families, &legacy).await?;
+    let left = restore_all(&actuator, scope, registry.families, legacy.records(), &BTreeSet::new()).await?;
     if scope == RestoreScope::All {
         remains::list(&*libvirt, None).await.iter().for_each(|line| tracing::warn!("{line}"));
     }
@@ -68,20 +67,44 @@ pub async fn restore(
     Ok(())
 }
 
-/// Restores all guests concurrently. Returns a message for each that failed.
-async fn restore_all<H: Hypervisor>(
+/// Restores what the engine of a stopping daemon has left, or has never read.
+///
+/// # Errors
+/// Something may be left, on the guests that it names.
+pub async fn finish_stop<H: Hypervisor>(
     actuator: &Actuator<H>,
-    hypervisor: &H,
     scope: RestoreScope,
     families: Families,
-    legacy: &Legacy,
+    left: Leftovers,
+    deadline: Instant,
+) -> anyhow::Result<()> {
+    let restored = restore_all(actuator, scope, families, &left.records, &left.settled);
+    let left = match tokio::time::timeout_at(deadline, restored).await {
+        Ok(Ok(failed)) => failed,
+        _ => left.names.iter().map(|name| format!("{name} (libvirt does not answer)")).collect(),
+    };
+    ensure!(left.is_empty(), "not back yet: {}", left.join("; "));
+    Ok(())
+}
+
+/// Restores all guests but the `settled` ones, concurrently. `records` stand in for those that are missing from the guests' metadata.
+/// Returns a message for each that failed.
+pub(crate) async fn restore_all<H: Hypervisor>(
+    actuator: &Actuator<H>,
+    scope: RestoreScope,
+    families: Families,
+    records: &BTreeMap<GuestId, Holdings>,
+    settled: &BTreeSet<GuestId>,
 ) -> anyhow::Result<Vec<String>> {
     let mut guests = JoinSet::new();
-    for guest in hypervisor.guests().await? {
-        let (actuator, old) = (actuator.clone(), legacy.of(guest.id).cloned());
+    for guest in
+        actuator.hypervisor().guests().await?.into_iter().filter(|guest| !settled.contains(&guest.id))
+    {
+        let (actuator, old) = (actuator.clone(), records.get(&guest.id).cloned());
         guests.spawn(async move {
             let done = restore_one(&actuator, &guest, scope, families, old).await;
-            done.err().map(|error| format!("{} ({error:#})", guest.name))
+            let is_gone = |error: &anyhow::Error| matches!(error.downcast_ref(), Some(LibvirtError::Gone(_)));
+            done.err().filter(|error| !is_gone(error)).map(|error| format!("{} ({error:#})", guest.name))
         });
     }
     Ok(guests.join_all().await.into_iter().flatten().collect())
@@ -94,74 +117,56 @@ async fn restore_one<H: Hypervisor>(
     families: Families,
     old: Option<Holdings>,
 ) -> anyhow::Result<()> {
-    let online = actuator.online();
-    let (_, saved) = actuator.carried(guest.id, &guest.name).await?;
-    // The guest's metadata is newer than schema 4 records.
-    let left = old.filter(|_| saved.holdings().is_empty()).unwrap_or_else(|| saved.holdings().clone());
+    let mut record = actuator.carried(guest.id, &guest.name).await?.1.into_holdings();
+    let left = old.filter(|_| record.is_empty()).unwrap_or_else(|| record.clone());
     // Records written by a newer version.
     let unknown = left.knobs.keys().filter(|&&knob| families.of(knob).is_none()).map(Knob::to_string);
     let unknown: Vec<_> = left.unread.iter().cloned().chain(unknown).collect();
-    let finished = || match unknown.as_slice() {
-        [] => Ok(()),
-        all => bail!("left as it is, for a newer trimtabd: {}", all.join(" ")),
-    };
-    if left.knobs.is_empty() {
-        return finished();
-    }
-    let values = actuator.hypervisor().knobs(guest.id).await?;
-    let mut knobs = Knobs::default();
-    for moved in knobs.adopt(&left, &values, &|knob, a, b| families.same(knob, a, b, &online)) {
-        // Record the override, or the next daemon would overwrite the admin's value.
-        if let Some(family) = families.of(moved.knob) {
-            tracing::info!("{}: {moved}: left as it is", guest.name);
-            knobs.take_over(family.spec().name, moved.to_string(), Clock::wall());
+    if !left.knobs.is_empty() {
+        let keeps_lasting = scope == RestoreScope::Temporary;
+        let mut restoration =
+            Restoration::new(guest.id, &guest.name, families, actuator.online(), keeps_lasting);
+        let (mut values, mut why) = (actuator.hypervisor().knobs(guest.id).await?, String::new());
+        let mut changes = restoration.read(&values, &left, Clock::wall());
+        for round in 0.. {
+            changes.extend(restoration.read(&values, &record, Clock::wall()));
+            changes.drain(..).for_each(|change| tracing::info!("{}: {change}: left as it is", guest.name));
+            let Some(batch) = restoration.next_batch() else { break };
+            ensure!(round < MAX_ROUNDS, "{why}");
+            let written = actuator.write(&batch).await;
+            restoration.written(&batch, written.saved, &written.outcomes);
+            record = batch.save.clone().filter(|_| written.saved).unwrap_or(record);
+            if let Some(failure) = written.failure(&batch) {
+                why = failure;
+                record = actuator.carried(guest.id, &guest.name).await?.1.into_holdings();
+                values = actuator.hypervisor().knobs(guest.id).await?;
+            } else {
+                values.extend(batch.steps.into_iter().map(|step| (step.knob, step.to)));
+            }
         }
     }
-    knobs.saved(saved.holdings());
-    let ends = |knob| scope == RestoreScope::All || families.is_temporary(&left.knobs, knob);
-    let held: Vec<_> = knobs.all_held().map(|(&knob, held)| (knob, held.original.clone())).collect();
-    for (knob, original) in held.into_iter().filter(|(knob, _)| ends(*knob)) {
-        knobs.put_back(knob, &original);
-    }
-    let mut why = String::new();
-    for _ in 0..MAX_ROUNDS {
-        let (save, steps) = knobs.next(KnobValue::clone);
-        if save.is_none() && steps.is_empty() {
-            return finished();
-        }
-        let name = &guest.name;
-        let step = |(knob, from, to)| Step { guest: guest.id, guest_name: name.clone(), knob, from, to };
-        let steps = steps.into_iter().map(step).collect();
-        let turn = Turn { guest: guest.id, guest_name: name.clone(), save, steps };
-        let turned = actuator.turn(&turn).await;
-        if let Some(record) = turn.save.as_ref().filter(|_| turned.saved) {
-            knobs.saved(record);
-        }
-        for (step, outcome) in turn.steps.iter().zip(&turned.outcomes) {
-            tracing::info!("{name}: {} {} -> {}: {outcome}", step.knob, step.from, step.to);
-            why = format!("{}: {outcome}", step.knob);
-            knobs.done(step.knob, &step.to, outcome);
-        }
-    }
-    bail!("{why}")
+    ensure!(unknown.is_empty(), "left as it is, for a newer trimtabd: {}", unknown.join(" "));
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::control_loop::legacy::Legacy;
     use crate::libvirt::fake::FakeHypervisor;
     use crate::libvirt::held::to_xml;
     use trimtab_base::topology::CpuSet;
     use trimtab_store::OriginalRow;
+    use trimtab_tuner::control::priority::SHARES;
     use trimtab_tuner::decision::HeldKnob;
-    use trimtab_tuner::family::priority::SHARES;
+    use trimtab_tuner::knob::KnobValue;
     use trimtab_tuner::sample::CpuGroups;
 
     #[tokio::test]
     async fn every_guest_gets_back_what_it_carries_but_one_that_hangs() {
         let fake = FakeHypervisor::with_guests(3, 2, 2);
         let (number, id) = (KnobValue::Number, FakeHypervisor::id);
-        let held = HeldKnob { original: number(1024), set: number(4096), restore_to: None };
+        let held = HeldKnob::new(number(1024), number(4096));
         let holdings = Holdings { knobs: [(SHARES, held)].into(), ..Holdings::default() };
         for n in 0..2 {
             fake.edit(id(n), |guest| {
@@ -176,13 +181,17 @@ mod tests {
         });
         fake.edit(id(1), |guest| guest.hung = true);
         let actuator = Actuator::new(Arc::new(fake.clone()), "/sys".into());
-        let (families, none) = (Families::default(), Legacy::default());
+        let (families, none) = (Families::default(), BTreeMap::new());
         assert_eq!(
-            restore_all(&actuator, &fake, RestoreScope::Temporary, families, &none).await.unwrap().len(),
+            restore_all(&actuator, RestoreScope::Temporary, families, &none, &BTreeSet::new())
+                .await
+                .unwrap()
+                .len(),
             1
         );
         assert_eq!(fake.guest(id(0)).unwrap().knobs[&SHARES], number(4096), "may outlive the daemon");
-        let left = restore_all(&actuator, &fake, RestoreScope::All, families, &none).await.unwrap();
+        let left =
+            restore_all(&actuator, RestoreScope::All, families, &none, &BTreeSet::new()).await.unwrap();
         assert!(left.len() == 1 && left[0].starts_with("g1 ("), "{left:?}");
         let restored = fake.guest(id(0)).unwrap();
         assert_eq!(restored.knobs[&SHARES], number(1024));
@@ -195,13 +204,14 @@ mod tests {
     #[tokio::test]
     async fn a_knob_that_only_a_newer_version_knows_is_named() {
         let fake = FakeHypervisor::with_guests(1, 2, 2);
-        let held = HeldKnob { original: KnobValue::Number(0), set: KnobValue::Number(7), restore_to: None };
+        let held = HeldKnob::new(KnobValue::Number(0), KnobValue::Number(7));
         let holdings = Holdings { knobs: [(Knob::new("net.limit"), held)].into(), ..Holdings::default() };
         let record = to_xml(&holdings, &CpuSet::first(2), CpuGroups::None);
         fake.edit(FakeHypervisor::id(0), |guest| guest.metadata.held = Some(record.clone()));
         let actuator = Actuator::new(Arc::new(fake.clone()), "/sys".into());
-        let (families, none) = (Families::default(), Legacy::default());
-        let left = restore_all(&actuator, &fake, RestoreScope::All, families, &none).await.unwrap();
+        let (families, none) = (Families::default(), BTreeMap::new());
+        let left =
+            restore_all(&actuator, RestoreScope::All, families, &none, &BTreeSet::new()).await.unwrap();
         assert_eq!(left, ["g0 (left as it is, for a newer trimtabd: net.limit)"]);
         assert!(fake.guest(FakeHypervisor::id(0)).unwrap().metadata.held.unwrap().contains("net.limit"));
     }
@@ -226,8 +236,15 @@ mod tests {
             fake.edit(id(n), |guest| drop(guest.knobs.insert(SHARES, number(value))));
         }
         let actuator = Actuator::new(Arc::new(fake.clone()), "/sys".into());
-        let left =
-            restore_all(&actuator, &fake, RestoreScope::All, Families::default(), &legacy).await.unwrap();
+        let left = restore_all(
+            &actuator,
+            RestoreScope::All,
+            Families::default(),
+            legacy.records(),
+            &BTreeSet::new(),
+        )
+        .await
+        .unwrap();
         assert_eq!(left, Vec::<String>::new());
         let shares = |n| fake.guest(id(n)).unwrap().knobs[&SHARES].clone();
         assert_eq!((shares(0), shares(1)), (number(1024), number(777)));

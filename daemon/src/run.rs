@@ -8,17 +8,20 @@ mod saving;
 
 pub use saving::{SaveRequest, save_files};
 
-use crate::actuators::{Actuator, Turned};
+use crate::actuators::{Actuator, Written};
+use crate::cli::RestoreScope;
 use crate::cluster::link::{Link, LinkEvent};
 use crate::config::Config;
 use crate::control_loop::guests::{GuestMetadata, GuestQuery};
 use crate::control_loop::{ControlLoop, Work};
 use crate::handle::{Reply, Request, RequestError};
 use crate::journal;
-use crate::libvirt::{GuestRef, GuestStats, Hypervisor, LibvirtError, LibvirtEvent, remains};
+use crate::libvirt::{GuestRef, GuestStats, Hypervisor, LibvirtError, LibvirtEvent, remains, running_guests};
 use crate::machine::{Machine, MachineEvent};
 use crate::moves::{MoveEvent, Mover};
+use crate::restore::finish_stop;
 use crate::{systemd, turns};
+use anyhow::Context as _;
 use futures_util::FutureExt as _;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -29,15 +32,15 @@ use tokio::sync::mpsc;
 use tokio::time::{Interval, MissedTickBehavior};
 use trimtab_base::units::{GuestId, MonoNs, UnixMs};
 use trimtab_store::Store;
-use trimtab_tuner::decision::{Decision, Effect, Turn};
+use trimtab_tuner::decision::{Batch, Decision, Effect};
 use trimtab_tuner::knob::{Knob, KnobValue};
 
 /// How long a tick waits for libvirt's statistics, as a fraction of the interval.
 const DEADLINE: f64 = 0.4;
 /// A tick may be skipped, and the next one late, without the watchdog ending the daemon.
 const WATCHDOG_TICKS: u32 = 4;
-/// How long shutdown waits for knobs to be restored.
-const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long after the signal a stop gives up on the engine's writes, and on all that is left after those.
+pub(crate) const STOP_TIMEOUTS: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(15)];
 
 /// How long the first tick waits for the guest list, as a fraction of the interval. A tick without guests would waste an interval.
 const FIRST_TICK: f64 = 0.4;
@@ -54,7 +57,7 @@ enum Event {
     Job(GuestId, Result<bool, LibvirtError>),
     Polling(GuestId, Result<Option<u64>, LibvirtError>),
     Libvirt(LibvirtEvent),
-    Turned(Turn, Turned),
+    Written(Batch, Written),
     Aligned(GuestId, Result<(), LibvirtError>),
     Timeout,
     Link(LinkEvent),
@@ -132,11 +135,11 @@ pub struct MoveParts<H> {
 /// Runs until SIGTERM or SIGINT.
 ///
 /// # Errors
-/// The signal handlers cannot be installed. All other errors are logged.
-pub async fn run<H: Hypervisor>(mut control: ControlLoop, mut parts: Parts<H>) -> std::io::Result<()> {
+/// The signal handlers cannot be installed, or the stop has left a knob changed. All other errors are logged.
+pub async fn run<H: Hypervisor>(mut control: ControlLoop, mut parts: Parts<H>) -> anyhow::Result<()> {
     let clock = Clock { origin: Instant::now() };
     let (events, mut inbox) = mpsc::unbounded_channel();
-    let mut signals = Signals::new()?;
+    let mut signals = Signals::new().context("cannot handle signals")?;
     let begun = control.begin(clock.now(), Clock::wall(), parts.store.health().to_string());
     begun.into_iter().for_each(|item| start(item, &control, &mut parts, &events));
     let first = tokio::time::Instant::now() + parts.interval.mul_f64(FIRST_TICK);
@@ -178,7 +181,7 @@ pub async fn run<H: Hypervisor>(mut control: ControlLoop, mut parts: Parts<H>) -
                 }
                 control.on_libvirt(now, event)
             }
-            Event::Turned(turn, turned) => control.on_turned(now, wall, &turn, &turned),
+            Event::Written(batch, written) => control.on_written(now, wall, &batch, &written),
             Event::Aligned(id, result) => control.on_aligned(now, id, result),
             Event::Timeout => control.on_timeout(now, wall),
             Event::Link(event) => control.on_link(now, wall, event),
@@ -324,12 +327,11 @@ fn start<H: Hypervisor>(
         Work::Perform(wall, effects) => {
             for effect in effects {
                 match effect {
-                    Effect::Turn(turn) => {
+                    Effect::Write(batch) => {
                         let actuator = parts.actuator.clone();
                         spawn(events, async move {
-                            let turned = actuator.turn(&turn).await;
-                            log_outcomes(&turn, &turned);
-                            Event::Turned(turn, turned)
+                            let written = actuator.write(&batch).await;
+                            Event::Written(batch, written)
                         });
                     }
                     other => journal::write(&parts.store, wall, other),
@@ -399,13 +401,6 @@ fn notify_systemd(ready: bool) {
     }
 }
 
-/// Logs the outcome of each knob change.
-fn log_outcomes(turn: &Turn, turned: &Turned) {
-    for (step, outcome) in turn.steps.iter().zip(&turned.outcomes) {
-        tracing::info!("{}: {} {} -> {}: {outcome}", step.guest_name, step.knob, step.from, step.to);
-    }
-}
-
 /// Reloads the configuration. If it is invalid, reports the error and keeps the old one.
 fn reload<H: Hypervisor>(
     control: &mut ControlLoop,
@@ -431,16 +426,18 @@ fn reload<H: Hypervisor>(
     drop(reply.send(answer));
 }
 
-/// Shuts down. A final stop restores all knobs; a restart only those that must not outlive the daemon. Any that time out remain in their
-/// guest's metadata for the next start or `trimtabd --restore`.
+/// Shuts down. A final stop restores all knobs; a restart only those that must not outlive the daemon. What is left remains in its
+/// guest's metadata, and makes the stop fail, so that systemd starts trimtab-restore.service.
 async fn stop<H: Hypervisor>(
     mut control: ControlLoop,
     mut parts: Parts<H>,
     clock: &Clock,
     events: mpsc::UnboundedSender<Event>,
     mut inbox: mpsc::UnboundedReceiver<Event>,
-) -> std::io::Result<()> {
-    let keep = control.keeps_on_stop() || systemd::is_restarting("trimtabd.service").await;
+) -> anyhow::Result<()> {
+    let deadlines = STOP_TIMEOUTS.map(|timeout| tokio::time::Instant::now() + timeout);
+    let is_restarting = systemd::is_restarting("trimtabd.service").await;
+    let keep = control.keeps_on_stop() || is_restarting;
     tracing::info!(keep, "stopping");
     drop(sd_notify::notify(&[sd_notify::NotifyState::Stopping]));
     let mut work = control.on_stop(clock.now(), Clock::wall(), keep);
@@ -466,7 +463,7 @@ async fn stop<H: Hypervisor>(
             let timeout = control.next_timeout().map(|at| clock.instant(at));
             work = tokio::select! {
                 Some(event) = inbox.recv() => match event {
-                    Event::Turned(turn, turned) => control.on_turned(clock.now(), Clock::wall(), &turn, &turned),
+                    Event::Written(batch, written) => control.on_written(clock.now(), Clock::wall(), &batch, &written),
                     _ => Vec::new(),
                 },
                 event = next_link_event(&mut parts.cluster.link) => control.on_link(clock.now(), Clock::wall(), event),
@@ -475,10 +472,16 @@ async fn stop<H: Hypervisor>(
             };
         }
     };
-    if tokio::time::timeout(STOP_TIMEOUT, restored).await.is_err() {
-        tracing::warn!(
-            "not every knob is back, or a guest is on its way: trimtabd --restore, or the next start, goes on"
-        );
+    if tokio::time::timeout_at(deadlines[0], restored).await.is_err() {
+        tracing::warn!("a write has not been answered, or a guest is on its way");
+    }
+    let scope = if keep { RestoreScope::Temporary } else { RestoreScope::All };
+    let left = control.leftovers(&running_guests(control.pid_dir()));
+    let mut result = finish_stop(&parts.actuator, scope, control.families(), left, deadlines[1]).await;
+    // A failure would start trimtab-restore.service, and so cancel the restart.
+    if let Some(error) = result.as_ref().err().filter(|_| is_restarting) {
+        tracing::error!("{error}; the next daemon goes on");
+        result = Ok(());
     }
     if !keep {
         control
@@ -486,5 +489,5 @@ async fn stop<H: Hypervisor>(
             .into_iter()
             .for_each(|item| start(item, &control, &mut parts, &events));
     }
-    Ok(())
+    result
 }

@@ -29,9 +29,9 @@ use tokio::sync::{mpsc, watch};
 use trimtab_client::auth::AuthConfig;
 use trimtab_client::bus::Bus;
 use trimtab_store::{DecisionFilter, Loaded, Options, Store};
-use trimtab_tuner::decision::Decision;
+use trimtab_tuner::control::Families;
+use trimtab_tuner::decision::{Decision, Verdict};
 use trimtab_tuner::engine::{Engine, Start};
-use trimtab_tuner::family::{FAMILIES, Families};
 
 /// Capacity of the API request queue.
 const REQUESTS: usize = 64;
@@ -61,14 +61,14 @@ pub struct Registry {
 
 impl Default for Registry {
     fn default() -> Self {
-        Self { families: Families(&FAMILIES), knobs: &KNOB_IO, sources: source::all() }
+        Self { families: Families::default(), knobs: &KNOB_IO, sources: source::all() }
     }
 }
 
 /// Runs the daemon until it is stopped.
 ///
 /// # Errors
-/// Startup failed. Later failures of libvirt, the bus or the disk are not fatal.
+/// Startup failed, or the stop has left a knob changed. Other failures of libvirt, the bus or the disk are not fatal.
 pub async fn run_daemon(cli: Cli, config: Config, registry: Registry) -> anyhow::Result<()> {
     let config = with_cli_overrides(&cli, config)?;
     log_remarks(&config);
@@ -140,7 +140,7 @@ pub async fn run_daemon(cli: Cli, config: Config, registry: Registry) -> anyhow:
         tracing::error!("the latest changes to the state files are not saved: the disk does not answer");
     }
     server.close().await;
-    result.context("cannot handle signals")
+    result
 }
 
 pub(crate) fn loop_options(config: &Config, pid_dir: PathBuf) -> LoopOptions {
@@ -291,12 +291,11 @@ fn decisions(store: &Store, filter: DecisionFilter) -> Vec<Decision> {
 }
 
 fn kept_decisions(store: &Store) -> Vec<Decision> {
-    let kept = DecisionFilter {
-        verdict: Some("kept".to_owned()),
-        limit: KEPT_DECISIONS,
-        ..DecisionFilter::default()
+    let of = |verdict: Verdict| {
+        let verdict = Some(verdict.as_str().to_owned());
+        decisions(store, DecisionFilter { verdict, limit: KEPT_DECISIONS, ..DecisionFilter::default() })
     };
-    decisions(store, kept)
+    [Verdict::Kept, Verdict::Accepted].into_iter().flat_map(of).collect()
 }
 
 fn log_skipped<T>(row: Result<T, String>) -> Option<T> {

@@ -9,7 +9,7 @@ use crate::libvirt::{Hypervisor, LibvirtError};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use trimtab_base::units::GuestId;
-use trimtab_tuner::family::gang::PERIOD_US;
+use trimtab_tuner::control::gang::PERIOD_US;
 
 const PERIOD: Duration = Duration::from_micros(PERIOD_US.unsigned_abs());
 /// The time between two looks at cpu.stat.

@@ -7,23 +7,23 @@ use std::sync::Arc;
 use trimtab_base::topology::{Cpu, CpuSet, Topology};
 use trimtab_base::units::{GuestId, MonoNs, UnixMs};
 use trimtab_tuner::config::{ArbiterConfig, PolicyConfig};
-use trimtab_tuner::decision::{Effect, Holdings, Mode, Outcome};
+use trimtab_tuner::control::placement::{EMULATOR, iothread, vcpu};
+use trimtab_tuner::control::priority::{NICE, SHARES};
+use trimtab_tuner::control::{Controllers, Families, placement, priority};
+use trimtab_tuner::decision::{Effect, HeldKnob, Holdings, Mode, Outcome};
 use trimtab_tuner::engine::{Engine, Start};
-use trimtab_tuner::family::placement::{EMULATOR, iothread, vcpu};
-use trimtab_tuner::family::priority::{NICE, SHARES};
-use trimtab_tuner::family::{Families, placement, priority};
 use trimtab_tuner::host::{Guest, Host};
 use trimtab_tuner::identify::features::{Features, RoleLoad};
 use trimtab_tuner::identify::{Finding, GuestRole};
 use trimtab_tuner::knob::{Knob, KnobValue};
-use trimtab_tuner::knobs::Knobs;
 use trimtab_tuner::knowledge::Knowledge;
 use trimtab_tuner::objective::score;
-use trimtab_tuner::propose::{Proposal, propose};
+use trimtab_tuner::reconcile::Knobs;
 use trimtab_tuner::sample::*;
+use trimtab_tuner::supervise::propose::{Proposal, propose};
 
 fn proposals(host: &Host) -> Vec<Proposal> {
-    propose(host, Families::default(), &[]).safe
+    propose(host, &Controllers::default(), &[]).safe
 }
 
 fn cpu_set() -> impl Strategy<Value = CpuSet> {
@@ -182,16 +182,17 @@ fn features(role: GuestRole, vcpus: &[(f64, f64)], service: (f64, f64)) -> Featu
 
 /// Knobs with these originals, which Trimtab has turned.
 fn held_knobs(values: &BTreeMap<Knob, KnobValue>) -> Knobs {
-    let mut knobs = Knobs::untouched(values.clone());
+    let (mut now, mut record) = (values.clone(), Holdings::default());
     for (&knob, value) in values {
         // Pin to one CPU, so that the knob is held and differs from its original.
         let set =
             value.cpus().and_then(|cpus| cpus.iter().next()).map(|cpu| KnobValue::Cpus(CpuSet::one(cpu)));
-        let set = set.unwrap_or_else(|| value.clone());
-        knobs.fit(knob, &set);
-        knobs.done(knob, &set, &Outcome::Done);
+        if let Some(set) = set.filter(|set| set != value) {
+            record.knobs.insert(knob, HeldKnob::new(value.clone(), set.clone()));
+            now.insert(knob, set);
+        }
     }
-    knobs
+    Knobs::recorded(&now, &record)
 }
 
 /// A host of cores with two threads each in two LLCs, with guests of any load and any knobs.
@@ -223,8 +224,8 @@ fn host() -> impl Strategy<Value = Host> {
                     knobs.entry(EMULATOR).or_insert(KnobValue::Cpus(topology.cpu_set()));
                     let knobs = if held { held_knobs(&knobs) } else { Knobs::untouched(knobs) };
                     let excluded_knobs = match frozen {
-                        0 => [placement::SPEC.name].into(),
-                        1 => [priority::SPEC.name].into(),
+                        0 => [placement::FAMILY.name].into(),
+                        1 => [priority::FAMILY.name].into(),
                         _ => BTreeSet::new(),
                     };
                     let meta =
@@ -288,19 +289,19 @@ proptest! {
             prop_assert_eq!(&tick.effects, &twin.observe(sample).effects, "replay differs");
             let mut queue: Vec<Effect> = tick.effects;
             while !queue.is_empty() {
-                let Effect::Turn(turn) = queue.remove(0) else { continue };
-                if let Some(record) = &turn.save {
-                    saved.insert(turn.guest, record.clone());
+                let Effect::Write(batch) = queue.remove(0) else { continue };
+                if let Some(record) = &batch.save {
+                    saved.insert(batch.guest, record.clone());
                 }
-                for step in &turn.steps {
-                    let held = saved.get(&turn.guest).and_then(|record| record.knobs.get(&step.knob));
+                for step in &batch.steps {
+                    let held = saved.get(&batch.guest).and_then(|record| record.knobs.get(&step.knob));
                     prop_assert!(held.is_some(), "{:?} without a saved original", step);
                 }
-                prop_assert!(!off_limits.contains(&turn.guest), "{:?} is off limits", turn);
+                prop_assert!(!off_limits.contains(&batch.guest), "{:?} is off limits", batch);
                 let outcome = if refuse { Outcome::Refused("no".to_owned()) } else { Outcome::Done };
-                let outcomes = vec![outcome; turn.steps.len()];
-                let more = engine.turned(at, UnixMs(0), &turn, true, &outcomes);
-                prop_assert_eq!(&more, &twin.turned(at, UnixMs(0), &turn, true, &outcomes));
+                let outcomes = vec![outcome; batch.steps.len()];
+                let more = engine.written(at, UnixMs(0), &batch, true, &outcomes);
+                prop_assert_eq!(&more, &twin.written(at, UnixMs(0), &batch, true, &outcomes));
                 queue.extend(more);
             }
         }
@@ -315,7 +316,7 @@ proptest! {
             let family = Families::default().named(p.plan.family).unwrap();
             for c in &p.plan.steps {
                 let guest = &host.guests[&c.guest];
-                prop_assert!(host.may_tune(guest, family.spec().name) && family.owns(c.knob), "{:?}", c);
+                prop_assert!(host.may_tune(guest, family.name) && (family.owns)(c.knob), "{:?}", c);
                 prop_assert_eq!(guest.knobs.values.get(&c.knob), Some(&c.from), "starts from what is");
                 prop_assert!(c.from != c.to && seen.insert((c.guest, c.knob)));
                 let original = guest.knobs.original(c.knob).unwrap();

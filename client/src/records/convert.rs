@@ -47,6 +47,7 @@ impl From<&Decision> for DecisionRecord {
             after: decision.after,
             verdict: decision.verdict.as_str().to_owned(),
             outcome: decision.outcome.clone(),
+            was_kept: decision.was_kept,
             closed: decision.closed.map(|at| at.0),
         }
     }

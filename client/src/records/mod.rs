@@ -259,6 +259,8 @@ record! {
         pub verdict: String,
         /// The reason for the verdict.
         pub outcome: String,
+        /// Whether it had been kept before it was reverted.
+        pub was_kept: bool,
         /// Workload profile under which it was tried.
         pub profile: String,
         /// When the verdict was reached, in ms since the Unix epoch.

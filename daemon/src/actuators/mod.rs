@@ -1,11 +1,11 @@
 //! Writes the knobs of one guest in a way that can safely be repeated and undone.
 //!
-//! A turn first checks that the guest responds and has no job. It saves the original values in the guest's metadata and
+//! A batch first checks that the guest responds and has no job. It saves the original values in the guest's metadata and
 //! reads them back, because only knobs recorded there may be changed. It skips knobs that someone else has changed
-//! since the step was planned, writes the others (live only) and reads them back.
+//! since the step was planned and those that need a knob whose write has failed, writes the others (live only) and reads them back.
 //!
 //! `Refused` means that the knob is unchanged, and `Unknown` that this could not be determined. Retrying is up to the
-//! engine.
+//! reconciler.
 
 use crate::libvirt::held::{self, Saved};
 use crate::libvirt::{Hypervisor, LibvirtError, Metadata, online_cpus};
@@ -15,8 +15,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use trimtab_base::topology::CpuSet;
 use trimtab_base::units::GuestId;
-use trimtab_tuner::decision::{Outcome, Step, Turn};
-use trimtab_tuner::family::Families;
+use trimtab_tuner::control::Families;
+use trimtab_tuner::decision::{Batch, Outcome, Step};
 use trimtab_tuner::knob::{Knob, KnobValue};
 use trimtab_tuner::sample::CpuGroups;
 
@@ -24,7 +24,7 @@ use trimtab_tuner::sample::CpuGroups;
 const BUSY_TRIES: usize = 5;
 const BUSY_DELAY: Duration = Duration::from_millis(200);
 
-/// Turns knobs through libvirt.
+/// Writes knobs through libvirt.
 #[derive(Debug)]
 pub struct Actuator<H> {
     hypervisor: Arc<H>,
@@ -38,14 +38,26 @@ impl<H> Clone for Actuator<H> {
     }
 }
 
-/// The result of a turn.
+/// The result of a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Turned {
+pub struct Written {
     /// Whether the guest's metadata now has the requested record.
     pub saved: bool,
     /// The outcome of each step.
     pub outcomes: Vec<Outcome>,
 }
+
+impl Written {
+    /// Why the batch has failed, if it has.
+    pub fn failure(&self, batch: &Batch) -> Option<String> {
+        let failed = batch.steps.iter().zip(&self.outcomes).find(|(_, outcome)| outcome.failure().is_some());
+        let step = failed.map(|(step, outcome)| format!("{}: {outcome}", step.knob));
+        step.or_else(|| (!self.saved).then(|| "its record cannot be saved".to_owned()))
+    }
+}
+
+/// A write that is still to be read back, with the error if libvirt did not confirm it; or the outcome of one that changed nothing.
+type Attempt = Result<Option<LibvirtError>, Outcome>;
 
 /// Whether a failed call may nevertheless have taken effect.
 fn may_have_succeeded(error: &LibvirtError) -> bool {
@@ -85,56 +97,58 @@ impl<H: Hypervisor> Actuator<H> {
     }
 
     /// Saves the record, then applies the steps. Idempotent, and bounded by the libvirt timeouts.
-    pub async fn turn(&self, turn: &Turn) -> Turned {
+    pub async fn write(&self, batch: &Batch) -> Written {
+        let written = self.attempt(batch).await;
+        for (step, outcome) in batch.steps.iter().zip(&written.outcomes) {
+            tracing::info!("{}: {} {} -> {}: {outcome}", step.guest_name, step.knob, step.from, step.to);
+        }
+        written
+    }
+
+    async fn attempt(&self, batch: &Batch) -> Written {
         let refused =
-            |why: String| Turned { saved: false, outcomes: vec![Outcome::Refused(why); turn.steps.len()] };
-        let mut job = self.hypervisor.job_active(turn.guest).await;
+            |why: String| Written { saved: false, outcomes: vec![Outcome::Refused(why); batch.steps.len()] };
+        let mut job = self.hypervisor.job_active(batch.guest).await;
         for _ in 0..BUSY_TRIES {
             if !matches!(job, Err(LibvirtError::Busy { .. } | LibvirtError::NoSlot { .. })) {
                 break;
             }
             tokio::time::sleep(BUSY_DELAY).await;
-            job = self.hypervisor.job_active(turn.guest).await;
+            job = self.hypervisor.job_active(batch.guest).await;
         }
         match job {
             Ok(false) => {}
             Ok(true) => return refused("a libvirt job (migration, backup, ...) is active".to_owned()),
             Err(error) => return refused(error.to_string()),
         }
-        let saved = match &turn.save {
+        let saved = match &batch.save {
             None => Ok(()),
             Some(record) => {
                 let xml = held::to_xml(record, &self.online(), self.groups);
-                self.hypervisor.set_held(turn.guest, &xml).await
+                self.hypervisor.set_held(batch.guest, &xml).await
             }
         };
         if let Err(error) = &saved {
-            tracing::warn!(%error, guest = turn.guest_name, "what its knobs were cannot be written into its metadata");
+            tracing::warn!(%error, guest = batch.guest_name, "what its knobs were cannot be written into its metadata");
         }
-        if turn.steps.is_empty() {
-            return Turned { saved: saved.is_ok(), outcomes: Vec::new() };
+        if batch.steps.is_empty() {
+            return Written { saved: saved.is_ok(), outcomes: Vec::new() };
         }
-        let carried = self.carried(turn.guest, &turn.guest_name).await;
-        let found = self.read(turn).await;
+        let carried = self.carried(batch.guest, &batch.guest_name).await;
+        let found = self.read(batch).await;
         match (carried, found) {
             (Ok((_, carried)), Ok(found)) => {
-                let mut steps: Vec<(usize, &Step)> = turn.steps.iter().enumerate().collect();
-                steps.sort_by_key(|(_, step)| !Families::default().goes_first(step));
-                let mut written = BTreeMap::new();
-                for (at, step) in steps {
-                    written.insert(at, self.write_step(step, &carried, found.get(&step.knob)).await);
-                }
-                let written = written.into_values().collect();
-                Turned { saved: saved.is_ok(), outcomes: self.verify(turn, &found, written).await }
+                let written = self.write_steps(batch, &carried, &found).await;
+                Written { saved: saved.is_ok(), outcomes: self.verify(batch, &found, written).await }
             }
             (Err(error), _) | (_, Err(error)) => refused(error.to_string()),
         }
     }
 
-    /// Reads only the knobs of the turn: a trial switches every few seconds, and libvirt's work is taken from the guests.
-    async fn read(&self, turn: &Turn) -> Result<BTreeMap<Knob, KnobValue>, LibvirtError> {
-        let wanted: Vec<Knob> = turn.steps.iter().map(|step| step.knob).collect();
-        self.hypervisor.some_knobs(turn.guest, &wanted).await
+    /// Reads only the knobs of the batch: a trial switches every few seconds, and libvirt's work is taken from the guests.
+    async fn read(&self, batch: &Batch) -> Result<BTreeMap<Knob, KnobValue>, LibvirtError> {
+        let wanted: Vec<Knob> = batch.steps.iter().map(|step| step.knob).collect();
+        self.hypervisor.some_knobs(batch.guest, &wanted).await
     }
 
     /// Whether `current` counts as `value`. Some numeric knobs, such as the balloon, drift by themselves.
@@ -144,23 +158,35 @@ impl<H: Hypervisor> Actuator<H> {
         value == current || drifts()
     }
 
-    /// Writes one knob. Returns `Ok(Some(_))` if libvirt did not confirm the write, and `Err` if it was refused.
-    async fn write_step(
+    /// Writes the knobs in order, except those that need one whose write libvirt has not confirmed.
+    async fn write_steps(
         &self,
-        step: &Step,
+        batch: &Batch,
         saved: &Saved,
-        current: Option<&KnobValue>,
-    ) -> Result<Option<LibvirtError>, Outcome> {
+        found: &BTreeMap<Knob, KnobValue>,
+    ) -> Vec<Attempt> {
+        let (mut attempts, mut failed) = (Vec::new(), Vec::new());
+        for step in &batch.steps {
+            let attempt = match batch.needs.get(&step.knob).filter(|first| failed.contains(*first)) {
+                Some(first) => Err(Outcome::Refused(format!("{first} has to be set first"))),
+                None => self.write_step(step, saved, found.get(&step.knob)).await,
+            };
+            failed.extend((!matches!(attempt, Ok(None) | Err(Outcome::AlreadySo))).then_some(step.knob));
+            attempts.push(attempt);
+        }
+        attempts
+    }
+
+    async fn write_step(&self, step: &Step, saved: &Saved, current: Option<&KnobValue>) -> Attempt {
         let refused = |why: String| Err(Outcome::Refused(why));
-        match current {
-            None => return refused("the guest has no such knob".to_owned()),
-            Some(current)
-                if !self.is_at(step.knob, &step.from, current)
-                    && !self.is_at(step.knob, &step.to, current) =>
-            {
-                return refused(format!("somebody moved it: it is {current} and not {}", step.from));
-            }
-            Some(_) => {}
+        let Some(current) = current else { return refused("the guest has no such knob".to_owned()) };
+        let unanswered = saved.holdings().knobs.get(&step.knob).into_iter().flat_map(|held| &held.or);
+        if ![&step.from, &step.to]
+            .into_iter()
+            .chain(unanswered)
+            .any(|ours| self.is_at(step.knob, ours, current))
+        {
+            return refused(format!("somebody moved it: it is {current} and not {}", step.from));
         }
         // Like the kernel, require only one online CPU: an original must be restorable even if some of its CPUs have
         // gone offline.
@@ -172,6 +198,7 @@ impl<H: Hypervisor> Actuator<H> {
         match self.hypervisor.set_knob(&change).await {
             Ok(()) => Ok(None),
             Err(error) if may_have_succeeded(&error) => Ok(Some(error)),
+            Err(_) if step.to.number().is_some() && *current == step.to => Err(Outcome::AlreadySo),
             Err(error) => refused(error.to_string()),
         }
     }
@@ -179,15 +206,15 @@ impl<H: Hypervisor> Actuator<H> {
     /// Reads the knobs back to determine the outcome of each write.
     async fn verify(
         &self,
-        turn: &Turn,
+        batch: &Batch,
         before: &BTreeMap<Knob, KnobValue>,
-        written: Vec<Result<Option<LibvirtError>, Outcome>>,
+        written: Vec<Attempt>,
     ) -> Vec<Outcome> {
         if written.iter().all(Result::is_err) {
             return written.into_iter().filter_map(Result::err).collect();
         }
-        let after = self.read(turn).await;
-        let judge = |(step, written): (&Step, Result<Option<LibvirtError>, Outcome>)| {
+        let after = self.read(batch).await;
+        let judge = |(step, written): (&Step, Attempt)| {
             let unconfirmed = match written {
                 Ok(unconfirmed) => unconfirmed,
                 Err(outcome) => return outcome,
@@ -208,7 +235,7 @@ impl<H: Hypervisor> Actuator<H> {
                 Err(error) => Outcome::Unknown(format!("{reply}, and it could not be read back: {error}")),
             }
         };
-        turn.steps.iter().zip(written).map(judge).collect()
+        batch.steps.iter().zip(written).map(judge).collect()
     }
 }
 

@@ -2,10 +2,10 @@
 
 use super::*;
 use crate::libvirt::fake::FakeHypervisor;
+use trimtab_tuner::control::gang::{NO_LIMIT, QUOTA};
+use trimtab_tuner::control::placement::{EMULATOR, iothread, vcpu};
+use trimtab_tuner::control::priority::SHARES;
 use trimtab_tuner::decision::{HeldKnob, Holdings};
-use trimtab_tuner::family::gang::{NO_LIMIT, QUOTA};
-use trimtab_tuner::family::placement::{EMULATOR, iothread, vcpu};
-use trimtab_tuner::family::priority::SHARES;
 
 struct Bench {
     fake: FakeHypervisor,
@@ -30,9 +30,9 @@ fn cpus(list: &str) -> KnobValue {
 
 impl Bench {
     /// Steps with the record that belongs to them.
-    fn turn(&self, steps: &[(Knob, KnobValue, KnobValue)]) -> Turn {
+    fn batch(&self, steps: &[(Knob, KnobValue, KnobValue)]) -> Batch {
         let held = |(knob, from, to): &(Knob, KnobValue, KnobValue)| {
-            (*knob, HeldKnob { original: from.clone(), set: to.clone(), restore_to: Some(from.clone()) })
+            (*knob, HeldKnob { restore_to: Some(from.clone()), ..HeldKnob::new(from.clone(), to.clone()) })
         };
         let save = Holdings { knobs: steps.iter().map(held).collect(), ..Holdings::default() };
         let step = |(knob, from, to): &(Knob, KnobValue, KnobValue)| Step {
@@ -43,22 +43,22 @@ impl Bench {
             to: to.clone(),
         };
         let steps = steps.iter().map(step).collect();
-        Turn { guest: self.id, guest_name: "g0".to_owned(), save: Some(save), steps }
+        Batch { guest: self.id, guest_name: "g0".to_owned(), save: Some(save), steps, ..Batch::default() }
     }
 
-    fn pin(&self) -> Turn {
-        self.turn(&[(vcpu(1), cpus("0-3"), cpus("2"))])
+    fn pin(&self) -> Batch {
+        self.batch(&[(vcpu(1), cpus("0-3"), cpus("2"))])
     }
 
     fn present(&self, knob: Knob) -> KnobValue {
         self.fake.guest(self.id).unwrap().knobs[&knob].clone()
     }
 
-    async fn refused(&self, turn: &Turn) -> String {
+    async fn refused(&self, batch: &Batch) -> String {
         let before = self.fake.writes();
-        let turned = self.actuator.turn(turn).await;
+        let written = self.actuator.write(batch).await;
         assert_eq!(self.fake.writes(), before, "refused, but written");
-        match &turned.outcomes[..] {
+        match &written.outcomes[..] {
             [Outcome::Refused(why)] => why.clone(),
             other => panic!("{other:?}"),
         }
@@ -75,34 +75,34 @@ async fn the_knobs_of_a_guest_are_set_together_and_a_second_time_they_are_so_alr
         (iothread(1), all, cpus("3")),
         (SHARES, KnobValue::Number(1024), KnobValue::Number(4096)),
     ];
-    let turn = b.turn(&steps);
-    assert_eq!(b.actuator.turn(&turn).await, Turned { saved: true, outcomes: vec![Outcome::Done; 4] });
+    let batch = b.batch(&steps);
+    assert_eq!(b.actuator.write(&batch).await, Written { saved: true, outcomes: vec![Outcome::Done; 4] });
     assert!(steps.iter().all(|(knob, _, to)| b.present(*knob) == *to));
-    assert_eq!(b.actuator.turn(&turn).await.outcomes, vec![Outcome::AlreadySo; 4]);
-    let mut back = turn.clone();
+    assert_eq!(b.actuator.write(&batch).await.outcomes, vec![Outcome::AlreadySo; 4]);
+    let mut back = batch.clone();
     (back.save, back.steps) =
-        (None, turn.steps.iter().cloned().map(|s| Step { from: s.to, to: s.from, ..s }).collect());
-    assert_eq!(b.actuator.turn(&back).await, Turned { saved: true, outcomes: vec![Outcome::Done; 4] });
+        (None, batch.steps.iter().cloned().map(|s| Step { from: s.to, to: s.from, ..s }).collect());
+    assert_eq!(b.actuator.write(&back).await, Written { saved: true, outcomes: vec![Outcome::Done; 4] });
     assert!(steps.iter().all(|(knob, from, _)| b.present(*knob) == *from));
 }
 
 #[tokio::test]
-async fn a_gang_never_has_its_shares_without_its_quota() {
+async fn a_knob_is_left_alone_if_the_one_that_it_needs_has_failed() {
     let (b, n) = (bench(), KnobValue::Number);
+    let steps = [(QUOTA, n(NO_LIMIT), n(90_000)), (SHARES, n(1024), n(8192))];
+    let batch = Batch { needs: [(SHARES, QUOTA)].into(), ..b.batch(&steps) };
+    b.fake.admin_sets(b.id, QUOTA, n(50_000));
+    let outcomes = b.actuator.write(&batch).await.outcomes;
+    assert_eq!(outcomes[1], Outcome::Refused("cpu.quota has to be set first".to_owned()));
+    assert_eq!(b.present(SHARES), n(1024));
     b.fake.admin_sets(b.id, QUOTA, n(NO_LIMIT));
-    let on = [(QUOTA, n(NO_LIMIT), n(90_000)), (SHARES, n(1024), n(8192))];
-    let off = on.clone().map(|(knob, from, to)| (knob, to, from));
-    for steps in [on, off] {
-        assert_eq!(b.actuator.turn(&b.turn(&steps)).await.outcomes, vec![Outcome::Done; 2]);
-    }
-    let order: Vec<Knob> = b.fake.writes().iter().map(|write| write.knob).collect();
-    assert_eq!(order, [QUOTA, SHARES, SHARES, QUOTA]);
+    assert_eq!(b.actuator.write(&batch).await.outcomes, vec![Outcome::Done; 2]);
 }
 
 #[tokio::test]
 async fn no_knob_is_turned_whose_original_the_guest_does_not_carry() {
     let b = bench();
-    let unsaved = Turn { save: None, ..b.pin() };
+    let unsaved = Batch { save: None, ..b.pin() };
     assert_eq!(b.refused(&unsaved).await, "its original could not be saved, so it could not be undone");
     b.fake.edit(b.id, |guest| guest.refuse_writes = Some("read-only".to_owned()));
     assert_eq!(b.refused(&b.pin()).await, "its original could not be saved, so it could not be undone");
@@ -130,9 +130,9 @@ async fn a_guest_with_a_job_or_a_hung_one_or_none_is_not_tuned() {
 #[tokio::test]
 async fn what_is_impossible_on_this_host_or_guest_is_refused() {
     let b = bench();
-    let offline = b.turn(&[(vcpu(0), cpus("0-3"), cpus("4-5"))]);
+    let offline = b.batch(&[(vcpu(0), cpus("0-3"), cpus("4-5"))]);
     assert_eq!(b.refused(&offline).await, "CPU 4-5 is not online");
-    let missing = b.turn(&[(vcpu(9), cpus("0-3"), cpus("1"))]);
+    let missing = b.batch(&[(vcpu(9), cpus("0-3"), cpus("1"))]);
     assert_eq!(b.refused(&missing).await, "the guest has no such knob");
 }
 
@@ -141,10 +141,10 @@ async fn what_is_impossible_on_this_host_or_guest_is_refused() {
 async fn after_a_lost_answer_the_value_read_back_counts() {
     for lands in [true, false] {
         let b = bench();
-        let turn = b.pin();
-        b.actuator.turn(&Turn { steps: Vec::new(), ..turn.clone() }).await;
+        let batch = b.pin();
+        b.actuator.write(&Batch { steps: Vec::new(), ..batch.clone() }).await;
         b.fake.edit(b.id, |guest| (guest.lose_writes, guest.writes_land) = (true, lands));
-        let outcome = b.actuator.turn(&Turn { save: None, ..turn }).await.outcomes.remove(0);
+        let outcome = b.actuator.write(&Batch { save: None, ..batch }).await.outcomes.remove(0);
         match outcome {
             Outcome::Done => assert!(lands),
             Outcome::Unknown(why) => {

@@ -8,7 +8,7 @@ use crate::sensors::GuestReading;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use trimtab_base::units::{GuestId, MonoNs};
-use trimtab_tuner::knob::{Knob, KnobValue};
+use trimtab_tuner::knob::{Knob, KnobValue, is_context};
 use trimtab_tuner::sample::{DiskPlace, GuestMeta, GuestSample, GuestState, PsiSet, ThreadSample};
 
 /// A guest's libvirt metadata, with the parsed record of the knobs that Trimtab holds.
@@ -143,7 +143,7 @@ impl TrackedGuest {
     /// Stores knob values read from libvirt.
     pub fn apply_knobs(&mut self, knobs: BTreeMap<Knob, KnobValue>) {
         let text = |(knob, value): (&Knob, &KnobValue)| (knob.to_string(), value.to_string());
-        self.knobs = Arc::new(knobs.iter().map(text).collect());
+        self.knobs = Arc::new(knobs.iter().filter(|(knob, _)| !is_context(**knob)).map(text).collect());
         self.fresh_knobs = Some(knobs);
     }
 
@@ -174,16 +174,18 @@ impl TrackedGuest {
         }
     }
 
-    /// Discards knob values read before our own change, which would look like an external change.
+    /// Discards the values and the record that were read before our own write, which would look like somebody else's change.
     pub fn forget_read_back(&mut self) {
         self.fresh_knobs = None;
-        self.next.knobs = None;
+        (self.next.knobs, self.next.holdings) = (None, None);
     }
 
-    /// Builds this tick's sample of the guest. Statistics and knob values are consumed, so each appears in only one sample.
+    /// Builds this tick's sample of the guest. Statistics and knob values are consumed, so each appears in only one sample. Knob
+    /// values wait for the record, without which they mean nothing.
     pub fn sample(&mut self, threads: Vec<ThreadSample>, psi: PsiSet) -> GuestSample {
         let (blocks, nets) = (std::mem::take(&mut self.next.blocks), std::mem::take(&mut self.next.nets));
-        let (stats_at, knobs) = (self.next.stats_at.take(), self.next.knobs.take());
+        let (stats_at, knobs) =
+            (self.next.stats_at.take(), self.next.knobs.take_if(|_| self.next.holdings.is_some()));
         let job_active = self.next.job_active || self.migrating;
         GuestSample { threads, psi, blocks, nets, stats_at, knobs, job_active, ..self.next.clone() }
     }

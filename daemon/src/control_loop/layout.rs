@@ -3,8 +3,8 @@
 use crate::records::{CoreRecord, LayoutRecord};
 use std::collections::BTreeMap;
 use trimtab_base::topology::CpuSet;
+use trimtab_tuner::control::layout::is_vcpu;
 use trimtab_tuner::engine::Engine;
-use trimtab_tuner::family::layout::is_vcpu;
 use trimtab_tuner::host::Guest;
 use trimtab_tuner::locality::vcpu_cpus;
 

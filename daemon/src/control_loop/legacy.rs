@@ -4,13 +4,13 @@
 //! Stale records are harmless: a record only applies while the knob still has the recorded value.
 
 use super::Work;
-use crate::actuators::Turned;
+use crate::actuators::Written;
 use crate::libvirt::held::Saved;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use trimtab_base::units::{GuestId, UnixMs};
 use trimtab_store::{OriginalRow, OverrideRow};
-use trimtab_tuner::decision::{Decision, Effect, HeldKnob, Holdings, Override, Turn};
+use trimtab_tuner::decision::{Batch, Decision, Effect, HeldKnob, Holdings, Override};
 
 /// The schema 4 records that are not yet in their guests' metadata.
 #[derive(Clone, Debug, Default)]
@@ -37,7 +37,7 @@ impl Legacy {
                 .and_then(parse_json)
                 .or_else(|| tried.map(|step| step.from.clone()));
             let held = || {
-                Some(HeldKnob { original: parse_json(&row.value)?, set: parse_json(&row.set)?, restore_to })
+                Some(HeldKnob { restore_to, ..HeldKnob::new(parse_json(&row.value)?, parse_json(&row.set)?) })
             };
             if let (Ok(guest), Ok(knob), Some(held)) = (row.guest.parse(), row.knob.parse(), held()) {
                 all.entry(guest).or_default().knobs.insert(knob, held);
@@ -52,26 +52,26 @@ impl Legacy {
         Self(all)
     }
 
-    /// The records of one guest.
-    pub fn of(&self, id: GuestId) -> Option<&Holdings> {
-        self.0.get(&id)
+    /// The records by guest.
+    pub fn records(&self) -> &BTreeMap<GuestId, Holdings> {
+        &self.0
     }
 
     /// Copies the guest's old records into its metadata, or drops them if the metadata has newer ones.
     pub(super) fn migrate(&mut self, id: GuestId, name: &str, saved: &Saved) -> Option<Work> {
         let save = Some(self.0.get(&id)?.clone());
         if saved.holdings().is_empty() {
-            let turn = Turn { guest: id, guest_name: name.to_owned(), save, steps: Vec::new() };
-            return Some(Work::Perform(UnixMs(0), vec![Effect::Turn(turn)]));
+            let batch = Batch { guest: id, guest_name: name.to_owned(), save, ..Batch::default() };
+            return Some(Work::Perform(UnixMs(0), vec![Effect::Write(batch)]));
         }
         self.0.remove(&id);
         Some(Work::ForgetLegacy(id))
     }
 
     /// Drops a guest's old records once they have been written to its metadata.
-    pub(super) fn on_saved(&mut self, turn: &Turn, turned: &Turned) -> Option<Work> {
-        let done = turned.saved && turn.save.is_some() && self.0.get(&turn.guest) == turn.save.as_ref();
-        done.then(|| self.0.remove(&turn.guest)).flatten().map(|_| Work::ForgetLegacy(turn.guest))
+    pub(super) fn on_saved(&mut self, batch: &Batch, written: &Written) -> Option<Work> {
+        let done = written.saved && batch.save.is_some() && self.0.get(&batch.guest) == batch.save.as_ref();
+        done.then(|| self.0.remove(&batch.guest)).flatten().map(|_| Work::ForgetLegacy(batch.guest))
     }
 
     /// Drops the records of stopped guests, whose live knob values are gone anyway.

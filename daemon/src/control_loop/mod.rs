@@ -21,16 +21,17 @@ pub mod requests;
 mod stops;
 #[cfg(test)]
 mod tests;
-mod undo;
+pub mod undo;
 mod view;
+mod work;
 
-use crate::actuators::Turned;
-use crate::cluster::member::Member;
+pub use work::Work;
+
+use crate::actuators::Written;
 use crate::figures::Directory;
-use crate::handle::{MoveView, Reply, View};
+use crate::handle::View;
 use crate::libvirt::LibvirtEvent;
 use crate::local_time::utc_offset_s;
-use crate::machine::Job;
 use crate::sensors::{Energy, Hardware, Sensors};
 use cluster::{Clients, Cluster};
 use gains::Gains;
@@ -38,20 +39,16 @@ use guests::{GuestQuery, TrackedGuest};
 use legacy::Legacy;
 use query_queue::QueryQueue;
 use recording::Recordings;
-use requests::JournalQuery;
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use trimtab_base::units::{GuestId, MonoNs, UnixMs};
-use trimtab_cluster::controller::{Call, Event, Ticket};
-use trimtab_cluster::link::LinkCommand;
+use trimtab_cluster::controller::Event;
 use trimtab_cluster::state::LibvirtState;
-use trimtab_store::SampleRow;
 use trimtab_tuner::config::OnStop;
-use trimtab_tuner::decision::{Decision, Effect, Turn};
+use trimtab_tuner::decision::{Batch, Decision, Effect};
 use trimtab_tuner::engine::Engine;
 use trimtab_tuner::gain::Gain;
 use trimtab_tuner::metrics::Catalogue;
@@ -60,57 +57,6 @@ use trimtab_tuner::sample::{HostSample, PsiSet, Sample, ThreadSample};
 
 /// Time between two writes of the gains to the journal. A crash loses at most so much of them.
 const SAVE_GAINS_MS: u64 = 300_000;
-
-/// I/O that `run` performs for the control loop. It wraps [`Effect`] rather than extending it, because effects come from the policy,
-/// which must know nothing about libvirt queries, D-Bus replies, systemd or the cluster link.
-#[derive(Debug)]
-pub enum Work {
-    /// List the active domains; the result goes to `on_guests`.
-    ListGuests,
-    /// Fetch the statistics of all domains; the result goes to `on_stats`.
-    BulkStats,
-    /// Query the guest with this UUID and name; the result goes to `on_knobs`, `on_metadata`, `on_job` or `on_polling`.
-    QueryGuest(GuestId, String, GuestQuery),
-    /// Perform the engine's effects. The result of each knob change goes to `on_turned`; other effects are written to the journal.
-    Perform(UnixMs, Vec<Effect>),
-    /// Call `turns::align`; the result goes to `on_aligned`.
-    Align {
-        /// The guest that takes turns.
-        guest: GuestId,
-        /// The file that counts the periods of its quota.
-        stat: PathBuf,
-        /// Whether the last try has failed.
-        is_off: bool,
-    },
-    /// Write guest samples to the journal.
-    Samples(Vec<SampleRow>),
-    /// Write a move to the journal; sent when it begins and when it ends.
-    RecordMove(MoveView),
-    /// Replace the gains in the journal.
-    RecordGains(BTreeMap<GuestId, Gain>),
-    /// Delete from the journal the schema 4 records of a guest, now that they are no longer needed.
-    ForgetLegacy(GuestId),
-    /// Query the journal, which replies to the client directly.
-    QueryJournal(JournalQuery),
-    /// Reload the configuration, pass it to `reconfigure` if it is valid, and reply.
-    Reload(Reply<()>),
-    /// A tick has completed: feed systemd's watchdog.
-    Heartbeat,
-    /// Connect to trimtab-link and have it listen on this address; its events go to `on_link`.
-    ConnectLink(SocketAddr),
-    /// Disconnect from trimtab-link, which makes it exit.
-    DisconnectLink,
-    /// Send a command to trimtab-link, if connected.
-    Link(LinkCommand),
-    /// Make a call for a move; its result goes to `on_move`.
-    Call(Ticket, Call),
-    /// Drop that call.
-    Withdraw(Ticket),
-    /// Save the cluster membership to disk (`None` deletes it), then send the reply.
-    SaveMember(Option<Member>, Option<(Reply<String>, String)>),
-    /// Pass a job to the background task that handles slow operations on the physical machine; its result goes to `on_machine`.
-    Machine(Job),
-}
 
 /// The part of a sample that was read from /proc, waiting for libvirt's statistics.
 #[derive(Debug)]
@@ -162,6 +108,8 @@ pub struct ControlLoop {
     readback_time: Duration,
     list_in_flight: bool,
     list_wanted: bool,
+    /// Whether libvirt has listed the guests since it was last connected.
+    is_listed: bool,
     libvirt: LibvirtState,
     store_health: String,
     rates: Arc<Rates>,
@@ -216,6 +164,7 @@ impl ControlLoop {
             readback_time: Duration::ZERO,
             list_in_flight: false,
             list_wanted: true,
+            is_listed: false,
             libvirt: LibvirtState::Connecting,
             store_health: "ok".to_owned(),
             rates: Arc::default(),
@@ -295,7 +244,7 @@ impl ControlLoop {
         self.pending = Some(PendingSample { at, wall, host, threads });
         self.schedule_queries(&mut work);
         self.align(at, &mut work);
-        if self.libvirt == LibvirtState::Connected {
+        if self.is_listed {
             if !self.stats_in_flight && (at < self.stats_due || self.writes_have_priority()) {
                 self.finish_sample(&mut work);
             } else if !self.stats_in_flight {
@@ -303,7 +252,7 @@ impl ControlLoop {
                 work.push(Work::BulkStats);
             }
         } else {
-            // Without libvirt the guest list is unreliable, and the engine would treat missing guests as stopped.
+            // The engine would treat missing guests as stopped.
             self.pending = None;
             self.publish(wall);
             work.push(Work::Heartbeat);
@@ -344,8 +293,8 @@ impl ControlLoop {
                 self.list_guests(&mut work);
             }
             LibvirtEvent::Disconnected(why) => {
-                tracing::warn!(why, "libvirt is away; sensing goes on, nothing is turned");
-                self.libvirt = LibvirtState::Away(why);
+                tracing::warn!(why, "libvirt is away; sensing goes on, nothing is written");
+                (self.libvirt, self.is_listed) = (LibvirtState::Away(why), false);
             }
             LibvirtEvent::Lifecycle(id) => {
                 self.tell_cluster(now, self.last_wall(), Event::Lifecycle(id), &mut work);
@@ -368,15 +317,15 @@ impl ControlLoop {
     }
 
     /// Handles the result of changing one guest's knobs.
-    pub fn on_turned(&mut self, now: MonoNs, wall: UnixMs, turn: &Turn, turned: &Turned) -> Vec<Work> {
+    pub fn on_written(&mut self, now: MonoNs, wall: UnixMs, batch: &Batch, written: &Written) -> Vec<Work> {
         let mut work = Vec::new();
-        work.extend(self.legacy.on_saved(turn, turned));
-        self.query_queue.mark_stale(turn.guest);
-        if let Some(guest) = self.guests.get_mut(&turn.guest) {
+        work.extend(self.legacy.on_saved(batch, written));
+        self.query_queue.mark_stale(batch.guest);
+        if let Some(guest) = self.guests.get_mut(&batch.guest) {
             guest.forget_read_back();
-            self.query_queue.enqueue(turn.guest, guest, GuestQuery::ALL);
+            self.query_queue.enqueue(batch.guest, guest, GuestQuery::ALL);
         }
-        let effects = self.engine.turned(now, wall, turn, turned.saved, &turned.outcomes);
+        let effects = self.engine.written(now, wall, batch, written.saved, &written.outcomes);
         self.perform(wall, effects, &mut work);
         self.align(now, &mut work);
         self.send_queries(&mut work);
@@ -441,6 +390,7 @@ impl ControlLoop {
         self.update_rates(tick.rates);
         self.report_interval(at, wall, work);
         self.perform(wall, tick.effects, work);
+        self.answer_restore_waiters(at);
         if self.tick.is_multiple_of(self.options.journal_every_ticks) {
             work.push(Work::Samples(self.sample_rows(wall)));
         }

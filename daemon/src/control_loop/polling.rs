@@ -64,6 +64,7 @@ impl ControlLoop {
                 return work;
             }
         };
+        self.is_listed = true;
         let (new, gone) = reconcile(&mut self.guests, active);
         work.extend(self.legacy.retain(|id| self.guests.contains_key(id)));
         for id in gone {
@@ -143,8 +144,12 @@ impl ControlLoop {
 
     /// Whether the engine has taken over the record of held knobs in this run of the guest.
     pub(crate) fn has_adopted(&self, id: GuestId) -> bool {
-        self.guests.get(&id).is_some_and(|it| it.is_known)
-            && self.engine.host().guests.get(&id).is_some_and(|it| it.knobs.is_known())
+        let both = self.guests.get(&id).zip(self.engine.host().guests.get(&id));
+        both.is_some_and(|(tracked, guest)| {
+            tracked.is_known
+                && guest.knobs.is_known()
+                && tracked.next.pid.is_none_or(|pid| guest.pid == Some(pid))
+        })
     }
 
     /// Records whether a guest has an active libvirt job.
@@ -244,7 +249,11 @@ impl ControlLoop {
             let turned = known.is_some_and(|known| known.knobs.holds_any());
             let knobs = (turned || phase.is_multiple_of(every(READBACK_MS))).then_some(GuestQuery::Knobs);
             let often = phase.is_multiple_of(every(JOB_MS));
-            let job = often.then_some(GuestQuery::Job);
+            // A write waits for the end of the job, or for any answer.
+            let is_blocked = guest.next.job_active || guest.next.unresponsive;
+            let has_work =
+                || self.engine.host().guests.get(&id).is_some_and(|known| !known.knobs.is_settled());
+            let job = (often || (is_blocked && has_work())).then_some(GuestQuery::Job);
             let metadata = (often && !guest.is_known).then_some(GuestQuery::Metadata);
             // Asking may interrupt its vCPUs. That is nothing to a guest that leaves guest mode all the time, unless it is isolated.
             let is_isolated =

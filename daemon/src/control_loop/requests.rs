@@ -45,7 +45,7 @@ impl From<CommandError> for RequestError {
         let text = error.to_string();
         match error {
             CommandError::NoGuest(_) => Self::NotFound(text),
-            CommandError::NotInForce(..) => Self::Conflict(text),
+            CommandError::NotInForce(..) | CommandError::Unread(_) => Self::Conflict(text),
             CommandError::BadConfig(_) => Self::InvalidArgs(text),
         }
     }

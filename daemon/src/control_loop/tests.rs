@@ -8,6 +8,7 @@ mod ranges;
 mod undo;
 
 use super::guests::GuestMetadata;
+use super::requests::JournalQuery;
 use super::*;
 use crate::handle::{Filter, Request, RequestError};
 use crate::libvirt::{GuestRef, GuestStats, LibvirtError};
@@ -15,10 +16,10 @@ use crate::sensors::SensorsConfig;
 use tokio::sync::oneshot;
 use trimtab_base::topology::CpuSet;
 use trimtab_tuner::config::PolicyConfig;
+use trimtab_tuner::control::placement;
+use trimtab_tuner::control::priority::SHARES;
 use trimtab_tuner::decision::{Mode, Outcome, Step, Verdict};
 use trimtab_tuner::engine::Start;
-use trimtab_tuner::family::placement;
-use trimtab_tuner::family::priority::SHARES;
 use trimtab_tuner::knob::{Knob, KnobValue};
 
 const A: GuestId = GuestId([1; 16]);
@@ -260,19 +261,20 @@ fn what_was_read_back_before_our_change_is_not_taken_for_an_admins() {
     rig.connect();
     rig.metadata(A, Ok(nothing()));
     let value = |shares| Ok([(SHARES, KnobValue::Number(shares))].into());
-    let turn = Turn { guest: A, guest_name: "a".to_owned(), save: None, steps: Vec::new() };
+    let batch = Batch { guest: A, guest_name: "a".to_owned(), ..Batch::default() };
     // An answer that waits for its tick, and one that is on its way while the change is made.
     rig.control.on_knobs(A, value(1024));
     rig.control.on_tick(MonoNs(1), UnixMs(1), "ok".to_owned());
     let mut work = Vec::new();
     rig.control.enqueue(A, GuestQuery::Knobs, &mut work);
-    let turned = Turned { saved: true, outcomes: Vec::new() };
-    rig.control.on_turned(MonoNs(2), UnixMs(1), &turn, &turned);
+    let written = Written { saved: true, outcomes: Vec::new() };
+    rig.control.on_written(MonoNs(2), UnixMs(1), &batch, &written);
     rig.control.on_knobs(A, value(1024));
     rig.tick();
     rig.stats();
     assert!(rig.knobs().is_empty());
     // Asked again, and now it counts.
+    rig.metadata(A, Ok(nothing()));
     rig.control.on_knobs(A, value(2048));
     rig.tick();
     rig.stats();
@@ -304,7 +306,11 @@ fn requests_are_answered() {
     assert!(matches!(answer.try_recv(), Ok(Err(RequestError::NotFound(_)))));
     let (reply, mut answer) = oneshot::channel();
     rig.control.on_request(MonoNs(1), UnixMs(1), Request::Restore(None, reply));
-    assert_eq!(answer.try_recv().unwrap().unwrap().len(), 1);
+    assert!(answer.try_recv().is_err(), "libvirt has not listed the guests");
+    rig.control.on_libvirt(MonoNs(1), LibvirtEvent::Connected);
+    rig.control.on_guests(Ok(Vec::new()));
+    rig.tick();
+    assert_eq!(answer.try_recv(), Ok(Ok(Vec::new())));
     // A decision that is not among the newest is looked for in the journal.
     let (reply, _answer) = oneshot::channel();
     let work = rig.control.on_request(MonoNs(1), UnixMs(1), Request::Revert(7, reply));
@@ -364,7 +370,7 @@ fn decision(id: u64) -> Decision {
         time: UnixMs(1),
         guest: A,
         guest_name: "a".to_owned(),
-        knob: placement::SPEC.name,
+        knob: placement::FAMILY.name,
         changes: Vec::new(),
         why: String::new(),
         guests: Vec::new(),
@@ -375,6 +381,7 @@ fn decision(id: u64) -> Decision {
         after: None,
         verdict: Verdict::Kept,
         outcome: String::new(),
+        was_kept: false,
         closed: None,
     }
 }

@@ -1,30 +1,48 @@
 //! Revert and restore requests. The client gets its reply when the knobs are restored, or else a list of those that are not.
 //!
-//! Each request only waits for its own knobs, so a hung guest does not delay requests about others.
+//! Each request only waits for its own knobs, so a hung guest does not delay requests about others. A guest that has not been read may
+//! carry anything, so a request about it waits for that too.
 
+use super::guests::TrackedGuest;
 use super::{ControlLoop, Work};
 use crate::handle::{Reply, RequestError};
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use trimtab_base::units::{GuestId, MonoNs, UnixMs};
 use trimtab_cluster::state::LibvirtState;
+use trimtab_tuner::control::Families;
+use trimtab_tuner::decision::{Holdings, Step};
 use trimtab_tuner::engine::Command;
-use trimtab_tuner::knob::Knob;
+use trimtab_tuner::host::Guest;
+use trimtab_tuner::knob::{Knob, KnobValue};
 
 /// A request stops waiting after this long without progress. A responsive guest is far quicker.
 const STALL_TIMEOUT_MS: u64 = 10_000;
 /// Limit on the total wait. Shorter than the D-Bus timeout, whose error could not list the remaining knobs.
 const TOTAL_TIMEOUT_MS: u64 = 50_000;
 
+/// How far the engine has got with the guests at a stop.
+#[derive(Debug, Default)]
+pub struct Leftovers {
+    /// The guests that have been read, and have all that they should.
+    pub settled: BTreeSet<GuestId>,
+    /// The names of the others.
+    pub names: Vec<String>,
+    /// What this daemon knows of them, in case their metadata has no record.
+    pub records: BTreeMap<GuestId, Holdings>,
+}
+
 /// A client waiting for knobs to be restored.
 #[derive(Debug)]
 pub(super) struct RestoreWaiter {
+    command: Command,
     since: MonoNs,
-    /// When one of its knobs was last restored.
+    /// When one of its knobs was last restored, or one of its guests read.
     progress: MonoNs,
-    /// Total number of knobs to restore.
-    count: usize,
-    /// Knobs that are not restored yet.
-    left: BTreeSet<(GuestId, Knob)>,
+    /// All knobs that it has waited for.
+    all: BTreeSet<(GuestId, Knob)>,
+    /// How many knobs and unread guests were left when that was last counted.
+    left: (usize, usize),
     lines: Vec<String>,
     reply: Reply<Vec<String>>,
 }
@@ -49,16 +67,13 @@ impl ControlLoop {
         match self.engine.command(now, wall, command.clone()) {
             Ok((effects, answer)) => {
                 self.perform(wall, effects, work);
-                let guests = self.engine.host().guests.values();
-                let back =
-                    guests.flat_map(|guest| guest.knobs.going_back().map(|(knob, _)| (guest.id, knob)));
-                let left: BTreeSet<_> =
-                    back.filter(|(guest, knob)| concerns(command, *guest, *knob)).collect();
-                let (count, lines) = (left.len(), answer.lines);
+                let all = self.going_back(command).iter().map(|step| (step.guest, step.knob)).collect();
+                let (command, left, lines) = (command.clone(), (0, 0), answer.lines);
                 self.restore_waiters.push(RestoreWaiter {
+                    command,
                     since: now,
                     progress: now,
-                    count,
+                    all,
                     left,
                     lines,
                     reply,
@@ -73,43 +88,105 @@ impl ControlLoop {
     /// Replies to the clients whose knobs are restored or whose wait has timed out.
     pub(super) fn answer_restore_waiters(&mut self, now: MonoNs) {
         for mut waiter in std::mem::take(&mut self.restore_waiters) {
-            let before = waiter.left.len();
-            waiter.left.retain(|&(guest, knob)| self.is_being_restored(guest, knob));
-            if waiter.left.len() < before {
+            let (steps, unread) = (self.going_back(&waiter.command), self.unread(&waiter.command));
+            let found_since = steps.iter().filter(|step| waiter.all.insert((step.guest, step.knob)));
+            waiter.lines.extend(found_since.map(ToString::to_string));
+            let before = std::mem::replace(&mut waiter.left, (steps.len(), unread.len()));
+            if steps.len() < before.0 || unread.len() < before.1 {
                 waiter.progress = now;
             }
-            let waits = now < waiter.deadline();
-            let answer = match waiter.left.is_empty() {
-                true => Ok(waiter.lines),
-                false if waits => {
-                    self.restore_waiters.push(waiter);
-                    continue;
-                }
-                false => Err(RequestError::Unfinished(self.describe_remaining(&waiter))),
+            let answer = if waiter.left == (0, 0) {
+                Ok(waiter.lines)
+            } else if now < waiter.deadline() {
+                self.restore_waiters.push(waiter);
+                continue;
+            } else {
+                Err(RequestError::Unfinished(self.describe_remaining(&steps, waiter.all.len(), &unread)))
             };
             // The client may have timed out.
             let _ = waiter.reply.send(answer);
         }
     }
 
-    fn is_being_restored(&self, guest: GuestId, knob: Knob) -> bool {
-        let guest = self.engine.host().guests.get(&guest);
-        guest.is_some_and(|guest| guest.knobs.going_back().any(|(back, _)| back == knob))
+    /// The writes that the command still waits for.
+    fn going_back(&self, command: &Command) -> Vec<Step> {
+        let of_guest = |guest: &Guest| {
+            let back = guest.knobs.going_back().filter(|(knob, _)| concerns(command, guest.id, *knob));
+            let step = |(knob, to): (Knob, &KnobValue)| {
+                let (from, to) = (guest.knobs.held(knob)?.set.clone(), to.clone());
+                Some(Step { guest: guest.id, guest_name: guest.name.clone(), knob, from, to })
+            };
+            back.filter_map(step).collect::<Vec<_>>()
+        };
+        self.engine.host().guests.values().flat_map(of_guest).collect()
+    }
+
+    /// The names of the guests that the command is about, and that may carry changes of which the engine does not know.
+    fn unread(&self, command: &Command) -> Vec<String> {
+        let only = match command {
+            Command::Restore(only) => *only,
+            Command::LetGo(only) => Some(*only),
+            Command::PauseAndRestore => None,
+            _ => return Vec::new(),
+        };
+        let is_clean =
+            |guest: &TrackedGuest| guest.next.holdings.as_ref().is_some_and(|held| held.is_empty());
+        let wanted = self.guests.iter().filter(|(id, _)| only.is_none_or(|only| only == **id));
+        let unread = wanted.filter(|(id, guest)| !self.has_adopted(**id) && !is_clean(guest));
+        let mut names: Vec<String> = unread.map(|(_, guest)| guest.next.name.clone()).collect();
+        names.extend((only.is_none() && !self.is_listed).then(|| "any guest".to_owned()));
+        names
+    }
+
+    /// The directory of qemu's pid files.
+    pub fn pid_dir(&self) -> &Path {
+        &self.options.pid_dir
+    }
+
+    /// The families of the engine.
+    pub fn families(&self) -> Families {
+        self.engine.families()
+    }
+
+    /// What a stopping daemon has yet to put back, once the engine has done what it could. `running` has the name and the PID of each qemu,
+    /// which count while libvirt does not list the guests.
+    pub fn leftovers(&self, running: &[(String, i32)]) -> Leftovers {
+        let mut left = Leftovers { records: self.legacy.records().clone(), ..Leftovers::default() };
+        let mut settled_pids = Vec::new();
+        for (&id, tracked) in &self.guests {
+            let guest = self.engine.host().guests.get(&id).filter(|_| self.has_adopted(id));
+            if let Some(guest) = guest.filter(|guest| guest.knobs.is_settled()) {
+                left.settled.insert(id);
+                settled_pids.extend(guest.pid);
+            } else {
+                left.names.push(tracked.next.name.clone());
+                left.records.extend(guest.map(|guest| (id, guest.knobs.record())));
+            }
+        }
+        let unknown =
+            running.iter().filter(|(name, pid)| !settled_pids.contains(pid) && !left.names.contains(name));
+        let unknown: Vec<String> = unknown.map(|(name, _)| name.clone()).collect();
+        left.names.extend(unknown);
+        left
     }
 
     /// `2 of 5 knobs are not back yet ...: cpu.shares, vcpu0.affinity of db1 (does not answer)`.
-    fn describe_remaining(&self, waiter: &RestoreWaiter) -> String {
-        let mut by_guest: BTreeMap<GuestId, Vec<String>> = BTreeMap::new();
-        for (guest, knob) in &waiter.left {
-            by_guest.entry(*guest).or_default().push(knob.to_string());
-        }
-        let of_guest = |(id, knobs): (GuestId, Vec<String>)| {
-            let name = self.engine.host().guests.get(&id).map(|guest| guest.name.clone()).unwrap_or_default();
-            format!("{} of {name} ({})", knobs.join(", "), self.obstacle(id))
+    fn describe_remaining(&self, steps: &[Step], count: usize, unread: &[String]) -> String {
+        let of_guest = |steps: &[Step]| {
+            let knobs: Vec<String> = steps.iter().map(|step| step.knob.to_string()).collect();
+            format!("{} of {} ({})", knobs.join(", "), steps[0].guest_name, self.obstacle(steps[0].guest))
         };
-        let knobs: Vec<String> = by_guest.into_iter().map(of_guest).collect();
-        let (left, count) = (waiter.left.len(), waiter.count);
-        format!("{left} of {count} knobs are not back yet; trimtabd goes on trying: {}", knobs.join("; "))
+        let mut parts: Vec<String> =
+            steps.chunk_by(|one, next| one.guest == next.guest).map(of_guest).collect();
+        let why = if self.is_listed { "not read yet" } else { "libvirt is away" };
+        parts.extend(
+            (!unread.is_empty()).then(|| format!("whatever {} may carry ({why})", unread.join(", "))),
+        );
+        let lead = match steps.len() {
+            0 => "not every guest has been read".to_owned(),
+            left => format!("{left} of {count} knobs are not back yet"),
+        };
+        format!("{lead}; trimtabd goes on trying: {}", parts.join("; "))
     }
 
     /// The likely reason why a guest's knobs are not restored yet.

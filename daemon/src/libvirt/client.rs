@@ -257,7 +257,7 @@ impl Hypervisor for LibvirtDbus {
         id: GuestId,
         wanted: &[Knob],
     ) -> Result<BTreeMap<Knob, KnobValue>, LibvirtError> {
-        let families = self.knobs.iter().filter(|io| wanted.iter().any(|&knob| io.family().owns(knob)));
+        let families = self.knobs.iter().filter(|io| wanted.iter().any(|&knob| (io.family().owns)(knob)));
         self.read_knobs(id, families.copied().collect()).await
     }
 
@@ -265,7 +265,7 @@ impl Hypervisor for LibvirtDbus {
         let step = change.step().clone();
         let refused =
             |text: String| LibvirtError::Refused { call: "set", subject: step.guest_name.clone(), text };
-        let io = self.knobs.iter().copied().find(|io| io.family().owns(step.knob));
+        let io = self.knobs.iter().copied().find(|io| (io.family().owns)(step.knob));
         let io = io.ok_or_else(|| refused(format!("there is no knob {}", step.knob)))?;
         let (target, limit) = (self.target(step.guest), self.link.config.write_timeout);
         self.domain("set", change.step().guest, limit, move |domain| async move {

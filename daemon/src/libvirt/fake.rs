@@ -13,8 +13,8 @@ use trimtab_base::topology::CpuSet;
 use trimtab_base::units::GuestId;
 use trimtab_cluster::safety::Pool;
 use trimtab_cluster::transfer::Progress;
-use trimtab_tuner::family::placement::{EMULATOR, iothread, vcpu};
-use trimtab_tuner::family::priority::SHARES;
+use trimtab_tuner::control::placement::{EMULATOR, iothread, vcpu};
+use trimtab_tuner::control::priority::SHARES;
 use trimtab_tuner::knob::{Knob, KnobValue};
 use trimtab_tuner::sample::GuestState;
 

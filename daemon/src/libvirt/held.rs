@@ -8,15 +8,15 @@
 //! </held>
 //! ```
 //! `original` is the value before Trimtab's first change, `set` its latest value, and `restore-to` the value to return to if the daemon
-//! dies. `cpus:all` means "not pinned" on any host; `cpu-groups` gives the unit of the shares. The element lives as long as the changed
+//! dies. During a write, `or` lists the other values of Trimtab's that the knob may still have. `cpus:all` means "not pinned" on any host; `cpu-groups` gives the unit of the shares. The element lives as long as the changed
 //! values: it survives libvirtd restarts, managedsave and migration, but not a shutdown of the guest.
 
 use crate::absent::cpu_quota_held;
 use trimtab_base::topology::CpuSet;
 use trimtab_base::units::{GuestId, UnixMs};
+use trimtab_tuner::control::gang::{NO_LIMIT, QUOTA};
+use trimtab_tuner::control::priority::{self, SHARES};
 use trimtab_tuner::decision::{HeldKnob, Holdings, Override, Step};
-use trimtab_tuner::family::gang::{NO_LIMIT, QUOTA};
-use trimtab_tuner::family::priority::{self, SHARES};
 use trimtab_tuner::knob::{Knob, KnobValue};
 use trimtab_tuner::sample::CpuGroups;
 
@@ -129,8 +129,12 @@ pub fn to_xml(holdings: &Holdings, online: &CpuSet, groups: CpuGroups) -> String
     for (knob, held) in &holdings.knobs {
         let restore_to =
             held.restore_to.as_ref().map(|to| format!(" restore-to=\"{}\"", text(to))).unwrap_or_default();
+        let or: Vec<String> = held.or.iter().map(text).collect();
+        let or = if or.is_empty() { String::new() } else { format!(" or=\"{}\"", or.join(" ")) };
         let (original, set) = (text(&held.original), text(&held.set));
-        xml.push_str(&format!("<knob name=\"{knob}\" original=\"{original}\" set=\"{set}\"{restore_to}/>"));
+        xml.push_str(&format!(
+            "<knob name=\"{knob}\" original=\"{original}\" set=\"{set}\"{restore_to}{or}/>"
+        ));
     }
     for (family, Override { why, time }) in &holdings.overrides {
         let why = escape(why);
@@ -175,7 +179,9 @@ impl Reader<'_> {
                 let original = self.original(knob, needs("original")?)?;
                 let restore_to =
                     element.attribute("restore-to").map(|text| self.original(knob, text)).transpose()?;
-                let held = HeldKnob { original, set: self.value(needs("set")?)?, restore_to };
+                let or = element.attribute("or").unwrap_or_default().split_whitespace();
+                let or = or.map(|text| self.value(text)).collect::<Result<_, _>>()?;
+                let held = HeldKnob { original, set: self.value(needs("set")?)?, restore_to, or };
                 self.holdings.knobs.insert(knob, if knob == QUOTA { normalize_quota(held) } else { held });
             }
             "override" => {
@@ -226,8 +232,8 @@ fn normalize_quota(held: HeldKnob) -> HeldKnob {
         Some(us) => KnobValue::Number(cpu_quota_held(us).unwrap_or(NO_LIMIT)),
         None => value,
     };
-    let HeldKnob { original, set, restore_to } = held;
-    HeldKnob { original: limit(original), set: limit(set), restore_to: restore_to.map(limit) }
+    let HeldKnob { original, set, restore_to, or } = held;
+    HeldKnob { original: limit(original), set: limit(set), restore_to: restore_to.map(limit), or }
 }
 
 #[cfg(test)]
@@ -243,7 +249,7 @@ mod tests {
     }
 
     fn held(original: KnobValue, set: KnobValue, restore_to: Option<KnobValue>) -> Holdings {
-        let knobs = [(Name::new("k"), HeldKnob { original, set, restore_to })].into();
+        let knobs = [(Name::new("k"), HeldKnob { restore_to, ..HeldKnob::new(original, set) })].into();
         Holdings { knobs, ..Holdings::default() }
     }
 
@@ -284,7 +290,7 @@ mod tests {
     fn shares_stand_for_the_same_weight_on_a_host_with_other_control_groups() {
         let n = KnobValue::Number;
         let of = |original, set| {
-            let held = HeldKnob { original: n(original), set: n(set), restore_to: Some(n(2 * original)) };
+            let held = HeldKnob { restore_to: Some(n(2 * original)), ..HeldKnob::new(n(original), n(set)) };
             Holdings { knobs: [(SHARES, held)].into(), ..Holdings::default() }
         };
         let cpus = CpuSet::first(2);
@@ -328,12 +334,13 @@ mod tests {
     proptest! {
         #[test]
         fn what_is_carried_is_read_again(
-            numbers in proptest::collection::btree_map("[a-z0-9.]{1,32}", any::<(i64, i64, Option<i64>)>(), 0..8),
+            numbers in proptest::collection::btree_map("[a-z0-9.]{1,32}", any::<(i64, i64, Option<i64>, Vec<i64>)>(), 0..8),
             why in "\\PC{0,80}",
         ) {
             let n = KnobValue::Number;
-            let knob = |(name, (original, set, back)): (String, (i64, i64, Option<i64>))| {
-                (name.parse().unwrap(), HeldKnob { original: n(original), set: n(set), restore_to: back.map(n) })
+            let knob = |(name, (original, set, back, or)): (String, (i64, i64, Option<i64>, Vec<i64>))| {
+                let or = or.into_iter().map(n).collect();
+                (name.parse().unwrap(), HeldKnob { original: n(original), set: n(set), restore_to: back.map(n), or })
             };
             let overrides = [(Name::new("f"), Override { why, time: UnixMs(-5) })].into();
             let knobs = numbers.into_iter().map(knob).collect();

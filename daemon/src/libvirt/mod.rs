@@ -33,8 +33,8 @@ pub use config::LibvirtConfig;
 pub(crate) use definition::child;
 pub(crate) use disks::trace_volumes;
 pub use managers::by_agent as manager_by_agent;
-pub use pids::qemu_pid;
 pub(crate) use pids::qemu_pid_in;
+pub use pids::{qemu_pid, running_guests};
 pub use stats::decode as decode_stats;
 
 use held::Change;

@@ -20,7 +20,7 @@ use trimtab_cluster::channel::Channel;
 use trimtab_cluster::controller::Setback;
 use trimtab_cluster::migration::with_advice;
 use trimtab_cluster::transfer::Progress;
-use trimtab_tuner::family::priority;
+use trimtab_tuner::control::priority;
 use trimtab_tuner::sample::CpuGroups;
 use zbus::Variant;
 

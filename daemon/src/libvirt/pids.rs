@@ -11,6 +11,16 @@ pub fn qemu_pid(pid_dir: &Path, name: &str) -> Option<i32> {
     qemu_pid_in(Path::new("/proc"), pid_dir, name)
 }
 
+/// The names and PIDs of all guests that have a qemu. It needs no answer from libvirt.
+pub fn running_guests(pid_dir: &Path) -> Vec<(String, i32)> {
+    let running = |file: std::fs::DirEntry| {
+        let name = file.file_name().into_string().ok()?;
+        let name = quick_xml::escape::unescape(name.strip_suffix(".pid")?).ok()?.into_owned();
+        qemu_pid(pid_dir, &name).map(|pid| (name, pid))
+    };
+    std::fs::read_dir(pid_dir).into_iter().flatten().flatten().filter_map(running).collect()
+}
+
 /// Like [`qemu_pid`], with procfs at `proc_root`.
 pub(crate) fn qemu_pid_in(proc_root: &Path, pid_dir: &Path, name: &str) -> Option<i32> {
     if name.is_empty() || name.contains(['/', '\0']) {

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::time::Duration;
 use trimtab_base::topology::{CpuGroups, CpuSet};
 use trimtab_base::units::GuestId;
-use trimtab_tuner::family::priority;
+use trimtab_tuner::control::priority;
 
 /// A restore may have taken 50 s of the minute for which its client waits.
 const PATIENCE: Duration = Duration::from_secs(5);

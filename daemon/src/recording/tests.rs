@@ -9,10 +9,10 @@ use std::sync::{Arc, LazyLock};
 use trimtab_base::topology::Topology;
 use trimtab_base::units::{GuestId, MonoNs, UnixMs};
 use trimtab_tuner::config::PolicyConfig;
+use trimtab_tuner::control::priority::SHARES;
 use trimtab_tuner::decision::{Effect, Mode, Outcome};
 use trimtab_tuner::engine::recording::{Entry, Recorder};
 use trimtab_tuner::engine::{Engine, Start};
-use trimtab_tuner::family::priority::SHARES;
 use trimtab_tuner::knob::{KnobValue, Name};
 use trimtab_tuner::rules::Rule;
 use trimtab_tuner::sample::*;
@@ -94,14 +94,14 @@ fn entries() -> Vec<Entry> {
         while !tick.effects.is_empty() {
             entries.extend(recorder.note(&tick.effects));
             for effect in std::mem::take(&mut tick.effects) {
-                let Effect::Turn(turn) = effect else { continue };
-                shares.extend(turn.steps.iter().filter_map(|step| Some((step.guest, step.to.number()?))));
-                tick.effects.extend(engine.turned(
+                let Effect::Write(batch) = effect else { continue };
+                shares.extend(batch.steps.iter().filter_map(|step| Some((step.guest, step.to.number()?))));
+                tick.effects.extend(engine.written(
                     at,
                     wall,
-                    &turn,
+                    &batch,
                     true,
-                    &vec![Outcome::Done; turn.steps.len()],
+                    &vec![Outcome::Done; batch.steps.len()],
                 ));
             }
         }

@@ -13,9 +13,9 @@ use trimtab_cluster::plan::{self, Constraints, Guest, Host};
 use trimtab_cluster::summary::{Admission, Summary};
 use trimtab_cluster::version::Version;
 use trimtab_tuner::advice::Advice;
+use trimtab_tuner::control::placement::{self, EMULATOR, vcpu};
+use trimtab_tuner::control::priority::{self, SHARES};
 use trimtab_tuner::decision::{Decision, GuestSpeed, Step, Verdict};
-use trimtab_tuner::family::placement::{self, EMULATOR, vcpu};
-use trimtab_tuner::family::priority::{self, SHARES};
 use trimtab_tuner::knob::{Knob, KnobValue};
 use trimtab_tuner::model::{CpuLoad, CpuUse};
 use trimtabd::handle::{ClusterView, Filter, Handle, MoveView, PeerView, Request, RequestError, View};
@@ -414,7 +414,7 @@ fn decision(number: u64) -> Decision {
         time: UnixMs(NOON - 60_000 * (4 - i64::try_from(number).unwrap())),
         guest: id(WRITER),
         guest_name: "writer".to_owned(),
-        knob: placement::SPEC.name,
+        knob: placement::FAMILY.name,
         changes: vec![Step {
             guest: id(WRITER),
             guest_name: "writer".to_owned(),
@@ -437,6 +437,7 @@ fn decision(number: u64) -> Decision {
         after: None,
         verdict: Verdict::Pending,
         outcome: String::new(),
+        was_kept: false,
         closed: None,
     }
 }
@@ -457,7 +458,7 @@ fn kept() -> Decision {
     Decision {
         guest: id(BURNER),
         guest_name: "burner".to_owned(),
-        knob: priority::SPEC.name,
+        knob: priority::FAMILY.name,
         changes: vec![Step {
             guest: id(BURNER),
             guest_name: "burner".to_owned(),

@@ -4,9 +4,9 @@ use super::hosts::{self, Shape};
 use super::world::World;
 use super::world::host::{Constants, Draw, Load, Traits};
 use trimtab_base::units::GuestId;
+use trimtab_tuner::control::disk;
 use trimtab_tuner::decision::Mode;
 use trimtab_tuner::engine::Command;
-use trimtab_tuner::family::disk;
 use trimtab_tuner::identify::Bottleneck;
 use trimtab_tuner::sample::GuestMeta;
 
@@ -144,13 +144,13 @@ fn a_trial_of_disk_limits_ends_when_a_limited_guests_load_grows() {
     allow(&mut w, slow, 90e6);
     allow(&mut w, fast, 140e6);
     for _ in 0..60 {
-        if w.decisions().all(|it| it.knob != disk::SPEC.name) {
+        if w.decisions().all(|it| it.knob != disk::FAMILY.name) {
             w.tick();
         }
     }
     w.seconds(4);
     allow(&mut w, fast, 1500e6);
     w.seconds(10);
-    let first = w.decisions().find(|it| it.knob == disk::SPEC.name).unwrap();
+    let first = w.decisions().find(|it| it.knob == disk::FAMILY.name).unwrap();
     assert!(first.outcome.starts_with("reverted: the limits hold the guests far below"), "{}", w.story());
 }

@@ -295,7 +295,7 @@ fn an_unplugged_vcpu_holds_up_nobody() {
 fn a_knob_that_only_a_newer_version_knows_stays_on_record() {
     let (mut w, _, a, _) = World::pinned_neighbours();
     let (knob, number) = (Knob::new("net.limit"), KnobValue::Number);
-    let held = HeldKnob { original: number(0), set: number(7), restore_to: None };
+    let held = HeldKnob::new(number(0), number(7));
     w.host.guests.get_mut(&a).unwrap().holdings.knobs.insert(knob, held.clone());
     w.lint.truth.insert((a, knob), held.original.clone());
     w.seconds(30);

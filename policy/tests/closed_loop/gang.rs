@@ -4,8 +4,8 @@ use super::hosts::{self, Shape};
 use super::world::host::{Constants, Load};
 use super::world::{PRIORITY, Priorities, QUOTA, SHARES, World};
 use trimtab_base::units::GuestId;
+use trimtab_tuner::control::gang::{NO_LIMIT, PERIOD_US};
 use trimtab_tuner::decision::{Decision, Mode, Verdict};
-use trimtab_tuner::family::gang::{NO_LIMIT, PERIOD_US};
 use trimtab_tuner::identify::Bottleneck;
 use trimtab_tuner::knob::{KnobValue, Name};
 use trimtab_tuner::sample::{GuestMeta, Sample};
@@ -314,6 +314,16 @@ fn turns_that_only_help_the_neighbour_are_taken_back() {
     let is_refuted = |d: &&Decision| d.outcome.contains("for job, which it was for");
     assert!(tried.peek().is_some_and(is_refuted), "{}", w.story());
     assert!(tried.all(|d| d.verdict == Verdict::Reverted), "{}", w.story());
+}
+
+#[test]
+fn the_journal_says_that_turns_have_ended_with_a_crash() {
+    let (mut w, job, _) = beside(Load::Burner, 2, job());
+    w.seconds(45);
+    w.crash();
+    w.seconds(3);
+    let first = w.decisions().next().unwrap();
+    assert!(!is_limited(&w, job) && first.verdict == Verdict::Reverted && first.was_kept, "{}", w.story());
 }
 
 #[test]

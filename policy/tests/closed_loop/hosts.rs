@@ -6,8 +6,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use trimtab_base::topology::{Cpu, CpuSet, Topology};
 use trimtab_base::units::GuestId;
+use trimtab_tuner::control::placement;
 use trimtab_tuner::decision::Mode;
-use trimtab_tuner::family::placement;
 use trimtab_tuner::knob::{Knob, KnobValue};
 use trimtab_tuner::sample::{GuestMeta, ThreadRole};
 

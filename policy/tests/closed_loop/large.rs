@@ -8,9 +8,9 @@ use super::world::{EMULATOR, PLACEMENT, Priorities, SHARES, World, iothread, vcp
 use std::sync::Arc;
 use trimtab_base::topology::{Cpu, CpuSet, Topology};
 use trimtab_base::units::GuestId;
+use trimtab_tuner::control::{Families, home_node, placement, service_cores};
 use trimtab_tuner::decision::{Mode, Verdict};
 use trimtab_tuner::engine::Command;
-use trimtab_tuner::family::{Families, home_node, placement, service_cores};
 use trimtab_tuner::knob::{Knob, KnobValue};
 use trimtab_tuner::sample::GuestMeta;
 
@@ -36,8 +36,7 @@ fn configure(w: &mut World, service_cores: bool, changes: u32) {
 
 /// Starts a guest with shares in proportion to its vCPUs, and its memory on `node`.
 fn start(w: &mut World, load: Load, vcpus: u32, node: Option<u32>) -> GuestId {
-    let excluded_knobs =
-        Families::default().specs().map(|it| it.name).filter(|it| *it != PLACEMENT).collect();
+    let excluded_knobs = Families::default().iter().map(|it| it.name).filter(|it| *it != PLACEMENT).collect();
     let meta =
         GuestMeta { weight: Some(1024 * vcpus), excluded_knobs, independent: true, ..GuestMeta::default() };
     let id = w.guest_with(&format!("g{:03}", w.host.guests.len()), load, vcpus, meta);

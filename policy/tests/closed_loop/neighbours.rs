@@ -159,7 +159,7 @@ fn aside_everything_is_as_before_and_anybody_may_turn_it() {
     w.host.guests.get_mut(&writer).unwrap().knobs = before;
     w.command(Command::Resume);
     w.seconds(40);
-    assert!(w.engine.host().guests[&writer].knobs.overrides.is_empty(), "{}", w.story());
+    assert!(w.engine.host().guests[&writer].knobs.overrides().is_empty(), "{}", w.story());
     assert!(!w.at_originals(), "nothing was learned from the pause: {}", w.story());
     w.assert_clean();
 }

@@ -171,3 +171,38 @@ fn pins_on_a_cpu_that_vanished_while_the_daemon_was_away_go_back() {
     assert!(!pinned(&w), "{}", w.story());
     w.assert_clean();
 }
+
+#[test]
+fn a_decision_waits_for_a_guest_that_the_next_daemon_cannot_read_yet() {
+    let (mut w, ..) = World::pinned_neighbours();
+    w.seconds(30);
+    let (late, decision) = (named(&w, "burner-b"), w.decisions().next().unwrap().clone());
+    w.host.guests.get_mut(&late).unwrap().unresponsive = true;
+    w.crash();
+    w.seconds(2);
+    let now = trimtab_base::units::MonoNs(w.host.now_ns);
+    let refusal = w.engine.command(now, decision.time, Command::Revert(Box::new(decision))).unwrap_err();
+    assert!(refusal.to_string().starts_with("burner-b has not been read"), "{refusal}");
+    for name in ["writer", "burner-a"] {
+        w.command(Command::Restore(Some(named(&w, name))));
+    }
+    assert_eq!(w.count(Verdict::Kept), 1, "{}", w.story());
+    w.host.guests.get_mut(&late).unwrap().unresponsive = false;
+    w.seconds(2);
+    w.command(Command::Restore(Some(late)));
+    assert!(w.count(Verdict::Kept) == 0 && w.at_originals(), "{}", w.story());
+}
+
+#[test]
+fn a_restore_ends_the_overrides_of_a_guest_that_has_not_been_read() {
+    let (mut w, ..) = World::pinned_neighbours();
+    let writer = named(&w, "writer");
+    w.seconds(2);
+    w.admin_sets(writer, vcpu(0), KnobValue::Cpus(CpuSet::one(1)));
+    w.seconds(2);
+    assert_eq!(w.host.guests[&writer].holdings.overrides.len(), 1);
+    w.crash();
+    w.command(Command::Restore(None));
+    w.seconds(2);
+    assert_eq!(w.host.guests[&writer].holdings.overrides.len(), 0);
+}

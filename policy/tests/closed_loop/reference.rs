@@ -38,7 +38,8 @@ fn decisions_of_many_hosts() {
         let (kind, mut world) = simulate(seed);
         world.stop(false);
         for decision in world.decisions() {
-            let (id, at, recipe, verdict) = (decision.id, decision.time.0, &decision.recipe, decision.verdict);
+            let (id, at, recipe, verdict) =
+                (decision.id, decision.time.0, &decision.recipe, decision.verdict);
             println!("{seed} #{id} at {at} {recipe} {verdict:?}: {}", decision.outcome);
         }
         let truths = hosts::truths(&world);

@@ -3,9 +3,9 @@
 use super::world::host::{DISK, Load};
 use super::world::{PRIORITY, Priorities, QUOTA, SHARES, World};
 use trimtab_base::units::GuestId;
+use trimtab_tuner::control::gang::NO_LIMIT;
 use trimtab_tuner::decision::Mode;
 use trimtab_tuner::engine::Command;
-use trimtab_tuner::family::gang::NO_LIMIT;
 use trimtab_tuner::knob::{KnobValue, Name};
 use trimtab_tuner::rules::{Rule, Rules};
 use trimtab_tuner::tuners::Tuner;

@@ -4,7 +4,7 @@ use super::hosts::{self, Shape};
 use super::world::host::{Constants, Load, Truth};
 use super::world::{PRIORITY, Priorities, World};
 use trimtab_base::units::GuestId;
-use trimtab_tuner::family::priority::SHARES;
+use trimtab_tuner::control::priority::SHARES;
 use trimtab_tuner::identify::Bottleneck;
 use trimtab_tuner::knob::Name;
 use trimtab_tuner::rules::Rule;
@@ -57,7 +57,8 @@ fn a_service_neither_suffers_by_turns_nor_blocks_them_whoever_comes_first() {
         }
         let done = harmless(&mut w, 900);
         assert!(done[1].gain() > 0.5, "{late:?}: {done:?}\n{}", w.story());
-        w.stop(true);
+        // A service that came first has shares of its own, which outlast a restart.
+        w.stop(late.is_none_or(|(_, load)| load != Load::Ranks));
         assert!(w.at_originals(), "{late:?}: {}", w.differences());
     }
 }

@@ -7,7 +7,7 @@ use super::world::{Priorities, QUOTA, SHARES, World};
 use std::ops::Range;
 use trimtab_base::topology::CpuSet;
 use trimtab_base::units::GuestId;
-use trimtab_tuner::family::priority::NICE;
+use trimtab_tuner::control::priority::NICE;
 use trimtab_tuner::sample::GuestMeta;
 
 pub(crate) fn unmarked(seed: u64, has_perf: bool) -> World {

@@ -3,10 +3,10 @@
 use super::world::host::Load;
 use super::world::{Priorities, World};
 use trimtab_base::units::GuestId;
+use trimtab_tuner::control::gang::{NO_LIMIT, QUOTA};
+use trimtab_tuner::control::vcpus::KNOB;
 use trimtab_tuner::decision::{Mode, Verdict};
 use trimtab_tuner::engine::Command;
-use trimtab_tuner::family::gang::{NO_LIMIT, QUOTA};
-use trimtab_tuner::family::vcpus::KNOB;
 use trimtab_tuner::knob::KnobValue;
 use trimtab_tuner::sample::GuestMeta;
 

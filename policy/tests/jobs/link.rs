@@ -5,9 +5,9 @@ use std::sync::Arc;
 use trimtab_base::topology::Topology;
 use trimtab_base::units::{GuestId, MonoNs, UnixMs};
 use trimtab_tuner::config::PolicyConfig;
+use trimtab_tuner::control::network::{self, NO_LIMIT};
 use trimtab_tuner::decision::{Decision, Effect, Holdings, Mode, Outcome, Verdict};
 use trimtab_tuner::engine::{Engine, Start};
-use trimtab_tuner::family::network::{self, NO_LIMIT};
 use trimtab_tuner::identify::Bottleneck;
 use trimtab_tuner::identify::network::Direction;
 use trimtab_tuner::knob::{Knob, KnobValue};
@@ -186,17 +186,17 @@ impl World {
             let mut queue = VecDeque::from(self.engine.observe(sample).effects);
             while let Some(effect) = queue.pop_front() {
                 match effect {
-                    Effect::Turn(turn) => {
-                        let guest = &mut self.guests[usize::from(turn.guest.0[0])];
-                        guest.holdings = turn.save.clone().unwrap_or_else(|| guest.holdings.clone());
+                    Effect::Write(batch) => {
+                        let guest = &mut self.guests[usize::from(batch.guest.0[0])];
+                        guest.holdings = batch.save.clone().unwrap_or_else(|| guest.holdings.clone());
                         guest.limit =
-                            turn.steps.last().and_then(|step| step.to.number()).unwrap_or(guest.limit);
-                        queue.extend(self.engine.turned(
+                            batch.steps.last().and_then(|step| step.to.number()).unwrap_or(guest.limit);
+                        queue.extend(self.engine.written(
                             now,
                             UnixMs(0),
-                            &turn,
+                            &batch,
                             true,
-                            &vec![Outcome::Done; turn.steps.len()],
+                            &vec![Outcome::Done; batch.steps.len()],
                         ));
                     }
                     Effect::Record(decision) => drop(self.decisions.insert(decision.id, decision)),

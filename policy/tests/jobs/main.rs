@@ -8,9 +8,9 @@ use rand::RngExt;
 use rand::seq::IteratorRandom;
 use site::Site;
 use std::sync::Arc;
+use trimtab_tuner::control::gang;
 use trimtab_tuner::decision::{Mode, Verdict};
 use trimtab_tuner::engine::Command;
-use trimtab_tuner::family::gang;
 use trimtab_tuner::knob::Name;
 use trimtab_tuner::rules::Rule;
 
@@ -189,7 +189,7 @@ fn no_turns_are_tried_while_a_crowded_node_cannot_take_them() {
             site.command(1, Command::SetMode(Mode::Observe));
         } else {
             let node = site.hosts[1].guests.values_mut().find(|it| it.job.is_some()).unwrap();
-            Arc::make_mut(&mut node.meta).excluded_knobs.insert(gang::SPEC.name);
+            Arc::make_mut(&mut node.meta).excluded_knobs.insert(gang::FAMILY.name);
         }
         site.seconds(600);
         let mut decisions = site.hosts.iter().flat_map(|host| host.decisions.values());

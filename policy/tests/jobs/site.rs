@@ -12,10 +12,10 @@ use trimtab_base::job::Heard;
 use trimtab_base::topology::Topology;
 use trimtab_base::units::{GuestId, HostId, MonoNs, UnixMs};
 use trimtab_tuner::config::PolicyConfig;
+use trimtab_tuner::control::gang::{NO_LIMIT, PERIOD_US, QUOTA};
+use trimtab_tuner::control::priority::SHARES;
 use trimtab_tuner::decision::{Decision, DecisionId, Effect, Holdings, Mode, Outcome};
 use trimtab_tuner::engine::{Command, Engine, Start};
-use trimtab_tuner::family::gang::{NO_LIMIT, PERIOD_US, QUOTA};
-use trimtab_tuner::family::priority::SHARES;
 use trimtab_tuner::knob::{Knob, KnobValue};
 use trimtab_tuner::sample::{
     CpuGroups, CpuTimes, GuestMeta, GuestSample, HostSample, NetSample, Sample, ThreadRole, ThreadSample,
@@ -285,16 +285,16 @@ impl Site {
         let mut queue = VecDeque::from(effects);
         while let Some(effect) = queue.pop_front() {
             match effect {
-                Effect::Turn(turn) => {
-                    let guest = host.guests.get_mut(&turn.guest).unwrap();
-                    guest.holdings = turn.save.clone().unwrap_or_else(|| guest.holdings.clone());
-                    guest.knobs.extend(turn.steps.iter().map(|step| (step.knob, step.to.clone())));
-                    queue.extend(host.engine.turned(
+                Effect::Write(batch) => {
+                    let guest = host.guests.get_mut(&batch.guest).unwrap();
+                    guest.holdings = batch.save.clone().unwrap_or_else(|| guest.holdings.clone());
+                    guest.knobs.extend(batch.steps.iter().map(|step| (step.knob, step.to.clone())));
+                    queue.extend(host.engine.written(
                         now,
                         wall,
-                        &turn,
+                        &batch,
                         true,
-                        &vec![Outcome::Done; turn.steps.len()],
+                        &vec![Outcome::Done; batch.steps.len()],
                     ));
                 }
                 Effect::Record(decision) => drop(host.decisions.insert(decision.id, decision)),

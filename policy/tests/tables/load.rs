@@ -2,15 +2,11 @@
 
 use super::setting::{Does, Priorities, Setting};
 use trimtab_base::units::GuestId;
-use trimtab_tuner::family::Families;
+use trimtab_tuner::control::Controllers;
 use trimtab_tuner::host::Host;
 use trimtab_tuner::identify::Finding;
-use trimtab_tuner::model::{CpuLoad, cpu_uses};
-use trimtab_tuner::propose::propose;
-
-fn cpu_loads(host: &Host) -> Vec<CpuLoad> {
-    trimtab_tuner::model::cpu_loads(host, Families::default())
-}
+use trimtab_tuner::model::{CpuLoad, cpu_loads, cpu_uses};
+use trimtab_tuner::supervise::propose::propose;
 
 /// Demand of each CPU, to a tenth.
 fn demands(host: &Host) -> Vec<f64> {
@@ -41,7 +37,7 @@ fn a_cpu_tells_who_wants_it_the_most_first() {
     let pinned =
         host.was("a", "vcpu0.affinity", "0").was("b", "vcpu0.affinity", "0").was("b", "vcpu1.affinity", "0");
     let host = pinned.host();
-    let uses = cpu_uses(&host, Families::default());
+    let uses = cpu_uses(&host);
     assert_eq!(uses.iter().map(|u| u.load).collect::<Vec<_>>(), cpu_loads(&host));
     let named = |id: &GuestId| host.guests[id].name.clone();
     let guests: Vec<(String, f64)> = uses[0].guests.iter().map(|(id, wants)| (named(id), *wants)).collect();
@@ -77,7 +73,7 @@ fn over_committed_and_idle_are_told_apart() {
 #[test]
 fn a_proposal_says_in_a_sentence_who_waits_for_whom() {
     let host = Setting::neighbours(Priorities::CgroupV1).busy(0, 1.0).busy(1, 1.0).host();
-    let proposals = propose(&host, Families::default(), &[]).safe;
+    let proposals = propose(&host, &Controllers::default(), &[]).safe;
     let says = |why: &str| why.contains(" % of its time for CPUs that ") && why.contains(" fill: ");
     assert!(!proposals.is_empty() && proposals.iter().all(|p| says(&p.why)), "{proposals:?}");
 }

@@ -1,11 +1,11 @@
 //! The model's predictions for situations with a known answer.
 
-use super::setting::{Does, Priorities, Setting, id};
+use super::setting::{Does, Priorities, Setting, id, plans};
 use trimtab_base::topology::{CpuSet, Topology};
+use trimtab_tuner::control::FAMILIES;
+use trimtab_tuner::control::placement::vcpu;
+use trimtab_tuner::control::priority::SHARES;
 use trimtab_tuner::decision::Step;
-use trimtab_tuner::family::placement::vcpu;
-use trimtab_tuner::family::priority::SHARES;
-use trimtab_tuner::family::{FAMILIES, Families};
 use trimtab_tuner::host::Host;
 use trimtab_tuner::identify::{Finding, GuestRole};
 use trimtab_tuner::knob::{Knob, KnobValue};
@@ -13,13 +13,8 @@ use trimtab_tuner::model::{Baseline, Prediction};
 use trimtab_tuner::objective::Term;
 
 fn of(host: &Host, recipe: &str) -> Prediction {
-    let plan = FAMILIES
-        .iter()
-        .filter_map(|family| family.spec().tried())
-        .flat_map(|c| c.plans(host))
-        .find(|p| p.recipe == recipe)
-        .unwrap();
-    Baseline::of(host, Families::default()).predict(host, &plan.steps).unwrap()
+    let plan = FAMILIES.iter().flat_map(|family| plans(family, host)).find(|plan| plan.recipe == recipe);
+    Baseline::of(host).predict(host, &plan.unwrap().steps).unwrap()
 }
 
 fn term<'a>(p: &'a Prediction, name: &str) -> &'a Term {
@@ -30,7 +25,7 @@ fn term<'a>(p: &'a Prediction, name: &str) -> &'a Term {
 fn turned(host: &Host, name: &str, knob: Knob, to: KnobValue) -> Prediction {
     let (guest, from) = (id(name), host.guests[&id(name)].knobs.values[&knob].clone());
     let change = Step { guest, guest_name: name.to_owned(), knob, from, to };
-    Baseline::of(host, Families::default()).predict(host, &[change]).unwrap()
+    Baseline::of(host).predict(host, &[change]).unwrap()
 }
 
 /// Lost time of the writer relative to untouched, as fitted to real hosts (docs/internals/algorithms/model.md).
@@ -47,7 +42,7 @@ fn equals() -> Setting {
 #[test]
 fn no_change_changes_nothing() {
     let host = equals().host();
-    let same = Baseline::of(&host, Families::default()).predict(&host, &[]).unwrap();
+    let same = Baseline::of(&host).predict(&host, &[]).unwrap();
     assert!(same.gain(&host.score).abs() < 1e-12 && same.harmed(&host.score).count() == 0);
     for t in &host.score.terms {
         let then = same.score.term(t.guest).unwrap();

@@ -1,9 +1,8 @@
 //! Placement on hosts with several NUMA nodes.
 
-use super::setting::{Does, Priorities, Setting, told};
+use super::setting::{Does, Priorities, Setting, plans, told};
 use trimtab_base::topology::{Cpu, Topology};
-use trimtab_tuner::family::Tried;
-use trimtab_tuner::family::placement::Placement;
+use trimtab_tuner::control::placement::FAMILY;
 use trimtab_tuner::host::Host;
 use trimtab_tuner::sample::Definition;
 
@@ -28,8 +27,8 @@ fn bound(setting: Setting, name: &str, vcpus: u32, cpus: &str) -> Setting {
 
 /// The first plan of this recipe.
 fn plan(host: &Host, recipe: &str) -> String {
-    let first: Vec<_> = Placement.plans(host).into_iter().filter(|it| it.recipe == recipe).take(1).collect();
-    told(&first, recipe)
+    let first = plans(&FAMILY, host).into_iter().find(|plan| plan.recipe == recipe);
+    told(first.as_slice(), recipe)
 }
 
 const A_GOES_HOME: &str = "a.vcpu0=0-3 a.vcpu1=0-3 a.emulator=0-3";
@@ -125,7 +124,7 @@ fn a_pin_to_both_threads_of_a_core_is_dedicated_with_several_nodes() {
         let siblings = Topology { cpus: (0..8).map(cpu).collect(), ..Topology::default() };
         let host = Setting::new(siblings, Priorities::CgroupV1).guest("w", 1024, Does::Writes(0.25));
         let host = host.guest("a", 1024, Does::Burns(2, 0.4)).guest("o", 1024, Does::Sleeps);
-        let plans = Placement.plans(&bound(host, "o", 1, "3,7").host());
+        let plans = plans(&FAMILY, &bound(host, "o", 1, "3,7").host());
         assert!(!plans.is_empty());
         plans.iter().flat_map(|plan| &plan.steps).any(|step| step.to.cpus().unwrap().contains(3))
     };

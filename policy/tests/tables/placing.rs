@@ -1,12 +1,11 @@
 //! The affinities that each placement recipe assigns.
 
-use super::setting::{Does, Priorities, Setting, planned};
+use super::setting::{Does, Priorities, Setting, planned, plans};
 use trimtab_base::topology::{Cpu, Topology};
-use trimtab_tuner::family::Tried;
-use trimtab_tuner::family::placement::Placement;
+use trimtab_tuner::control::placement::FAMILY;
 
 fn plan(setting: Setting, recipe: &str) -> String {
-    planned(&Placement, &setting.host(), recipe)
+    planned(&FAMILY, &setting.host(), recipe)
 }
 
 fn neighbours() -> Setting {
@@ -57,7 +56,7 @@ fn a_core_that_the_admin_gave_an_idle_guest_stays_its_own() {
         ["a", "b"].into_iter().fold(host, |host, name| host.guest(name, 1024, Does::Burns(2, 0.4)))
     };
     let is_sent_there = |setting: Setting| {
-        let plans = Placement.plans(&setting.host());
+        let plans = plans(&FAMILY, &setting.host());
         assert!(!plans.is_empty());
         plans.iter().flat_map(|plan| &plan.steps).any(|step| step.to.cpus().is_some_and(|to| to.contains(2)))
     };
@@ -71,7 +70,7 @@ fn a_core_that_the_admin_gave_an_idle_guest_stays_its_own() {
 #[test]
 fn nobody_waits_nothing_is_planned() {
     let easy = Setting::flat(2).guest("w", 1024, Does::Writes(0.01)).guest("a", 1024, Does::Burns(1, 0.99));
-    assert!(Placement.plans(&easy.host()).is_empty());
+    assert!(plans(&FAMILY, &easy.host()).is_empty());
 }
 
 #[test]
@@ -143,7 +142,7 @@ fn nobody_is_sent_to_the_core_of_a_busy_guest_nor_to_its_sibling() {
     let siblings = Topology { cpus: (0..8).map(cpu).collect(), ..Topology::default() };
     let host = Setting::new(siblings, Priorities::CgroupV1).guest("w", 1024, Does::Writes(0.25));
     let host = host.guest("a", 1024, Does::Burns(2, 0.4)).guest("o", 1024, Does::Burns(1, 0.5));
-    let plans = Placement.plans(&host.was("o", "vcpu0.affinity", "3").host());
+    let plans = plans(&FAMILY, &host.was("o", "vcpu0.affinity", "3").host());
     let others = plans.iter().flat_map(|plan| &plan.steps).filter(|step| step.guest_name != "o");
     let used: std::collections::BTreeSet<u32> =
         others.flat_map(|step| step.to.cpus().unwrap().iter()).collect();

@@ -1,14 +1,13 @@
 //! The shares, weights and nice values that each priority recipe assigns.
 
 use super::setting::Priorities::{self, CgroupV1, CgroupV2, Nice, Nothing};
-use super::setting::{Does, Setting, id, planned};
+use super::setting::{Does, Setting, id, planned, plans};
 use std::sync::Arc;
 use trimtab_base::topology::Topology;
-use trimtab_tuner::family::Tried;
-use trimtab_tuner::family::priority::{Priority, SPEC};
+use trimtab_tuner::control::priority::FAMILY;
 
 fn plan(setting: Setting, recipe: &str) -> String {
-    planned(&Priority, &setting.host(), recipe)
+    planned(&FAMILY, &setting.host(), recipe)
 }
 
 #[test]
@@ -31,7 +30,7 @@ fn recipes_by_name() {
     for (domain, recipe, expected) in table {
         assert_eq!(plan(Setting::neighbours(domain), recipe), expected, "{domain:?} {recipe}");
     }
-    assert!(Priority.plans(&Setting::neighbours(Nothing).host()).is_empty());
+    assert!(plans(&FAMILY, &Setting::neighbours(Nothing).host()).is_empty());
 }
 
 #[test]
@@ -42,7 +41,7 @@ fn one_step_after_the_other_and_back() {
     assert_eq!(plan(shares("8192"), "shares-default"), "w.shares=1024");
     assert_eq!(plan(shares("8192"), "shares-by-weight"), "", "a light guest keeps its standing");
     assert_eq!(plan(shares("2048").turned("a", "cpu.shares", "4096"), "shares-by-weight"), "a.shares=1024");
-    let last = Priority.plans(&shares("16384").host());
+    let last = plans(&FAMILY, &shares("16384").host());
     assert!(!last.iter().any(|p| p.recipe.starts_with("shares-x")), "{last:?}");
     let nice = || Setting::neighbours(Nice).turned("a", "cpu.nice", "3").turned("b", "cpu.nice", "3");
     assert_eq!(plan(nice(), "nice-x2"), "a.nice=6 b.nice=6", "on top of the weights");
@@ -88,9 +87,9 @@ fn nice_follows_the_weights() {
     assert_eq!(plan(light(), "nice-x4"), "a.nice=3");
     assert_eq!(plan(light().turned("w", "cpu.nice", "3"), "nice-x2"), "w.nice=0");
     let mut frozen = burners(2048, 1024).host();
-    Arc::make_mut(&mut frozen.guests.get_mut(&id("a")).unwrap().meta).excluded_knobs.insert(SPEC.name);
+    Arc::make_mut(&mut frozen.guests.get_mut(&id("a")).unwrap().meta).excluded_knobs.insert(FAMILY.name);
     assert_eq!(
-        planned(&Priority, &frozen, "nice-by-weight"),
+        planned(&FAMILY, &frozen, "nice-by-weight"),
         "b.nice=3",
         "beside one that is not to be turned too"
     );
@@ -108,7 +107,7 @@ fn shares_that_could_not_be_put_back_are_not_turned() {
 #[test]
 fn nobody_waits_nothing_is_planned() {
     let easy = Setting::flat(2).guest("w", 2048, Does::Writes(0.01)).guest("a", 1024, Does::Burns(1, 0.99));
-    assert!(Priority.plans(&easy.host()).is_empty());
+    assert!(plans(&FAMILY, &easy.host()).is_empty());
 }
 
 #[test]

@@ -6,10 +6,8 @@ pub use trimtab_base::mode::Mode;
 use crate::identify::habits::Habits;
 use crate::knob::{FamilyName, Knob, KnobValue};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use trimtab_base::units::{GuestId, UnixMs};
-
-/// In an outcome text, separates the reason for a late revert from the decision's earlier outcome.
-pub const BEFORE_THAT: &str = "; before that, ";
 
 /// A decision's sequence number. It is never reused, even across restarts.
 pub type DecisionId = u64;
@@ -27,6 +25,19 @@ pub struct Step {
     pub from: KnobValue,
     /// The new value.
     pub to: KnobValue,
+}
+
+impl Step {
+    /// The guest and the knob.
+    pub fn key(&self) -> (GuestId, Knob) {
+        (self.guest, self.knob)
+    }
+}
+
+impl std::fmt::Display for Step {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} of {}: {} -> {}", self.knob, self.guest_name, self.from, self.to)
+    }
 }
 
 /// A decision's effect on one guest's speed, relative to running alone (0 to 1).
@@ -112,6 +123,9 @@ pub struct Decision {
     pub verdict: Verdict,
     /// The reason for the verdict, in one sentence.
     pub outcome: String,
+    /// Whether it had been kept before it was reverted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub was_kept: bool,
     /// When the verdict was reached.
     pub closed: Option<UnixMs>,
 }
@@ -127,6 +141,16 @@ pub enum Outcome {
     Refused(String),
     /// No answer came: the knob may have either value.
     Unknown(String),
+}
+
+impl Outcome {
+    /// Why the knob is not known to have the value, if so.
+    pub fn failure(&self) -> Option<&str> {
+        match self {
+            Self::Done | Self::AlreadySo => None,
+            Self::Refused(why) | Self::Unknown(why) => Some(why),
+        }
+    }
 }
 
 impl std::fmt::Display for Outcome {
@@ -161,9 +185,9 @@ pub struct Lesson {
     pub last: UnixMs,
 }
 
-/// A batch of knob changes on one guest.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Turn {
+/// Writes to the knobs of one guest.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Batch {
     /// The guest to change.
     pub guest: GuestId,
     /// The guest's current name.
@@ -172,14 +196,16 @@ pub struct Turn {
     pub save: Option<Holdings>,
     /// The steps, in order. Empty if only the metadata needs updating.
     pub steps: Vec<Step>,
+    /// The knobs that may be written only if the write of an earlier one has succeeded, each with that one.
+    pub needs: BTreeMap<Knob, Knob>,
 }
 
 /// An action that the engine asks the daemon to perform.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
-    /// Save the record, then apply the steps, and report back with `Engine::turned`. No knob may change before its
+    /// Save the record, then apply the steps, and report back with `Engine::written`. No knob may change before its
     /// original is saved.
-    Turn(Turn),
+    Write(Batch),
     /// Insert or update this decision in the journal.
     Record(Decision),
     /// Insert or update this lesson.

@@ -10,10 +10,25 @@ use trimtab_base::units::UnixMs;
 pub struct HeldKnob {
     /// Its value before Trimtab first touched it.
     pub original: KnobValue,
-    /// The value that Trimtab set last. The record counts only while the knob still has it.
+    /// The value that Trimtab set last.
     pub set: KnobValue,
-    /// The value to restore if the daemon goes away; `None` once a decision has been kept.
+    /// The value to restore if the daemon goes away; `None` if `set` is to stay.
     pub restore_to: Option<KnobValue>,
+    /// Further values of Trimtab's that the knob may have, while a write is under way or has not been answered.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub or: Vec<KnobValue>,
+}
+
+impl HeldKnob {
+    /// The record of a value that is to stay. Like any record, it counts only while the knob has one of the values that it names.
+    pub fn new(original: KnobValue, set: KnobValue) -> Self {
+        Self { original, set, restore_to: None, or: Vec::new() }
+    }
+
+    /// The value that the knob is to have once the daemon is gone.
+    pub fn lasting(&self) -> &KnobValue {
+        self.restore_to.as_ref().unwrap_or(&self.set)
+    }
 }
 
 /// Records that the admin changed a knob by hand. Trimtab leaves that family of the guest alone until `restore`.

@@ -1,7 +1,6 @@
-//! The current state of the host and its guests, from which families plan and the model predicts.
+//! The current state of the host and its guests, from which controllers plan and the model predicts.
 //!
-//! Each part has one writer: `engine/guests.rs` for the set of guests, `engine/assessment.rs` for findings and the
-//! score, and `engine/ledger.rs` for knobs.
+//! Each part has one writer: `observe/` for the guests, their findings and the score, and `reconcile/` for knobs.
 
 use crate::config::PolicyConfig;
 use crate::decision::Step;
@@ -15,8 +14,8 @@ use crate::identify::network::{Link, PROGRESS_PER_S, Traffic};
 use crate::identify::service::Clients;
 use crate::identify::{Bottleneck, Finding, GuestRole};
 use crate::knob::{FamilyName, Knob, KnobValue, Name};
-use crate::knobs::Knobs;
 use crate::objective::{Score, Term};
+use crate::reconcile::{HasKnobs, Knobs};
 use crate::rules::RuleSettings;
 use crate::sample::{DEFAULT_WEIGHT, Definition, GuestMeta, GuestState, HostSettings, Numa};
 use crate::spin::{Coupling, Spin};
@@ -25,6 +24,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use trimtab_base::topology::{CpuGroups, CpuSet, Topology};
 use trimtab_base::units::{GuestId, MonoNs, UnixMs};
+
+/// The smallest host that has service cores.
+const SERVICE_CORES_FROM_CPUS: usize = 8;
 
 /// A guest state in which no knob may be tuned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,7 +82,7 @@ pub struct Guest {
     pub disks: Disks,
     /// Its traffic on the network.
     pub traffic: Traffic,
-    /// Whether it is one of several known nodes of a job; `engine/jobs` writes this and `takes_turns`.
+    /// Whether it is one of several known nodes of a job; `supervise/jobs` writes this and `takes_turns`.
     pub is_node: bool,
     /// Whether its quota is there so that it runs at the same time as the job's other nodes.
     pub takes_turns: bool,
@@ -88,6 +90,8 @@ pub struct Guest {
     pub definition: Option<Arc<Definition>>,
     /// Whether Trimtab limits it for its neighbours' benefit.
     pub limited: bool,
+    /// Whether a limit on its disk sets its pace, so that more CPU time cannot make it faster.
+    pub is_paced_by_disk: bool,
     /// The fraction of its memory on each NUMA node; empty if unknown.
     pub memory: BTreeMap<u32, f64>,
     /// The CPU on which each vCPU was last seen, by the vCPU's number.
@@ -212,6 +216,11 @@ impl Guest {
         self.coupling() != Coupling::Independent && self.finding.features.busy_vcpus() > 1
     }
 
+    /// Whether its work shows only in the time in which its vCPUs run together: they may be spinning, or the admin says that they do.
+    pub(crate) fn is_coupled(&self) -> bool {
+        self.may_spin() || (self.meta.gang && self.known_vcpus() > 1 && self.finding.role != GuestRole::Io)
+    }
+
     /// Whether it is a service, which is judged by its latency.
     pub fn serves(&self) -> bool {
         self.finding.features.serves()
@@ -272,6 +281,20 @@ impl Guest {
     }
 }
 
+impl HasKnobs for Guest {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn knobs(&self) -> &Knobs {
+        &self.knobs
+    }
+
+    fn knobs_mut(&mut self) -> &mut Knobs {
+        &mut self.knobs
+    }
+}
+
 /// Everything that the engine knows about the host.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -303,9 +326,9 @@ pub struct Host {
     pub busy: BTreeMap<u32, f64>,
     /// The ports by which guests reach other hosts, by name.
     pub links: BTreeMap<String, Link>,
-    /// The CPUs that are set aside for the guests' service threads; `engine/refit.rs` writes this.
+    /// The CPUs that are set aside for the guests' service threads; their controller writes this.
     pub service_cpus: CpuSet,
-    /// Whether a layout places the busy guests, is about to, or has found pins too risky; `engine/layouts.rs` writes this.
+    /// Whether a layout places the busy guests, is about to, or has found pins too risky; its controller writes this.
     pub has_layout: bool,
     /// The state of the memory on its NUMA nodes.
     pub numa: Arc<Numa>,
@@ -378,9 +401,24 @@ impl Host {
         self.guests.get(&step.guest)?.knobs.held(step.knob)
     }
 
-    /// The value that the knob of a step will have once any trial is undone and any lift is over, if Trimtab holds it.
-    pub fn lasting(&self, step: &Step) -> Option<&KnobValue> {
-        self.guests.get(&step.guest)?.knobs.lasting(step.knob)
+    /// Whether any knob is being written, or could be now.
+    pub fn is_writing(&self) -> bool {
+        self.guests.values().any(|guest| guest.knobs.is_writing(self.now))
+    }
+
+    /// Whether the admin wants service cores and the host is large enough.
+    pub(crate) fn wants_service_cores(&self) -> bool {
+        self.config.placement.service_cores && self.topology.cpus.len() >= SERVICE_CORES_FROM_CPUS
+    }
+
+    /// The CPUs that are idle, added up.
+    pub(crate) fn idle_cpus(&self) -> f64 {
+        self.busy.values().map(|busy| 1.0 - busy).sum()
+    }
+
+    /// What the guest's work is worth to the objective; 0 if it does not count.
+    pub(crate) fn worth(&self, guest: GuestId) -> f64 {
+        self.score.term(guest).map_or(0.0, Term::worth)
     }
 
     /// Whether the family may change the guest's knobs now.
@@ -416,7 +454,7 @@ impl Host {
     }
 
     /// The guest's manager, if this family's knobs would get in the way of its migrations.
-    pub(crate) fn manager_against(&self, guest: &Guest, family: FamilyName) -> Option<&'static str> {
+    fn manager_against(&self, guest: &Guest, family: FamilyName) -> Option<&'static str> {
         guest
             .meta
             .rules
@@ -436,7 +474,7 @@ impl Host {
         if let Some(manager) = self.manager_against(guest, family) {
             return Some(format!("belongs to {manager} (policy.placement.pin_managed)"));
         }
-        let taken_over = guest.knobs.overrides.get(&family).map(|it| &it.why);
+        let taken_over = guest.knobs.overrides().get(&family).map(|it| &it.why);
         self.disabled.get(&family).or(taken_over).or_else(|| guest.from_rules.denied.get(&family)).cloned()
     }
 }

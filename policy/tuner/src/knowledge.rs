@@ -11,6 +11,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use trimtab_base::units::{MonoNs, UnixMs};
 
+/// The profile of decisions that do not depend on the load. The admin's veto thus holds whatever the guests do next.
+pub(crate) const ANY_LOAD: &str = "any load";
+
 /// The admin's revert counts as this many consecutive failures: by default a back-off of eight minutes, then sixteen.
 const VETO_FAILURES: u32 = 4;
 

@@ -1,34 +1,37 @@
-//! The half of the policy that tunes one host: samples in, turns of knobs out.
+//! The half of the policy that tunes one host: samples in, writes to knobs out.
 //!
 //! ```text
-//! sample -> rates -> identify -> host -> family -> model -> propose -> engine -> decision
+//! sample -> observe -> control -> supervise -> reconcile -> decision
 //! ```
 
 pub mod advice;
 pub mod config;
+pub mod control;
 pub mod decision;
 pub mod engine;
-pub mod family;
 pub mod figure;
 pub mod gain;
 mod holdings;
 pub mod host;
 pub mod identify;
 pub mod knob;
-pub mod knobs;
 pub mod knowledge;
 pub mod layout;
 pub mod locality;
 pub mod metrics;
 pub mod model;
 pub mod objective;
-pub mod propose;
+mod observe;
 pub mod rates;
+mod reach;
 mod reason;
+pub mod reconcile;
 mod rule_check;
 pub mod rules;
 pub mod sample;
+mod scheduling;
 mod share;
 pub mod spin;
+pub mod supervise;
 pub mod trial;
 pub mod tuners;

@@ -1,10 +1,13 @@
 //! How near a guest's threads are to its memory.
 
-use crate::family::reach::role;
 use crate::host::{Guest, Host};
+use crate::reach::role;
 use crate::sample::ThreadRole;
 use std::collections::BTreeMap;
 use trimtab_base::topology::CpuSet;
+
+/// How much longer work takes on a node other than that of the memory or PCI device (docs/internals/algorithms/simulator.md).
+pub(crate) const REMOTE_COST: f64 = 0.2;
 
 /// The part of the guest's memory that is on the same nodes as its vCPUs, in their proportions; `None` if either is unknown.
 ///

@@ -1,9 +1,10 @@
 //! Describes bottlenecks and plans for the admin.
 
-use crate::family::{Plan, home_node, names, network, reach};
+use crate::control::{Plan, home_node, names, network};
 use crate::host::{Guest, Host};
 use crate::identify::Bottleneck;
 use crate::identify::network::Direction;
+use crate::reach;
 use trimtab_base::topology::CpuSet;
 
 /// The maximum number of guests listed by name.

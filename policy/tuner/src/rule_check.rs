@@ -1,6 +1,6 @@
 //! Validates a rule. That needs the registry of families, while the families only need to know what a rule says.
 
-use crate::family::FAMILIES;
+use crate::control::FAMILIES;
 use crate::rules::{Condition, Pattern, Problem, Rule};
 use trimtab_base::job::MAX_JOB_CHARS;
 use trimtab_base::section::check_range;
@@ -28,7 +28,7 @@ impl Rule {
         {
             bad("job", format!("has {count} characters, not 1 to {MAX_JOB_CHARS}"));
         }
-        let known = || FAMILIES.iter().map(|family| family.spec().name);
+        let known = || FAMILIES.iter().map(|family| family.name);
         for family in self.exclude.iter().filter(|name| known().all(|known| known != **name)) {
             let known: Vec<String> = known().map(|name| name.to_string()).collect();
             bad("exclude", format!("'{family}' is not a knob family: {}", known.join(", ")));

@@ -1,7 +1,7 @@
 //! Other software that tunes this host.
 //!
 //! Two tuners that set the same knob undo each other's work, and some schedulers ignore a knob altogether. Each family
-//! declares its conflicts in [`crate::family::Spec::conflict`].
+//! declares its conflicts in [`crate::control::Family::conflict`].
 
 use serde::{Deserialize, Serialize};
 use std::fmt;

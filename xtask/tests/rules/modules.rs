@@ -158,7 +158,7 @@ fn a_forbidden_view_is_found() {
 const FAMILIES: [&str; 2] = ["placement", "priority"];
 const NAME_FAMILIES: [&str; 7] = [
     "policy/tuner/src/advice/",
-    "policy/tuner/src/family/",
+    "policy/tuner/src/control/",
     "daemon/src/libvirt/knobs/",
     "daemon/src/libvirt/fake.rs",
     "daemon/src/libvirt/held.rs",
@@ -168,7 +168,7 @@ const NAME_FAMILIES: [&str; 7] = [
 
 fn families_named(text: &str) -> Vec<(usize, String)> {
     let of_family = |path: &[String]| {
-        path.windows(2).any(|two| two[0] == "family" && FAMILIES.contains(&two[1].as_str()))
+        path.windows(2).any(|two| two[0] == "control" && FAMILIES.contains(&two[1].as_str()))
     };
     let found = paths::named(text, &[]).into_iter().filter(|named| of_family(&named.path));
     found.map(|named| (named.line, named.path.join("::"))).collect()
@@ -189,5 +189,5 @@ fn only_a_familys_own_files_name_it() {
         &findings,
         "families of knobs are named by their own files alone (xtask/tests/rules/modules.rs)",
     );
-    assert_eq!(families_named("use trimtab_tuner::family::{FAMILIES, placement::EMULATOR};").len(), 1);
+    assert_eq!(families_named("use trimtab_tuner::control::{FAMILIES, placement::EMULATOR};").len(), 1);
 }

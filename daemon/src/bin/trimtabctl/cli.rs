@@ -22,7 +22,7 @@ Exit status:
   3  the daemon, or the bus, does not answer
   4  not authorized
   5  no such guest, host or decision
-  6  not every knob is back yet, or not every guest has left: the message names the others, and trimtabd goes on trying";
+  6  not every knob is back yet, or not every guest has been read or has left: the message names the others, and trimtabd goes on trying";
 
 /// Shown by `--help`, and the man page's description.
 const ABOUT: &str = "\

@@ -217,6 +217,7 @@ mod tests {
             after: None,
             verdict: "kept".to_owned(),
             outcome: String::new(),
+            was_kept: false,
             closed: None,
         };
         let text = details(&decision, &Output::new(false, crate::cli::ColorWhen::Never), now());

@@ -3,7 +3,7 @@
 use crate::control_loop::guests::TrackedGuest;
 use trimtab_base::units::GuestId;
 use trimtab_cluster::controller::{GuestFacts, GuestLoad, Interval};
-use trimtab_tuner::family::network::copy_limit_bps;
+use trimtab_tuner::control::network::copy_limit_bps;
 use trimtab_tuner::host::Host;
 use trimtab_tuner::rates::{GuestRates, Rates, RoleRates};
 

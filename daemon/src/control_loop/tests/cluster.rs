@@ -12,6 +12,7 @@ use crate::moves::MoveEvent;
 use trimtab_cluster::command::ClusterCommand;
 use trimtab_cluster::config::{ClusterMode, ClusterSection};
 use trimtab_cluster::controller::{self, Done, Interval};
+use trimtab_cluster::controller::{Call, Ticket};
 use trimtab_cluster::health::{Kind, Reading};
 use trimtab_cluster::link::{Origin, Report};
 use trimtab_cluster::peer::HostId;

@@ -140,12 +140,13 @@ impl Running {
                 Work::Perform(_, effects) => {
                     let mut work = Vec::new();
                     for effect in effects {
-                        let Effect::Turn(turn) = effect else { continue };
-                        for step in &turn.steps {
+                        let Effect::Write(batch) = effect else { continue };
+                        for step in &batch.steps {
                             self.guests.get_mut(&step.guest).unwrap().2 = step.to.number().unwrap();
                         }
-                        let turned = Turned { saved: true, outcomes: vec![Outcome::Done; turn.steps.len()] };
-                        work.extend(control.on_turned(now, wall, &turn, &turned));
+                        let written =
+                            Written { saved: true, outcomes: vec![Outcome::Done; batch.steps.len()] };
+                        work.extend(control.on_written(now, wall, &batch, &written));
                     }
                     work
                 }

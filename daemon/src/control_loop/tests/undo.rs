@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::libvirt::Metadata;
-use trimtab_tuner::family::placement::vcpu;
+use trimtab_tuner::control::placement::vcpu;
 use trimtab_tuner::sample::CpuGroups;
 
 const B: GuestId = GuestId([2; 16]);
@@ -13,7 +13,7 @@ type Answer = Result<Vec<String>, RequestError>;
 struct Pinned {
     rig: Rig,
     /// Turns that were asked for.
-    out: Vec<Turn>,
+    out: Vec<Batch>,
 }
 
 impl Pinned {
@@ -39,7 +39,7 @@ impl Pinned {
             let Work::Perform(_, effects) = item else { continue };
             let turns = effects
                 .into_iter()
-                .filter_map(|effect| if let Effect::Turn(turn) = effect { Some(turn) } else { None });
+                .filter_map(|effect| if let Effect::Write(batch) = effect { Some(batch) } else { None });
             self.out.extend(turns);
         }
     }
@@ -71,9 +71,9 @@ impl Pinned {
     /// Makes the turns that were asked for. True if there were any.
     fn perform(&mut self) -> bool {
         let turns = std::mem::take(&mut self.out);
-        for turn in &turns {
-            let turned = Turned { saved: true, outcomes: vec![Outcome::Done; turn.steps.len()] };
-            let work = self.rig.control.on_turned(MonoNs(self.rig.now), UnixMs(1), turn, &turned);
+        for batch in &turns {
+            let written = Written { saved: true, outcomes: vec![Outcome::Done; batch.steps.len()] };
+            let work = self.rig.control.on_written(MonoNs(self.rig.now), UnixMs(1), batch, &written);
             self.take(work);
         }
         !turns.is_empty()

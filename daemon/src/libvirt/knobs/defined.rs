@@ -5,9 +5,9 @@ use super::{disk, network, placement};
 use crate::absent::cpu_quota;
 use roxmltree::Node;
 use std::path::Path;
-use trimtab_tuner::family::gang::{NO_LIMIT, PERIOD_US, QUOTA};
-use trimtab_tuner::family::placement::{EMULATOR, iothread, vcpu};
-use trimtab_tuner::family::priority::{SHARES, usual};
+use trimtab_tuner::control::gang::{NO_LIMIT, PERIOD_US, QUOTA};
+use trimtab_tuner::control::placement::{EMULATOR, iothread, vcpu};
+use trimtab_tuner::control::priority::{SHARES, usual};
 use trimtab_tuner::knob::{Knob, KnobValue};
 use trimtab_tuner::sample::{CpuGroups, ThreadRole, ThreadSample};
 

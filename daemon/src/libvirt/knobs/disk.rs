@@ -6,9 +6,10 @@ use super::super::proxies::AFFECT_LIVE;
 use super::{Answer, KnobIo, Target, refused};
 use roxmltree::Node;
 use std::collections::HashMap;
-use trimtab_tuner::family::Family;
-use trimtab_tuner::family::disk::{Disk, Limit, NO_LIMIT, target};
-use trimtab_tuner::knob::{Knob, KnobValue};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use trimtab_tuner::control::Family;
+use trimtab_tuner::control::disk::{FAMILY, Limit, NO_LIMIT, target};
+use trimtab_tuner::knob::{Knob, KnobValue, device};
 use zbus::Variant;
 
 /// libvirt's names of the limits.
@@ -18,12 +19,18 @@ const NAMES: [(Limit, &str); 2] = [(Limit::Bytes, "total_bytes_sec"), (Limit::Re
 pub(super) struct DiskIo;
 
 impl KnobIo for DiskIo {
-    fn family(&self) -> &'static dyn Family {
-        &Disk
+    fn family(&self) -> &'static Family {
+        &FAMILY
     }
 
     fn read<'a>(&'a self, target: &'a Target) -> Answer<'a, Vec<(Knob, KnobValue)>> {
-        Box::pin(async move { Ok(limits(target.xml().await?.root_element())) })
+        Box::pin(async move {
+            let xml = target.xml().await?;
+            Ok(limits(xml.root_element())
+                .into_iter()
+                .chain(disks(xml.root_element()).flat_map(context))
+                .collect())
+        })
     }
 
     fn write<'a>(&'a self, guest: &'a Target, knob: Knob, value: &'a KnobValue) -> Answer<'a, ()> {
@@ -63,6 +70,23 @@ pub(super) fn limits(domain: Node<'_, '_>) -> Vec<(Knob, KnobValue)> {
     disks(domain).filter_map(of_disk).flatten().collect()
 }
 
+/// The bursts of a disk's limits, and a number that tells it from an earlier disk of its name. libvirt gives each source a new `index`.
+fn context(disk: Node<'_, '_>) -> Vec<(Knob, KnobValue)> {
+    let knob = |limit: Limit| limit.of(child(disk, "target")?.attribute("dev")?);
+    let burst = |(limit, name): (Limit, &str)| {
+        let most = child(child(disk, "iotune")?, &format!("{name}_max"))?.text()?.trim().parse().ok()?;
+        Some((device::burst(knob(limit)?)?, KnobValue::Number(most)))
+    };
+    let mut source = DefaultHasher::new();
+    child(disk, "source")
+        .iter()
+        .flat_map(Node::attributes)
+        .for_each(|attribute| attribute.value().hash(&mut source));
+    let identity = knob(Limit::Bytes).and_then(device::identity);
+    let identity = identity.map(|name| (name, KnobValue::Number(i64::from(source.finish() as u32))));
+    NAMES.into_iter().filter_map(burst).chain(identity).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -77,6 +101,18 @@ mod tests {
         let xml = format!("<domain><devices>{disks}<disk device='cdrom'/></devices></domain>");
         let document = roxmltree::Document::parse(&xml).unwrap();
         limits(document.root_element()).iter().map(|(knob, value)| format!("{knob} {value}")).collect()
+    }
+
+    #[test]
+    fn a_burst_and_another_source_show() {
+        let of = |source: &str, tune: &str| {
+            let xml = format!("<disk><source {source}/><iotune>{tune}</iotune><target dev='vda'/></disk>");
+            let values = context(roxmltree::Document::parse(&xml).unwrap().root_element());
+            values.iter().map(|(knob, value)| format!("{knob} {value}")).collect::<Vec<_>>()
+        };
+        let (first, burst) = ("file='/a' index='1'", "<total_bytes_sec_max>9000</total_bytes_sec_max>");
+        assert_eq!(of(first, burst), ["vda.bytes_per_s.burst 9000".to_owned(), of(first, "").remove(0)]);
+        assert_ne!(of(first, ""), of("file='/a' index='2'", ""));
     }
 
     #[test]

@@ -5,8 +5,9 @@ use super::super::stats::number;
 use super::{Answer, KnobIo, Parameters, Target, refused};
 use crate::absent::cpu_quota;
 use std::collections::HashMap;
-use trimtab_tuner::family::Family;
-use trimtab_tuner::family::gang::{Gang, NO_LIMIT, PERIOD_US, QUOTA};
+use trimtab_tuner::control::Family;
+use trimtab_tuner::control::gang::{FAMILY, NO_LIMIT, PERIOD_US, QUOTA};
+use trimtab_tuner::knob::cpu::PERIOD;
 use trimtab_tuner::knob::{Knob, KnobValue};
 use zbus::Variant;
 
@@ -23,14 +24,15 @@ const SHIFTING_US: i64 = 137;
 pub(super) struct GangIo;
 
 impl KnobIo for GangIo {
-    fn family(&self) -> &'static dyn Family {
-        &Gang
+    fn family(&self) -> &'static Family {
+        &FAMILY
     }
 
     fn read<'a>(&'a self, target: &'a Target) -> Answer<'a, Vec<(Knob, KnobValue)>> {
         Box::pin(async move {
-            let quota = target.cpu_controller().await?.and_then(quota);
-            Ok(quota.map(|quota| (QUOTA, KnobValue::Number(quota))).into_iter().collect())
+            let values = |parameters| Some([(QUOTA, quota(parameters)?), (PERIOD, period(parameters))]);
+            let values = target.cpu_controller().await?.and_then(values).into_iter().flatten();
+            Ok(values.map(|(knob, us)| (knob, KnobValue::Number(us))).collect())
         })
     }
 

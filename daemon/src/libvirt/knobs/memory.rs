@@ -7,8 +7,8 @@ use super::super::proxies::AFFECT_LIVE;
 use super::{Answer, KnobIo, Target, refused};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-use trimtab_tuner::family::Family;
-use trimtab_tuner::family::memory::{KNOB, Memory};
+use trimtab_tuner::control::Family;
+use trimtab_tuner::control::memory::{FAMILY, KNOB};
 use trimtab_tuner::knob::{Knob, KnobValue};
 
 /// A balloon normally reaches its target within 1.3 s.
@@ -24,8 +24,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 pub(super) struct MemoryIo;
 
 impl KnobIo for MemoryIo {
-    fn family(&self) -> &'static dyn Family {
-        &Memory
+    fn family(&self) -> &'static Family {
+        &FAMILY
     }
 
     fn read<'a>(&'a self, target: &'a Target) -> Answer<'a, Vec<(Knob, KnobValue)>> {

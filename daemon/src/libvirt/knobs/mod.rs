@@ -19,12 +19,12 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 use std::pin::Pin;
 use tokio::sync::OnceCell;
-use trimtab_tuner::family::{FAMILIES, Family};
+use trimtab_tuner::control::{FAMILIES, Family};
 use trimtab_tuner::knob::{Knob, KnobValue};
 use zbus::OwnedVariant;
 
 /// One entry per family. The length makes a missing entry a compile error.
-pub const KNOB_IO: [&dyn KnobIo; FAMILIES.len()] = [
+pub static KNOB_IO: [&dyn KnobIo; FAMILIES.len()] = [
     &placement::PlacementIo,
     &priority::PriorityIo,
     &gang::GangIo,
@@ -83,8 +83,8 @@ pub type Answer<'a, T> = Pin<Box<dyn Future<Output = zbus::Result<T>> + Send + '
 /// Reads and writes the knobs of one family.
 pub trait KnobIo: Send + Sync {
     /// The family that owns these knobs.
-    fn family(&self) -> &'static dyn Family;
-    /// The knobs that this guest has, with their values.
+    fn family(&self) -> &'static Family;
+    /// The knobs that this guest has, and the settings that they depend on, with their values.
     fn read<'a>(&'a self, target: &'a Target) -> Answer<'a, Vec<(Knob, KnobValue)>>;
     /// Sets one knob.
     fn write<'a>(&'a self, target: &'a Target, knob: Knob, value: &'a KnobValue) -> Answer<'a, ()>;

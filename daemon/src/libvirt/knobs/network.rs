@@ -5,8 +5,8 @@ use super::super::proxies::AFFECT_LIVE;
 use super::{Answer, KnobIo, Target, refused};
 use roxmltree::Node;
 use std::collections::HashMap;
-use trimtab_tuner::family::Family;
-use trimtab_tuner::family::network::{NO_LIMIT, Network, knob};
+use trimtab_tuner::control::Family;
+use trimtab_tuner::control::network::{FAMILY, NO_LIMIT, knob};
 use trimtab_tuner::identify::network::Direction;
 use trimtab_tuner::knob::{Knob, KnobValue};
 use zbus::Variant;
@@ -24,8 +24,8 @@ const BURST_KIB: (u32, u32) = (192, 8_192);
 pub(super) struct NetworkIo;
 
 impl KnobIo for NetworkIo {
-    fn family(&self) -> &'static dyn Family {
-        &Network
+    fn family(&self) -> &'static Family {
+        &FAMILY
     }
 
     fn read<'a>(&'a self, target: &'a Target) -> Answer<'a, Vec<(Knob, KnobValue)>> {

@@ -8,8 +8,8 @@ use crate::libvirt::{online_cpus, qemu_pid};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use trimtab_base::topology::CpuSet;
-use trimtab_tuner::family::Family;
-use trimtab_tuner::family::placement::{EMULATOR, Placement, iothread, role, vcpu};
+use trimtab_tuner::control::Family;
+use trimtab_tuner::control::placement::{EMULATOR, FAMILY, iothread, role, vcpu};
 use trimtab_tuner::knob::{Knob, KnobValue};
 use trimtab_tuner::sample::ThreadRole;
 
@@ -17,8 +17,8 @@ use trimtab_tuner::sample::ThreadRole;
 pub(super) struct PlacementIo;
 
 impl KnobIo for PlacementIo {
-    fn family(&self) -> &'static dyn Family {
-        &Placement
+    fn family(&self) -> &'static Family {
+        &FAMILY
     }
 
     fn read<'a>(&'a self, target: &'a Target) -> Answer<'a, Vec<(Knob, KnobValue)>> {

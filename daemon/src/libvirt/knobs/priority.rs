@@ -4,8 +4,8 @@ use super::super::proxies::AFFECT_LIVE;
 use super::nice::Nice;
 use super::{Answer, KnobIo, Target, refused};
 use std::collections::HashMap;
-use trimtab_tuner::family::Family;
-use trimtab_tuner::family::priority::{NICE, Priority, SHARES};
+use trimtab_tuner::control::Family;
+use trimtab_tuner::control::priority::{FAMILY, NICE, SHARES};
 use trimtab_tuner::knob::{Knob, KnobValue};
 use zbus::Variant;
 
@@ -16,8 +16,8 @@ const CPU_SHARES: &str = "cpu_shares";
 pub(super) struct PriorityIo;
 
 impl KnobIo for PriorityIo {
-    fn family(&self) -> &'static dyn Family {
-        &Priority
+    fn family(&self) -> &'static Family {
+        &FAMILY
     }
 
     fn read<'a>(&'a self, target: &'a Target) -> Answer<'a, Vec<(Knob, KnobValue)>> {

@@ -5,16 +5,16 @@
 use super::super::definition;
 use super::super::proxies::AFFECT_LIVE;
 use super::{Answer, KnobIo, Target, refused};
-use trimtab_tuner::family::Family;
-use trimtab_tuner::family::vcpus::{KNOB, Vcpus};
+use trimtab_tuner::control::Family;
+use trimtab_tuner::control::vcpus::{FAMILY, KNOB};
 use trimtab_tuner::knob::{Knob, KnobValue};
 
 /// Reads and writes the vcpus family's knob.
 pub(super) struct VcpusIo;
 
 impl KnobIo for VcpusIo {
-    fn family(&self) -> &'static dyn Family {
-        &Vcpus
+    fn family(&self) -> &'static Family {
+        &FAMILY
     }
 
     fn read<'a>(&'a self, target: &'a Target) -> Answer<'a, Vec<(Knob, KnobValue)>> {

@@ -1,8 +1,8 @@
 //! The daemon half of the example family: reads and writes its knob.
 
-use super::blkio::{Blkio, WEIGHT};
+use super::blkio::{FAMILY, WEIGHT};
 use std::collections::HashMap;
-use trimtab_tuner::family::Family;
+use trimtab_tuner::control::Family;
 use trimtab_tuner::knob::{Knob, KnobValue};
 use trimtabd::libvirt::knobs::{Answer, KnobIo, Target, refused};
 use zbus::{OwnedVariant, Variant};
@@ -10,8 +10,8 @@ use zbus::{OwnedVariant, Variant};
 pub(super) struct BlkioIo;
 
 impl KnobIo for BlkioIo {
-    fn family(&self) -> &'static dyn Family {
-        &Blkio
+    fn family(&self) -> &'static Family {
+        &FAMILY
     }
 
     fn read<'a>(&'a self, target: &'a Target) -> Answer<'a, Vec<(Knob, KnobValue)>> {

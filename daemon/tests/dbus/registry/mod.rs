@@ -1,4 +1,4 @@
-//! Follows the recipes for a knob family and a data source in docs/internals/ARCHITECTURE.md, and checks them end to end.
+//! Follows the recipes for a controller and a data source in docs/internals/ARCHITECTURE.md, and checks them end to end.
 //!
 //! The daemon is a second instance of this test program, on a private bus with a fake libvirt-dbus. Its guests are
 //! shells that burn CPU.
@@ -14,7 +14,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 use trimtab_client::{Client, HistoryQuery};
-use trimtab_tuner::family::Families;
+use trimtab_tuner::control::{Families, Family};
 use trimtabd::cli::Cli;
 use trimtabd::setup::{Registry, read_config, run_daemon};
 
@@ -23,6 +23,8 @@ const IN_TIME: Duration = Duration::from_secs(60);
 
 /// The number of busy guests: more than there are CPUs, so that they have to wait.
 const BUSY: u8 = 4;
+
+static FAMILIES: &[&Family] = &[&blkio::FAMILY];
 
 /// A child process that is killed on drop.
 struct Running(Child);
@@ -49,7 +51,7 @@ async fn the_daemon() {
     let cli = Cli::parse_from(["trimtabd", "--bus", "session", "--mode", "enforce"]);
     let config = read_config(&cli).unwrap();
     let registry = Registry {
-        families: Families(&[&blkio::Blkio]),
+        families: Families(FAMILIES),
         knobs: &[&io::BlkioIo],
         sources: vec![Box::new(threads::Threads)],
     };

@@ -3,17 +3,17 @@
 use super::host::{Host, Priorities};
 use std::collections::{BTreeMap, BTreeSet};
 use trimtab_base::units::GuestId;
-use trimtab_tuner::decision::{Decision, DecisionId, Effect, Holdings, Mode, Step, Turn, Verdict};
-use trimtab_tuner::family::Families;
-use trimtab_tuner::family::Undo;
-use trimtab_tuner::family::priority::{NICE, SHARES};
-use trimtab_tuner::family::{disk, gang, memory, service_cores, vcpus};
+use trimtab_tuner::control::Families;
+use trimtab_tuner::control::Undo;
+use trimtab_tuner::control::priority::{NICE, SHARES};
+use trimtab_tuner::control::{disk, gang, memory, service_cores, vcpus};
+use trimtab_tuner::decision::{Batch, Decision, DecisionId, Effect, Holdings, Mode, Step, Verdict};
 use trimtab_tuner::knob::{FamilyName, Knob, KnobValue};
 use trimtab_tuner::sample::GuestState;
 
 /// The family that a knob belongs to.
 pub(crate) fn family(knob: Knob) -> FamilyName {
-    Families::default().of(knob).unwrap().spec().name
+    Families::default().of(knob).unwrap().name
 }
 
 #[derive(Default)]
@@ -47,7 +47,7 @@ impl Lint {
     pub(crate) fn see(&mut self, effect: &Effect, host: &Host, mode: Mode, per_min: u32) {
         match effect {
             Effect::Record(d) => self.record(d, host, mode, per_min),
-            Effect::Turn(turn) => self.turn(turn, host, mode),
+            Effect::Write(batch) => self.write(batch, host, mode),
             Effect::Learn(l) => {
                 // An undoing by the admin counts as several failures.
                 let sane = l.kept <= l.tried && l.failures <= l.tried + 8 && l.mean_gain.is_finite();
@@ -62,7 +62,8 @@ impl Lint {
         self.check(!d.why.is_empty() && d.expected.is_finite(), || format!("no reason: {d:?}"));
         self.check(!d.changes.is_empty(), || format!("nothing to do: {d:?}"));
         let of = Families::default().named(d.knob).unwrap();
-        self.check(d.changes.iter().all(|c| of.owns(c.knob) || of.spec().borrows == Some(c.knob)), || {
+        let may_add = |knob| (d.knob, knob) == (gang::FAMILY.name, SHARES);
+        self.check(d.changes.iter().all(|c| (of.owns)(c.knob) || may_add(c.knob)), || {
             format!("mixed families: {d:?}")
         });
         self.check(d.changes.iter().all(|c| c.from != c.to), || format!("empty change: {d:?}"));
@@ -90,8 +91,8 @@ impl Lint {
             self.decided_ns.push(host.now_ns);
             let recent = self.decided_ns.iter().filter(|&&t| host.now_ns - t < 60_000_000_000).count();
             self.check(recent <= per_min as usize, || format!("{recent} decisions within a minute"));
-            let told = d.recipe == trimtab_tuner::family::soft_scaling::RECIPE
-                || d.knob == memory::SPEC.name
+            let told = d.recipe == trimtab_tuner::control::soft_scaling::RECIPE
+                || d.knob == memory::FAMILY.name
                 || d.guests.iter().any(|speed| speed.guest == d.guest);
             self.check(told, || format!("not a word on what it means to {}: {d:?}", d.guest_name));
         }
@@ -121,22 +122,22 @@ impl Lint {
         }
     }
 
-    fn turn(&mut self, turn: &Turn, host: &Host, mode: Mode) {
-        let Some(g) = host.guests.get(&turn.guest) else {
-            self.violations.push(format!("{} is not here", turn.guest_name));
+    fn write(&mut self, batch: &Batch, host: &Host, mode: Mode) {
+        let Some(g) = host.guests.get(&batch.guest) else {
+            self.violations.push(format!("{} is not here", batch.guest_name));
             return;
         };
         self.check(!g.unresponsive && !g.job_active, || format!("{} cannot be reached", g.name));
-        let record = turn.save.as_ref().unwrap_or(&g.holdings);
+        let record = batch.save.as_ref().unwrap_or(&g.holdings);
         for (knob, held) in &record.knobs {
-            let truth = self.truth.get(&(turn.guest, *knob)).cloned();
+            let truth = self.truth.get(&(batch.guest, *knob)).cloned();
             // The admin may have turned it since, unseen as long as the guest hangs.
-            let moved = self.admins.contains(&(turn.guest, *knob));
+            let moved = self.admins.contains(&(batch.guest, *knob));
             self.check(moved || truth.as_ref() == Some(&held.original), || {
                 format!("original of {knob}, {held:?}, is really {truth:?}")
             });
         }
-        for step in &turn.steps {
+        for step in &batch.steps {
             self.step(step, record, host, mode);
         }
     }
@@ -155,7 +156,11 @@ impl Lint {
         self.check(!(overwrites && self.admins.contains(&(c.guest, c.knob))), || {
             format!("{} of {} is the admin's", c.knob, g.name)
         });
-        if held.restore_to.as_ref() != Some(&c.to) {
+        // A pin goes back without the CPUs that have vanished.
+        let usable_part = held.lasting().cpus().map(|pin| KnobValue::Cpus(pin.and(&host.topology.cpu_set())));
+        let goes_back = (held.restore_to.is_some() || !held.or.is_empty() && held.set == held.original)
+            && (*held.lasting() == c.to || usable_part.as_ref() == Some(&c.to));
+        if !goes_back {
             let open = self.decisions.values().filter(|d| d.verdict == Verdict::Pending);
             // A quota on trial shrinks with the capacity, and never grows.
             let shrinks = |planned: &Step| {
@@ -165,7 +170,7 @@ impl Lint {
             let planned = open.flat_map(|d| &d.changes).any(|planned| planned == c || shrinks(planned));
             // A limit that was kept is fitted to the load.
             let loan = |d: &Decision| {
-                Families::default().named(d.knob).unwrap().spec().undo == Undo::AtEveryExit
+                Families::default().named(d.knob).unwrap().undo == Undo::AtEveryExit
                     || d.recipe == service_cores::RECIPE
             };
             let mut kept = self.decisions.values().filter(|d| d.verdict.is_in_force() && loan(d));

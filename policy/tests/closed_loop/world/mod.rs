@@ -12,11 +12,11 @@ use ram::Ram;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use trimtab_base::units::{GuestId, MonoNs, UnixMs};
 use trimtab_tuner::config::PolicyConfig;
-use trimtab_tuner::decision::{Decision, Effect, Lesson, Mode, Outcome, Step, Turn, Verdict};
+use trimtab_tuner::control::memory;
+use trimtab_tuner::control::placement;
+use trimtab_tuner::control::priority;
+use trimtab_tuner::decision::{Batch, Decision, Effect, Lesson, Mode, Outcome, Step, Verdict};
 use trimtab_tuner::engine::{Command, Engine, Start, Tick};
-use trimtab_tuner::family::memory;
-use trimtab_tuner::family::placement;
-use trimtab_tuner::family::priority;
 use trimtab_tuner::knob::{FamilyName, Knob, KnobValue};
 use trimtab_tuner::rules::Rules;
 use trimtab_tuner::sample::{GuestMeta, Sample};
@@ -24,12 +24,12 @@ use trimtab_tuner::sample::{GuestMeta, Sample};
 pub(crate) use host::Priorities;
 pub(crate) use lint::family;
 pub(crate) use tape::Tape;
-pub(crate) use trimtab_tuner::family::gang::QUOTA;
-pub(crate) use trimtab_tuner::family::placement::{EMULATOR, iothread, vcpu};
-pub(crate) use trimtab_tuner::family::priority::SHARES;
+pub(crate) use trimtab_tuner::control::gang::QUOTA;
+pub(crate) use trimtab_tuner::control::placement::{EMULATOR, iothread, vcpu};
+pub(crate) use trimtab_tuner::control::priority::SHARES;
 
-pub(crate) const PLACEMENT: FamilyName = placement::SPEC.name;
-pub(crate) const PRIORITY: FamilyName = priority::SPEC.name;
+pub(crate) const PLACEMENT: FamilyName = placement::FAMILY.name;
+pub(crate) const PRIORITY: FamilyName = priority::FAMILY.name;
 
 pub(crate) struct World {
     pub(crate) host: Host,
@@ -248,7 +248,7 @@ impl World {
 
     fn is_overridden(&self, guest: GuestId, knob: Knob) -> bool {
         let known = self.engine.host().guests.get(&guest);
-        known.is_some_and(|guest| guest.knobs.overrides.contains_key(&family(knob)))
+        known.is_some_and(|guest| guest.knobs.overrides().contains_key(&family(knob)))
     }
 
     pub(crate) fn command(&mut self, command: Command) -> Vec<String> {
@@ -300,12 +300,12 @@ impl World {
             self.tape.iter_mut().for_each(|tape| tape.note(&effect));
             self.lint.see(&effect, &self.host, mode, per_min);
             match effect {
-                Effect::Turn(_) if self.mute => {}
-                Effect::Turn(turn) => {
-                    let Some((saved, outcomes)) = self.turn(&turn) else { return };
+                Effect::Write(_) if self.mute => {}
+                Effect::Write(batch) => {
+                    let Some((saved, outcomes)) = self.write(&batch) else { return };
                     self.read_back_due = true;
                     let now = MonoNs(self.host.now_ns);
-                    self.queue.extend(self.engine.turned(now, UnixMs(0), &turn, saved, &outcomes));
+                    self.queue.extend(self.engine.written(now, UnixMs(0), &batch, saved, &outcomes));
                 }
                 Effect::Learn(l) => {
                     self.lessons.insert((l.profile.clone(), l.recipe.clone()), l);
@@ -318,19 +318,29 @@ impl World {
     }
 
     /// Saves, then makes the steps, like the real actuator; `None` if the daemon was killed meanwhile.
-    fn turn(&mut self, turn: &Turn) -> Option<(bool, Vec<Outcome>)> {
-        let unwritable = self.unwritable.contains(&turn.guest);
-        let saved = turn.save.is_none() || (!unwritable && self.host.guests.contains_key(&turn.guest));
-        if let (Some(record), true) = (&turn.save, saved) {
-            self.host.guests.get_mut(&turn.guest).unwrap().holdings = record.clone();
+    fn write(&mut self, batch: &Batch) -> Option<(bool, Vec<Outcome>)> {
+        let unwritable = self.unwritable.contains(&batch.guest);
+        let saved = batch.save.is_none() || (!unwritable && self.host.guests.contains_key(&batch.guest));
+        if let (Some(record), true) = (&batch.save, saved) {
+            self.host.guests.get_mut(&batch.guest).unwrap().holdings = record.clone();
         }
         let mut outcomes = Vec::new();
-        for step in &turn.steps {
+        for step in &batch.steps {
             if self.die_after == Some(0) {
                 self.die_after = None;
                 self.crashed = true;
                 self.crash();
                 return None;
+            }
+            let has_failed =
+                |first: &Knob| {
+                    batch.steps.iter().zip(&outcomes).any(|(step, outcome): (_, &Outcome)| {
+                        step.knob == *first && outcome.failure().is_some()
+                    })
+                };
+            if batch.needs.get(&step.knob).is_some_and(has_failed) {
+                outcomes.push(Outcome::Refused("it needs another knob".to_owned()));
+                continue;
             }
             let outcome = self.step(step, saved);
             let key = (step.guest, step.knob);
@@ -359,7 +369,7 @@ impl World {
         }
         match g.knobs.get(knob) {
             Some(is) if is == to => return Outcome::AlreadySo,
-            Some(is) if is != from => {
+            Some(is) if is != from && g.holdings.knobs.get(knob).is_none_or(|held| !held.or.contains(is)) => {
                 return Outcome::Refused(format!("somebody moved it: it is {is} and not {from}"));
             }
             _ => drop(g.knobs.insert(*knob, to.clone())),
@@ -379,6 +389,7 @@ impl World {
             let told = |held: &trimtab_tuner::decision::HeldKnob| {
                 let value = &guest.knobs[knob];
                 ![Some(&held.set), held.restore_to.as_ref(), Some(&held.original)].contains(&Some(value))
+                    && !held.or.contains(value)
             };
             guest.holdings.overrides.contains_key(&family(*knob))
                 || guest.holdings.knobs.get(knob).is_some_and(told)

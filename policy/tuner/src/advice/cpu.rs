@@ -3,8 +3,8 @@
 use super::Advice;
 use super::case::{Case, Cure, Nova};
 use super::size::{self, Basis, Size};
-use crate::family::vcpus::{could_use_more_vcpus, idle_cpus};
-use crate::family::{gang, priority};
+use crate::control::vcpus::could_use_more_vcpus;
+use crate::control::{gang, priority};
 use crate::identify::Bottleneck;
 use crate::sample::Vectors;
 
@@ -115,7 +115,7 @@ fn vcpus(case: Case) -> Option<Advice> {
     let (now, allowed) = (case.guest.vcpus?, case.guest.meta.vcpus_max?);
     if case.definition.vcpus? > now
         || allowed <= now
-        || idle_cpus(case.host) < 1.0
+        || case.host.idle_cpus() < 1.0
         || !could_use_more_vcpus(case.guest)
     {
         return None;

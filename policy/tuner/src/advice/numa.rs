@@ -5,13 +5,12 @@ use super::case::{Case, Cure, Nova};
 use super::plan::{self, node_of, pin_cure};
 use super::size::{self, Basis, Size};
 use crate::identify::cache::SIBLING_SPEED;
+use crate::layout::HOME;
 use crate::layout::{Pins, union};
 use crate::locality::local_memory;
 use std::collections::BTreeSet;
 use trimtab_base::topology::CpuSet;
 
-/// A pinned guest with less of its memory beside its vCPUs has a loss.
-const LOCAL_MIN: f64 = 0.75;
 /// The sizes of pages. A cell has a whole number of the largest that divides the guest's memory.
 const PAGES_KIB: [u64; 3] = [1 << 20, 2 << 10, 1];
 const PINNED: &str = "A pinned guest can move only to a host on which the same CPUs are free.";
@@ -190,8 +189,7 @@ fn remote(case: Case) -> Option<Advice> {
         .iter()
         .zip(&nodes)
         .filter(|(cell, node)| cell.node.is_some_and(|it| it != **node));
-    let far =
-        Some(far.max(crossed.count() as f64 / nodes.len() as f64)).filter(|far| *far > 1.0 - LOCAL_MIN)?;
+    let far = Some(far.max(crossed.count() as f64 / nodes.len() as f64)).filter(|far| *far > 1.0 - HOME)?;
     let cure = Cure {
         what: "Put its memory on the nodes of its vCPUs. They must have that much free when it starts."
             .to_owned(),

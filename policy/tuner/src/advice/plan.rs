@@ -1,7 +1,7 @@
 //! Pins for the guests' definitions. They are permanent, so every vCPU counts as busy, and memory is where a restart will put it.
 
 use super::case::{Case, Cure};
-use crate::family::placement::vcpu;
+use crate::control::placement::vcpu;
 use crate::host::Host;
 use crate::layout::{self, Cell, Pins, Site, union};
 use crate::sample::Numa;

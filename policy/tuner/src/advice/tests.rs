@@ -1,11 +1,11 @@
 //! Advice on made-up hosts. tests/tests/live/checkup applies the commands to real guests.
 
 use super::*;
-use crate::family::placement::{EMULATOR, vcpu};
+use crate::control::placement::{EMULATOR, vcpu};
 use crate::identify::features::RoleLoad;
 use crate::identify::{Bottleneck, GuestRole};
 use crate::knob::KnobValue;
-use crate::knobs::Knobs;
+use crate::reconcile::Knobs;
 use crate::sample::{Definition, Governor, HostSettings, Origin, ThreadRole, VirtualCell};
 use std::sync::Arc;
 use trimtab_base::topology::{Cpu, Topology};

@@ -1,12 +1,13 @@
 //! The admin's commands. Each returns at once, with one line per knob that it will change.
 
 use super::Engine;
-use super::log::describe;
-use super::trials::{Blame, Closing, End};
 use crate::config::PolicyConfig;
-use crate::decision::{BEFORE_THAT, Decision, DecisionId, Effect, Step, Verdict};
+use crate::decision::{Decision, DecisionId, Effect, Step};
 use crate::host::Guest;
 use crate::knob::Name;
+use crate::reconcile::Access;
+use crate::rules::Rules;
+use crate::supervise::Blame;
 use std::collections::BTreeSet;
 use trimtab_base::mode::Mode;
 use trimtab_base::section::Violation;
@@ -54,6 +55,9 @@ pub enum CommandError {
     /// The decision is not in force.
     #[error("decision {0} is not in force: {1}")]
     NotInForce(DecisionId, String),
+    /// A guest of the decision has not been read, so it is not known what is in force.
+    #[error("{0} has not been read yet; try again in a moment, or restore the other guests")]
+    Unread(String),
     /// The configuration has bad values; the old one stays.
     #[error("{}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))]
     BadConfig(Vec<Violation>),
@@ -75,16 +79,12 @@ impl Engine {
             Command::SetMode(mode) => self.set_mode(mode),
             Command::Pause => {
                 self.core.paused = true;
-                self.abort_trials("paused by command");
+                self.supervisor.interrupt_all(&mut self.core, "paused by command");
                 vec!["control is paused".to_owned()]
             }
             Command::PauseAndRestore => {
                 (self.core.paused, self.ignore_changes_until) = (true, MonoNs(u64::MAX));
-                self.abort_trials("paused by command");
-                let steps = self.core.ledger.restore(&mut self.core.host, None, |_, _| true);
-                self.close_kept(|_| true, "reverted: paused by command", false);
-                self.trials.finish_closing(&mut self.core);
-                steps.iter().map(describe).collect()
+                self.put_back(None, "paused by command", Blame::Nothing)
             }
             Command::Resume => {
                 self.core.paused = false;
@@ -96,12 +96,9 @@ impl Engine {
             Command::Revert(decision) => self.undo(&decision)?,
             Command::Restore(guest) => self.restore(guest)?,
             Command::LetGo(guest) => {
-                self.abort_trials("a guest goes to another host");
-                let steps = self.core.ledger.restore(&mut self.core.host, Some(guest), |_, _| true);
-                self.close_kept(|id| id == guest, "reverted: the guest goes to another host", false);
                 self.keep_hands_off([guest]);
-                self.trials.finish_closing(&mut self.core);
-                steps.iter().map(describe).collect()
+                self.restore_when_read(Some(guest), false);
+                self.put_back(Some(guest), "a guest goes to another host", Blame::Nothing)
             }
             Command::Reconfigure(config) => {
                 let violations = config.violations();
@@ -111,8 +108,7 @@ impl Engine {
                 let was = std::mem::replace(&mut self.configured_mode, config.mode);
                 let mode = if config.mode == was { self.core.host.config.mode } else { config.mode };
                 self.core.host.config = PolicyConfig { mode: self.core.host.config.mode, ..*config };
-                self.probations.replan();
-                self.layouts.replan();
+                self.supervisor.replan();
                 self.set_mode(mode)
             }
         };
@@ -122,23 +118,30 @@ impl Engine {
     /// Begins shutdown: stops deciding, reverts open trials and restores all knobs. With `keep` (a restart), it
     /// restores only those that must not outlive the daemon.
     ///
-    /// Keep calling `turned` and `wake` until `is_busy` is false or a timeout expires. Anything still held remains
-    /// recorded in the guests' metadata.
+    /// Keep calling `written` until `is_busy` is false. That covers only the guests that the engine has read and can reach; all that is
+    /// left remains recorded in the guests' metadata.
     pub fn stop(&mut self, now: MonoNs, wall: UnixMs, keep: bool) -> Vec<Effect> {
         self.set_time(now, wall);
         self.core.paused = true;
-        self.rules.clear();
-        self.core.log.effects.push(Effect::Remember(self.habits.clone()));
-        let (jobs, mut local) = self.jobs();
-        jobs.leave_rounds(&mut local, "trimtabd is stopping");
-        self.abort_trials("trimtabd is stopping");
-        self.scatter("trimtabd exits");
-        self.end_service_cores("trimtabd exits");
-        self.core.ledger.restore_on_exit(&mut self.core.host, self.core.families, !keep);
+        self.rules.replace(Rules::new());
+        self.rules.release(None);
+        self.core.log.effects.push(Effect::Remember(self.habits.habits.clone()));
+        self.supervisor.stop(&mut self.core);
         if !keep {
+            self.ignore_changes_until = MonoNs(u64::MAX);
+            self.put_back(None, "trimtabd was stopped", Blame::Nothing);
+        }
+        let sampled_at = self.core.host.sampled_at;
+        for guest in self
+            .core
+            .host
+            .guests
+            .values_mut()
+            .filter(|guest| guest.seen_at == sampled_at && !guest.job_active)
+        {
             // No further sample will tell that a slow guest answers again.
-            self.core.host.guests.values_mut().for_each(|guest| guest.unresponsive_since = None);
-            self.close_kept(|_| true, "reverted: trimtabd was stopped", false);
+            guest.knobs.set_access(if guest.obstacle().is_none() { Access::Full } else { Access::BackOnly });
+            guest.knobs.retry_now();
         }
         self.flush()
     }
@@ -146,61 +149,48 @@ impl Engine {
     fn set_mode(&mut self, mode: Mode) -> Vec<String> {
         let was = std::mem::replace(&mut self.core.host.config.mode, mode);
         if mode != Mode::Enforce && was == Mode::Enforce {
-            self.abort_trials("the mode is not enforce any more");
-            self.core.ledger.restore_on_exit(&mut self.core.host, self.core.families, true);
-            self.close_kept(|_| true, "reverted: the mode is not enforce any more", false);
+            self.put_back(None, "the mode is not enforce any more", Blame::Nothing);
         }
         vec![format!("mode is {mode}")]
     }
 
-    /// Reverts all open trials, and puts what is lifted back in force.
-    fn abort_trials(&mut self, why: &str) {
-        self.probations.end_checks(&mut self.core);
-        self.trials.end_all(&mut self.core, &End::interrupted(why));
+    /// Reverts all trials, and ends every wish for one guest or for all. A write that has
+    /// failed is repeated at once. Returns a line for each knob that goes back.
+    fn put_back(&mut self, only: Option<GuestId>, why: &str, blame: Blame) -> Vec<String> {
+        self.supervisor.interrupt_all(&mut self.core, why);
+        self.supervisor.release_guests(&mut self.core, only, why, blame);
+        self.rules.release(only);
+        let mut lines = Vec::new();
+        for guest in
+            self.core.host.guests.values_mut().filter(|guest| only.is_none_or(|only| only == guest.id))
+        {
+            guest.knobs.retry_now();
+            for (&knob, held) in guest.knobs.all_held().filter(|(_, held)| held.set != held.original) {
+                let (from, to) = (held.set.clone(), held.original.clone());
+                lines.push(
+                    Step { guest: guest.id, guest_name: guest.name.clone(), knob, from, to }.to_string(),
+                );
+            }
+        }
+        lines
     }
 
     fn undo(&mut self, decision: &Decision) -> Result<Vec<String>, CommandError> {
-        let id = decision.id;
-        let line =
-            |step: &Step| format!("{} of {}: {} -> {}", step.knob, step.guest_name, step.to, step.from);
-        if self.trials.open.iter().any(|trial| trial.decision.id == id) {
-            self.veto(decision);
-            self.trials.end(&mut self.core, |trial| trial.decision.id == id, &End::interrupted("by command"));
-            self.keep_hands_off(decision.changes.iter().map(|step| step.guest));
-            return Ok(decision.changes.iter().rev().map(line).collect());
+        let mut guests = decision.changes.iter().filter_map(|step| self.core.host.guests.get(&step.guest));
+        if let Some(unread) = guests.find(|guest| !guest.knobs.is_known() && decision.verdict.is_in_force()) {
+            return Err(CommandError::Unread(unread.name.clone()));
         }
-        if !decision.verdict.is_in_force() {
-            return Err(CommandError::NotInForce(id, format!("{:?}", decision.verdict).to_lowercase()));
-        }
-        let (mut lines, mut in_force) = (Vec::new(), false);
-        for step in decision.changes.iter().rev() {
-            match self.core.host.lasting(step) {
-                Some(value) if *value == step.to || self.core.families.is_fitted(decision) => {
-                    in_force = true;
-                    lines.push(line(step));
-                }
-                Some(value) => {
-                    lines.push(format!(
-                        "{} of {}: left, turned again, to {value}",
-                        step.knob, step.guest_name
-                    ));
-                }
-                None => {
-                    lines.push(format!("{} of {}: left, not Trimtab's any more", step.knob, step.guest_name));
-                }
-            }
-        }
-        if !in_force {
-            return Err(CommandError::NotInForce(id, lines.join("; ")));
-        }
-        self.abort_trials("an earlier decision was reverted by command");
-        // A fitted decision may have grown since the caller read it.
-        let decision = &self.trials.kept.remove(&id).unwrap_or_else(|| decision.clone());
-        self.veto(decision);
-        let outcome = format!("reverted by command{BEFORE_THAT}{}", decision.outcome);
-        self.trials.revert(&mut self.core, decision.clone(), &outcome, Blame::Nothing, None);
-        self.keep_hands_off(decision.changes.iter().map(|step| step.guest));
-        self.trials.finish_closing(&mut self.core);
+        let changed = |guest: &&mut Guest| decision.changes.iter().any(|step| step.guest == guest.id);
+        self.core.host.guests.values_mut().filter(changed).for_each(|guest| guest.knobs.retry_now());
+        let (lines, guests) = self.supervisor.undo(&mut self.core, decision).map_err(|lines| {
+            let why = if decision.verdict.is_in_force() {
+                lines.join("; ")
+            } else {
+                decision.verdict.as_str().to_owned()
+            };
+            CommandError::NotInForce(decision.id, why)
+        })?;
+        self.keep_hands_off(guests);
         Ok(lines)
     }
 
@@ -208,19 +198,16 @@ impl Engine {
         if let Some(id) = guest.filter(|id| !self.core.host.guests.contains_key(id)) {
             return Err(CommandError::NoGuest(id));
         }
-        self.abort_trials("restored by command");
-        let steps = self.core.ledger.restore(&mut self.core.host, guest, |_, _| true);
-        let mut lines: Vec<String> = steps.iter().map(describe).collect();
-        self.close_kept(|id| guest.is_none_or(|only| only == id), "reverted: restored by command", true);
+        self.restore_when_read(guest, true);
+        let mut lines = self.put_back(guest, "restored by command", Blame::Veto);
         let wanted: Vec<GuestId> =
             self.core.host.guests.keys().copied().filter(|&id| guest.is_none_or(|only| only == id)).collect();
         let (mut handed_back, mut theirs) = (0, BTreeSet::new());
         for id in &wanted {
             if let Some(guest) = self.core.host.guests.get_mut(id) {
-                let overrides = std::mem::take(&mut guest.knobs.overrides).len();
+                let overrides = self.reconciler.clear_overrides(*id, &mut guest.knobs);
                 handed_back += overrides;
                 theirs.extend((overrides > 0).then_some(*id));
-                self.core.ledger.enqueue(*id);
             }
         }
         match handed_back {
@@ -230,8 +217,8 @@ impl Engine {
         }
         // With the overrides cleared, rules apply to those families again too.
         let is_ruled = |guest: &&Guest| {
-            let turns = !guest.from_rules.knobs.is_empty() || theirs.contains(&guest.id);
-            wanted.contains(&guest.id) && turns && !guest.from_rules.by.is_empty()
+            let sets = !guest.from_rules.knobs.is_empty() || theirs.contains(&guest.id);
+            wanted.contains(&guest.id) && sets && !guest.from_rules.by.is_empty()
         };
         let ruled = self.core.host.guests.values().filter(is_ruled);
         lines.extend(ruled.map(|guest| {
@@ -241,55 +228,10 @@ impl Engine {
             format!("{name}: its knobs are turned again in {seconds} s if these rules still hold: {rules}")
         }));
         self.keep_hands_off(wanted);
-        self.trials.finish_closing(&mut self.core);
-        if lines.is_empty() {
-            lines.push("nothing to restore: Trimtab holds no knob of a running guest".to_owned());
-        }
         Ok(lines)
     }
 
-    /// Closes the kept decisions whose guests were all `restored`, and annotates partly restored ones. With `veto`, the
-    /// recipes of closed decisions back off.
-    fn close_kept(&mut self, restored: impl Fn(GuestId) -> bool, why: &str, veto: bool) {
-        for (id, mut decision) in std::mem::take(&mut self.trials.kept) {
-            let held = |step: &&Step| self.core.host.held(step).is_some();
-            let (back, left): (Vec<&Step>, Vec<&Step>) =
-                decision.changes.iter().filter(held).partition(|step| restored(step.guest));
-            match (back.first(), left.is_empty()) {
-                (None, true) => {} // Not held any more: the guest is gone, or the admin took over.
-                (Some(_), true) => {
-                    if veto {
-                        self.veto(&decision);
-                    }
-                    decision.verdict = Verdict::Reverted;
-                    decision.outcome = format!("{why}{BEFORE_THAT}{}", decision.outcome);
-                    self.trials.closing.push(Closing { decision, blame: Blame::Nothing, worth: None });
-                }
-                (None, false) => drop(self.trials.kept.insert(id, decision)),
-                (Some(some), false) => {
-                    let what = format!("; the knobs of {} were restored by command", some.guest_name);
-                    if !decision.outcome.contains(&what) {
-                        decision.outcome.push_str(&what);
-                        self.core.log.effects.push(Effect::Record(decision.clone()));
-                    }
-                    self.trials.kept.insert(id, decision);
-                }
-            }
-        }
-    }
-
-    /// Makes the recipe of a decision that the admin undid back off for a long time.
-    fn veto(&mut self, decision: &Decision) {
-        if decision.recipe.is_empty() {
-            return;
-        }
-        let now = (self.core.host.now, self.core.log.wall);
-        let knowledge = &mut self.core.chooser.knowledge;
-        let lesson = knowledge.veto(&decision.profile, &decision.recipe, now, &self.core.host.config.arbiter);
-        self.core.log.effects.push(Effect::Learn(lesson));
-    }
-
-    fn keep_hands_off(&mut self, guests: impl IntoIterator<Item = GuestId>) {
+    pub(super) fn keep_hands_off(&mut self, guests: impl IntoIterator<Item = GuestId>) {
         let until = self.core.host.now.after_ms(self.core.host.config.arbiter.after_command_ms);
         for id in guests {
             self.core.host.guests.entry(id).and_modify(|guest| guest.hands_off_until = until);

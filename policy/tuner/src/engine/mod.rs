@@ -1,75 +1,39 @@
 //! The engine: a deterministic state machine that takes samples, results and commands, and returns effects.
 //!
 //! ```text
-//!   observe(Sample)            turned(Turn, outcomes)         command(Command)         wake(now)
-//!        |                             |                            |                     |
-//!   guests: who is there        ledger: what is held           undo, mode, ...        ledger: retries
-//!   ledger: what was read back         |                            |                     |
-//!   assessment: what is going on       v                            |                     |
-//!   rules: what the admin wants        |                            |                     |
-//!   trials: a verdict?  <-- every step made?                        |                     |
-//!   probation: lift, or revert?                                     |                     |
-//!   jobs: with the other hosts?                                     |                     |
-//!   chooser: the next trial?                                        |                     |
-//!        +-----------------------------+----------------------------+---------------------+--> Vec<Effect>
+//!   Sample --> observe --> controllers --plans, wants--> supervisor --wishes--> reconciler --> Effect::Write
+//!                             ^                              ^                    ^    ^             |
+//!                           rules' exclusions            Command               rules   +-- written --+
 //! ```
 //!
-//! This file connects the parts, each of which has its own state: jobs act on probation, probation on trials, and all
-//! on the `Core`. `next_timeout` says when to call `wake`.
+//! This file only connects the parts. `next_timeout` says when to call `wake`.
 
-mod assessment;
-mod blocks;
-mod chooser;
-mod closing;
 mod command;
-mod core;
-mod decide;
-mod fitting;
-mod gains;
-mod guests;
-mod habits;
-mod jobs;
-mod layouts;
-mod ledger;
-mod lending;
-mod log;
-mod opening;
-mod probation;
+mod reading;
 pub mod recording;
-mod refit;
-mod rejection;
 pub mod replay;
+mod restoration;
 mod rules;
-mod soft_scaling;
-mod trials;
-mod verdict;
-mod work;
-mod yielding;
 
 pub use command::{Answer, Command, CommandError};
+pub use restoration::Restoration;
 
-use self::core::Core;
 use crate::config::PolicyConfig;
-use crate::decision::{Decision, DecisionId, Effect, Lesson, Outcome, Turn, Verdict};
-use crate::family::{Families, Family, gang};
+use crate::control::layout::{self, Layout, Layouts};
+use crate::control::{Families, Family, gang};
+use crate::decision::{Batch, Decision, DecisionId, Effect, Lesson, Outcome};
 use crate::host::Host;
 use crate::identify::habits::Habits;
-use crate::knowledge::Knowledge;
 use crate::model::{CpuUse, cpu_uses};
-use crate::propose::Proposal;
+use crate::observe::{self, HabitTracker, mark_disturbed};
 use crate::rates::Rates;
-use crate::rules::{Rules, Watch};
+use crate::reconcile::Reconciler;
+use crate::rules::Rules;
 use crate::sample::{Sample, Wanted};
-use assessment::mark_disturbed;
-use guests::GuestEvent;
-use jobs::{Jobs, Local};
-use layouts::Layouts;
-use ledger::Refusal;
-use log::Log;
-use probation::Probations;
-use rejection::Rejection;
-use std::collections::BTreeMap;
-use trials::{Blame, Closing, End, Trials};
+use crate::supervise::{Core, Supervisor};
+use reading::Unread;
+use rules::Enforcer;
+use trimtab_base::job::{Heard, Letter};
 use trimtab_base::mode::Mode;
 use trimtab_base::units::{GuestId, MonoNs, UnixMs};
 
@@ -108,241 +72,145 @@ pub struct Tick {
 #[derive(Default)]
 pub struct Engine {
     core: Core,
-    trials: Trials,
-    probations: Probations,
-    jobs: Jobs,
-    layouts: Layouts,
-    /// The proposals rejected in the last search, with the reasons.
-    rejected: Vec<(Proposal, Rejection)>,
+    habits: HabitTracker,
+    supervisor: Supervisor,
+    rules: Enforcer,
+    reconciler: Reconciler,
     /// Lessons from the journal, kept here until the first sample provides the current time.
     stored_lessons: Option<Vec<Lesson>>,
     /// Mode of the last configuration; a command may have set another since.
     configured_mode: Mode,
-    /// When idle guests may next be gathered.
-    gather_at: MonoNs,
-    /// When placements that span the host are next fitted to the load.
-    next_refit_at: MonoNs,
     /// Until this time, outside changes to knobs are not treated as overrides, and rules are suspended.
     ignore_changes_until: MonoNs,
-    /// Advice given, by profile and recipe, and when it may be repeated.
-    advised: BTreeMap<(String, String), MonoNs>,
-    rules: Rules,
-    watch: Watch,
-    habits: Habits,
-    /// When the habits were last updated, and when they were last saved.
-    habits_at: (MonoNs, MonoNs),
+    unread: Unread,
 }
 
 impl Engine {
     /// Creates an engine that has not seen a sample yet.
     pub fn new(start: Start) -> Self {
-        let mut trials = Trials::default();
-        for mut decision in start.decisions {
-            if decision.verdict.is_in_force() {
-                trials.kept.insert(decision.id, decision);
-            } else if decision.verdict == Verdict::Pending {
-                // The trial cannot resume after a gap in the measurements. The guests' metadata says what to restore.
-                decision.verdict = Verdict::Reverted;
-                "reverted: trimtabd stopped while measuring; what was still in force went back at the next start"
-                    .clone_into(&mut decision.outcome);
-                trials.closing.push(Closing { decision, blame: Blame::Nothing, worth: None });
-            }
-        }
-        trials.newly_kept = trials.kept.keys().map(|id| (*id, gains::Outcomes::default())).collect();
-        let mut engine = Self {
-            configured_mode: start.config.mode,
-            core: Core {
-                families: start.families,
-                host: Host { config: start.config, ..Host::default() },
-                log: Log { next_decision: start.next_decision, ..Log::default() },
-                ..Core::default()
-            },
-            trials,
+        let configured_mode = start.config.mode;
+        let host = Host { config: start.config, ..Host::default() };
+        Self {
+            core: Core::new(start.families, host, start.next_decision),
+            habits: HabitTracker::new(start.habits),
+            supervisor: Supervisor::new(start.families, start.decisions),
+            rules: Enforcer::new(start.rules),
             stored_lessons: Some(start.lessons),
-            rules: start.rules,
-            habits: start.habits,
+            configured_mode,
             ..Self::default()
-        };
-        engine.probations.admit_kept(&mut engine.core, &mut engine.trials);
-        engine
+        }
     }
 
     /// Processes one sample, which leads to at most one decision.
     ///
-    /// The sample must include every running guest, since a missing guest is treated as gone; so do not call this while
-    /// libvirt is unreachable. A sample that is not newer than the last one only returns the pending effects.
+    /// The sample must include every running guest, since a missing guest is treated as gone; so do not call this while libvirt has not
+    /// listed them. A sample that is not newer than the last one only returns the pending effects.
     pub fn observe(&mut self, sample: Sample) -> Tick {
         self.observe_with(sample, |_| ())
     }
 
     /// Like `observe`. `before_assessing` sees the engine once it knows the sample's guests and knobs.
     fn observe_with(&mut self, sample: Sample, before_assessing: impl FnOnce(&Self)) -> Tick {
-        if self.core.assessment.last().is_some_and(|last| sample.at <= last) {
+        if self.core.observer.last().is_some_and(|last| sample.at <= last) {
             let rates = Rates { at: sample.at, wall: sample.wall, ..Rates::default() };
             return Tick { rates, effects: std::mem::take(&mut self.core.log.effects) };
         }
         self.follow(&sample);
+        self.reconcile();
         before_assessing(self);
-        let is_trying = self.is_trying();
-        let rates = self.core.assessment.update(&mut self.core.host, self.core.families, sample, is_trying);
-        self.apply_rules(&rates);
-        self.update_habits(&rates);
-        self.core.chooser.update(&self.core.host);
-        self.step_changes(rates.dt_s);
-        self.fit();
-        self.refit_placement();
-        self.scale_softly(&rates);
-        self.lay_out();
-        self.start_loan();
-        self.decide();
+        let rates = self.assess(sample, !self.supervisor.is_quiet(&self.core.host), true);
+        self.supervisor.yield_forbidden(&mut self.core);
+        self.supervisor.step_trials(&mut self.core, rates.dt_s);
+        self.reconcile();
+        self.supervisor.step_kept(&mut self.core, rates.dt_s);
+        self.reconcile();
+        self.supervisor.follow_controllers(&mut self.core, &rates, |_| true);
+        self.reconcile();
+        self.supervisor.decide(&mut self.core);
         Tick { rates, effects: self.flush() }
     }
 
-    /// Advances the changes that are tried or kept by a tick of `dt_s` seconds; `None` after a gap.
-    fn step_changes(&mut self, dt_s: Option<f64>) {
-        let Self { core, trials, probations, jobs, .. } = self;
-        trials.finish_closing(core);
-        core.accounts.pass(
-            &mut core.host,
-            core.log.wall,
-            dt_s.unwrap_or_default(),
-            probations.outcomes(trials),
-        );
-        trials.step(core, dt_s.is_none());
-        probations.admit_kept(core, trials);
-        let mut claims = jobs.claims();
-        probations.step(core, trials, &mut claims, dt_s);
-        claims.decisions.into_iter().filter(|(_, is_due)| *is_due).for_each(|(id, _)| jobs.ask_for_check(id));
-        jobs.step(&mut Local { core, trials, probations });
-        probations.start_blocks(core);
+    /// Finds out what the guests do, and which rules hold. `is_trying` says whether a trial, a check or a write was under way.
+    fn assess(&mut self, sample: Sample, is_trying: bool, with_rules: bool) -> Rates {
+        let Core { host, observer, controllers, chooser, log, families, .. } = &mut self.core;
+        let rates = observer.update(host, controllers, sample, is_trying);
+        if with_rules {
+            self.rules.update(host, *families, &rates, host.now < self.ignore_changes_until, log);
+        }
+        log.effects.extend(self.habits.update(host, &rates));
+        chooser.update(host);
+        rates
     }
 
-    /// The jobs, and the parts that their rounds act on.
-    fn jobs(&mut self) -> (&mut Jobs, Local<'_>) {
-        let Self { core, trials, probations, jobs, .. } = self;
-        (jobs, Local { core, trials, probations })
-    }
-
-    /// Brings the host, its guests and their knobs in line with a sample.
-    fn follow(&mut self, sample: &Sample) {
-        (self.core.host.now, self.core.log.wall) = (self.core.host.now.max(sample.at), sample.wall);
-        self.core.started_at.get_or_insert(sample.at);
-        if let Some(lessons) = self.stored_lessons.take() {
-            let now = (self.core.host.now, self.core.log.wall);
-            self.core.chooser.knowledge = Knowledge::load(lessons, now, &self.core.host.config.arbiter);
-        }
-        self.core.host.cpu_groups = sample.host.cpu_groups;
-        self.core.host.numa.clone_from(&sample.host.numa);
-        self.core.host.settings = sample.host.settings;
-        self.core.host.processes.clone_from(&sample.host.processes);
-        self.core.host.disabled = self.core.families.disabled(&sample.host.tuners);
-        self.core.host.wall = (sample.wall, sample.host.utc_offset_s);
-        for (guest, event) in guests::update(&mut self.core.host, sample) {
-            self.on_guest_event(guest, event);
-        }
-        if *sample.host.topology != *self.core.host.topology {
-            self.probations.end_checks(&mut self.core);
-        }
-        if let Some(text) = self.core.ledger.update_topology(&mut self.core.host, sample) {
-            mark_disturbed(&mut self.core.host, None, sample.at);
-            self.trials.end_all(&mut self.core, &End::interrupted(text.clone()));
-            self.core.log.note(None, text);
-        }
-        let may_hold =
-            self.core.host.config.mode == Mode::Enforce && self.ignore_changes_until != MonoNs(u64::MAX);
-        for (guest, change) in
-            self.core.ledger.read_back(&mut self.core.host, self.core.families, sample, may_hold)
-        {
-            self.yield_to_admin(guest, &change);
-        }
-        self.yield_to_tuners();
-        self.yield_to_exclusions();
-    }
-
-    fn on_guest_event(&mut self, id: GuestId, event: GuestEvent) {
-        let name = self.core.host.guests.get(&id).map(|guest| guest.name.clone()).unwrap_or_default();
-        if matches!(event, GuestEvent::Restarted | GuestEvent::Gone) {
-            self.core.assessment.forget(id);
-            self.core.ledger.forget(id);
-            self.core.accounts.close(id, self.probations.outcomes(&mut self.trials));
-        }
-        match event {
-            GuestEvent::Renamed(old) => self.core.log.note(Some(id), format!("{old} is called {name} now")),
-            GuestEvent::BadMetadata(why) => self.core.log.note(Some(id), format!("{name}: {why}")),
-            GuestEvent::Blocked(why) => {
-                self.trials.abort_of(&mut self.core, id, &format!("{name} is not to be tuned: {why}"));
+    /// Tells the reconciler what is wanted, and the supervisor what has come of that.
+    fn reconcile(&mut self) {
+        loop {
+            let mut wanted = self.supervisor.wanted();
+            self.rules.wish(&mut wanted);
+            self.reconciler.want(&mut self.core.host.guests, &wanted);
+            if !self.supervisor.settle(&mut self.core) {
+                return;
             }
-            GuestEvent::Missing => self.trials.abort_of(&mut self.core, id, &format!("{name} is gone")),
-            GuestEvent::Restarted => {
-                self.trials.abort_of(&mut self.core, id, &format!("{name} was restarted"));
-            }
-            GuestEvent::QuotaOutdated(why) => self.end_quota(id, &format!("{name} {why}")),
-            GuestEvent::Gone => {}
         }
     }
 
-    /// Reports the result of a turn: whether its record was saved, and the outcome of each step.
-    pub fn turned(
+    /// Returns all effects, with the writes that are due.
+    fn flush(&mut self) -> Vec<Effect> {
+        let now = self.core.host.now;
+        for batch in self.reconciler.timed_out(now) {
+            let outcomes = vec![Outcome::Unknown("no answer came".to_owned()); batch.steps.len()];
+            let report = self.reconciler.written(&mut self.core.host.guests, now, &batch, false, &outcomes);
+            report
+                .failed
+                .iter()
+                .for_each(|(step, _)| self.supervisor.write_failed(&mut self.core, step, None));
+        }
+        self.reconcile();
+        let batches = self.reconciler.next_batches(&mut self.core.host.guests, now);
+        self.core.log.effects.extend(batches.into_iter().map(Effect::Write));
+        std::mem::take(&mut self.core.log.effects)
+    }
+
+    /// Reports the result of a batch: whether its record was saved, and the outcome of each step.
+    pub fn written(
         &mut self,
         now: MonoNs,
         wall: UnixMs,
-        turn: &Turn,
+        batch: &Batch,
         saved: bool,
         outcomes: &[Outcome],
     ) -> Vec<Effect> {
         self.set_time(now, wall);
-        // Fits do not count as disturbances, or the host would never be stable.
-        let fits =
-            self.core.host.guests.get(&turn.guest).is_some_and(|guest| guest.knobs.is_fitted(&turn.steps));
-        let done = self.core.ledger.turned(&mut self.core.host, turn, saved, outcomes);
-        if turn.steps.iter().any(|step| step.knob == gang::QUOTA) && !done.turned.is_empty() {
-            self.core.assessment.note_quota_set(now);
+        let report =
+            self.reconciler.written(&mut self.core.host.guests, self.core.host.now, batch, saved, outcomes);
+        if batch.steps.iter().any(|step| step.knob == gang::QUOTA) && !report.changed.is_empty() {
+            self.core.observer.note_quota_set(now);
         }
-        if !done.turned.is_empty() && !fits {
-            let only = self
-                .probations
-                .measured(&self.trials)
-                .map(|(_, guests)| guests)
-                .find(|guests| guests.contains(&turn.guest))
-                .cloned();
-            mark_disturbed(&mut self.core.host, only.as_ref(), now);
+        if report.disturbs {
+            mark_disturbed(&mut self.core.host, self.supervisor.measured_with(batch.guest), now);
         }
-        for Refusal { step, why, retry } in done.refused {
-            if retry == Some(true) {
+        for (step, why) in &report.failed {
+            self.supervisor.write_failed(&mut self.core, step, Some(why));
+        }
+        if !report.failed.is_empty() {
+            self.reconcile();
+        }
+        for (step, why) in &report.failed {
+            if self
+                .core
+                .host
+                .guests
+                .get(&step.guest)
+                .is_some_and(|guest| guest.knobs.has_just_failed(step.knob))
+            {
                 let text = format!(
                     "{} of {} could not be set to {}: {why}; tried again",
                     step.knob, step.guest_name, step.to
                 );
                 self.core.log.note(Some(step.guest), text);
             }
-            let why = format!("{} of {} was refused: {why}", step.knob, step.guest_name);
-            self.trials.end(&mut self.core, |trial| trial.turns(&step), &End::failed(why));
         }
-        self.trials.start_blocks(&mut self.core);
-        self.probations.admit_kept(&mut self.core, &mut self.trials);
-        self.probations.start_blocks(&mut self.core);
-        self.trials.finish_closing(&mut self.core);
         self.flush()
-    }
-
-    /// Whether a trial or check is running, or knobs are being turned.
-    fn is_trying(&self) -> bool {
-        self.taken().next().is_some()
-            || !self.trials.closing.is_empty()
-            || self.core.ledger.is_turning(&self.core.host)
-    }
-
-    /// The guests that an open trial or check affects, here or on another host of their job.
-    fn taken(&self) -> impl Iterator<Item = GuestId> {
-        self.probations
-            .measured(&self.trials)
-            .flat_map(|(_, guests)| guests)
-            .copied()
-            .chain(self.jobs.reserved())
-    }
-
-    fn is_taken(&self, guest: GuestId) -> bool {
-        self.taken().any(|id| id == guest)
     }
 
     /// Handles timeouts. Call it at the time given by `next_timeout`.
@@ -353,12 +221,7 @@ impl Engine {
 
     /// When `wake` is to be called next.
     pub fn next_timeout(&self) -> Option<MonoNs> {
-        self.core.ledger.next_timeout(&self.core.host)
-    }
-
-    /// Whether [`Self::take_letters`] would return any.
-    pub fn has_letters(&self) -> bool {
-        self.jobs.has_letters()
+        self.reconciler.next_timeout(&self.core.host.guests, self.core.host.now)
     }
 
     fn set_time(&mut self, now: MonoNs, wall: UnixMs) {
@@ -366,49 +229,68 @@ impl Engine {
         self.core.log.wall = wall;
     }
 
-    fn flush(&mut self) -> Vec<Effect> {
-        for turn in self.core.ledger.timed_out(self.core.host.now) {
-            let outcome = Outcome::Unknown("no answer came".to_owned());
-            let outcomes = vec![outcome; turn.steps.len()];
-            let done = self.core.ledger.turned(&mut self.core.host, &turn, false, &outcomes);
-            for refusal in done.refused {
-                let text = format!("{} of {} was not answered", refusal.step.knob, refusal.step.guest_name);
-                self.trials.end(&mut self.core, |trial| trial.turns(&refusal.step), &End::interrupted(text));
-            }
-        }
-        let turns = self.core.ledger.flush(&mut self.core.host);
-        self.core.log.effects.extend(turns.into_iter().map(Effect::Turn));
-        std::mem::take(&mut self.core.log.effects)
+    /// Replaces the rules from the next sample on. They must be valid.
+    pub fn set_rules(&mut self, rules: Rules) {
+        self.rules.replace(rules);
     }
 
+    /// Takes in another host's report of a job.
+    pub fn hear(&mut self, now: MonoNs, wall: UnixMs, heard: Heard) {
+        self.supervisor.hear(&self.core, now, wall, heard);
+    }
+
+    /// The reports for other hosts, which are to be sent at once: they bear the time `wall`.
+    pub fn take_letters(&mut self, wall: UnixMs) -> Vec<Letter> {
+        self.supervisor.take_letters(wall)
+    }
+}
+
+/// What can be asked of an engine.
+impl Engine {
     /// The current state of the host and its guests.
     pub fn host(&self) -> &Host {
         &self.core.host
     }
 
+    /// The families that it works with.
+    pub fn families(&self) -> Families {
+        self.core.families
+    }
+
     /// The demand on each usable CPU by guest, and its idle time. Too expensive to call on every tick.
     pub fn cpu_uses(&self) -> Vec<CpuUse> {
-        cpu_uses(&self.core.host, self.core.families)
+        cpu_uses(&self.core.host)
     }
 
     /// Which optional measurements the guest's next sample needs.
     pub fn wanted(&self, guest: GuestId, at: MonoNs) -> Wanted {
-        let Some(guest) = self.core.host.guests.get(&guest) else { return Wanted::default() };
-        let tried = self
-            .probations
-            .measured(&self.trials)
-            .any(|(blocks, _)| blocks.subjects.get(&guest.id).is_some_and(work::Subject::is_watched));
+        let host = &self.core.host;
+        let Some(guest) = host.guests.get(&guest) else { return Wanted::default() };
+        let tried = self.supervisor.watches(guest.id);
         Wanted {
             thread_io: guest.finding.role.does_io(),
             spin: tried || guest.spin.is_probed(at),
-            together: tried
-                || self
-                    .core
-                    .families
-                    .monitors()
-                    .any(|family| family.needs_vcpu_overlap(&self.core.host, guest)),
-            limits: at <= guest.stable_since.after_ms(REREAD_LIMITS_MS.max(2 * self.core.host.tick_ms())),
+            together: tried || gang::needs_overlap(host, guest),
+            limits: at <= guest.stable_since.after_ms(REREAD_LIMITS_MS.max(2 * host.tick_ms())),
         }
+    }
+
+    /// Whether [`Self::take_letters`] would return any.
+    pub fn has_letters(&self) -> bool {
+        self.supervisor.has_letters()
+    }
+
+    /// The guests whose quota's periods have to begin at the whole tenths of the wall clock's seconds.
+    pub fn in_turns(&self) -> impl Iterator<Item = GuestId> {
+        let guests = self.core.host.present().filter(|guest| guest.takes_turns && guest.obstacle().is_none());
+        let limited = guests
+            .filter(|guest| guest.knobs.number(gang::QUOTA).is_some_and(|quota| quota != gang::NO_LIMIT));
+        limited.map(|guest| guest.id)
+    }
+
+    /// One sentence on the job that the guest is a node of.
+    pub fn job_state(&self, guest: GuestId) -> Option<String> {
+        self.supervisor.job_state(self.core.host.now, guest)
     }
 
     /// Whether control is paused by command.
@@ -418,29 +300,50 @@ impl Engine {
 
     /// Decisions whose trials are open.
     pub fn open_decisions(&self) -> impl Iterator<Item = &Decision> {
-        self.trials.open.iter().map(|trial| &trial.decision)
+        self.supervisor.tried()
     }
 
-    /// Whether writes are in flight or due to be retried. At shutdown, wait for this to clear, with a timeout.
+    /// Whether writes are in flight or about to start. One that waits after a failure does not count.
     pub fn is_busy(&self) -> bool {
-        self.core.ledger.is_busy(&self.core.host)
+        self.core.host.is_writing()
+    }
+
+    /// The layout for the busy guests, whether or not it is in force.
+    ///
+    /// # Errors
+    /// Why there is none.
+    pub fn layout(&self) -> Result<&Layout, &str> {
+        self.core.controllers.find::<Layouts>().map_or(Err("this version has no layouts"), Layouts::layout)
+    }
+
+    /// The decision of the layout that is in force.
+    pub fn layout_in_force(&self) -> Option<&Decision> {
+        self.supervisor.kept().find(|decision| decision.recipe == layout::RECIPE)
+    }
+
+    /// The guest's current anomaly, worded to follow its name.
+    pub fn anomaly(&self, guest: GuestId) -> Option<String> {
+        observe::anomaly(self.core.host.guests.get(&guest)?)
+    }
+
+    /// One sentence on why nothing is done about a guest's bottleneck; `None` if it has none or a trial for it is open.
+    pub fn why_nothing(&self, guest: GuestId) -> Option<String> {
+        self.supervisor.why_nothing(&self.core, guest)
     }
 
     /// Why a guest, or some of its families, are not tuned; `None` if nothing prevents it.
     pub fn not_tuned(&self, guest: GuestId) -> Option<String> {
-        let guest = self.core.host.guests.get(&guest)?;
-        let reason = |family: &&dyn Family| {
-            let name = family.spec().name;
-            let why = self
-                .core
-                .host
-                .why_blocked(guest, name)
-                .or_else(|| family.why_unsuitable(&self.core.host, guest));
-            Some((name, why?))
+        let (host, families) = (&self.core.host, self.core.families);
+        let guest = host.guests.get(&guest)?;
+        let reason = |family: &Family| {
+            Some((
+                family.name,
+                host.why_blocked(guest, family.name).or_else(|| (family.why_unsuitable)(host, guest))?,
+            ))
         };
-        let reasons: Vec<_> = self.core.families.0.iter().filter_map(reason).collect();
+        let reasons: Vec<_> = families.iter().filter_map(reason).collect();
         let (_, first) = reasons.first()?;
-        if reasons.len() == self.core.families.0.len() && reasons.iter().all(|(_, why)| why == first) {
+        if reasons.len() == families.0.len() && reasons.iter().all(|(_, why)| why == first) {
             return Some(first.clone());
         }
         Some(reasons.iter().map(|(family, why)| format!("{family}: {why}")).collect::<Vec<_>>().join("; "))

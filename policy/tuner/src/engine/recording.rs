@@ -6,17 +6,17 @@
 //!
 //! These types are stored by field name for good: a field may be added, with a default, but never renamed.
 
-use super::assessment::Assessment;
-use super::chooser::Chooser;
 use super::{Engine, Tick};
 use crate::config::PolicyConfig;
 use crate::decision::{Decision, Effect};
 use crate::host::{Guest, Host};
 use crate::identify::habits::Habits;
 use crate::identify::{Bottleneck, GuestRole};
-use crate::knobs::Knobs;
+use crate::observe::Observer;
+use crate::reconcile::Knobs;
 use crate::rules::RuleSettings;
 use crate::sample::{GuestSample, Sample};
+use crate::supervise::Chooser;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use trimtab_base::topology::CpuSet;
@@ -43,7 +43,7 @@ pub enum Entry {
 #[serde(default)]
 pub struct State {
     pub(super) host: Host,
-    pub(super) assessment: Assessment,
+    pub(super) assessment: Observer,
     pub(super) habits: Habits,
     pub(super) habits_at: (MonoNs, MonoNs),
 }
@@ -75,9 +75,9 @@ pub struct RecordedTick {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Control {
-    /// The engine's time, which is after the sample's if a turn ended while the sample waited for libvirt.
+    /// The engine's time, which is after the sample's if a write ended while the sample waited for libvirt.
     pub(super) now: MonoNs,
-    /// Whether a trial or a check was open, or knobs were being turned.
+    /// Whether a trial or a check was open, or knobs were being written.
     pub(super) is_trying: bool,
     /// Until when the samples show the work of setting the last quota.
     pub(super) busy_until: MonoNs,
@@ -89,10 +89,8 @@ impl Control {
     /// For a sample that no engine has acted on. The guests' metadata says which of their knobs a daemon holds.
     pub fn read_only(sample: &Sample) -> Self {
         let of = |(id, guest): (&GuestId, &GuestSample)| {
-            let mut control = GuestControl::default();
-            let held = guest.holdings.clone().unwrap_or_default();
-            control.knobs.adopt(&held, guest.knobs.as_ref()?, &|_, one, other| one == other);
-            Some((*id, control))
+            let knobs = Knobs::recorded(guest.knobs.as_ref()?, &guest.holdings.clone().unwrap_or_default());
+            Some((*id, GuestControl { knobs, ..GuestControl::default() }))
         };
         Self { guests: sample.guests.iter().filter_map(of).collect(), ..Self::default() }
     }
@@ -155,9 +153,9 @@ impl Recorder {
     pub fn opening(engine: &Engine) -> [Entry; 3] {
         let state = State {
             host: engine.core.host.clone(),
-            assessment: engine.core.assessment.clone(),
-            habits: engine.habits.clone(),
-            habits_at: engine.habits_at,
+            assessment: engine.core.observer.clone(),
+            habits: engine.habits.habits.clone(),
+            habits_at: engine.habits.at,
         };
         [
             Entry::Config(Box::new(engine.core.host.config.clone())),
@@ -211,8 +209,8 @@ fn control(engine: &Engine) -> Control {
     };
     Control {
         now: host.now,
-        is_trying: engine.is_trying(),
-        busy_until: engine.core.assessment.busy_until,
+        is_trying: !engine.supervisor.is_quiet(host),
+        busy_until: engine.core.observer.busy_until,
         service_cpus: host.service_cpus.clone(),
         guests: host.guests.values().map(|guest| (guest.id, of(guest))).collect(),
     }

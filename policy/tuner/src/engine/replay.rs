@@ -2,13 +2,13 @@
 //!
 //! The samples cannot show what such a trial would have brought, so it is dropped as soon as it has begun.
 
-use super::ledger::Ledger;
 use super::recording::{Control, Found, Lessons, State, found};
-use super::trials::Trials;
 use super::{Engine, Start};
 use crate::config::PolicyConfig;
+use crate::control::{Kind, Proof};
 use crate::decision::{Decision, Effect, Verdict};
 use crate::host::Host;
+use crate::reconcile::Access;
 use crate::rules::Rules;
 use crate::sample::Sample;
 use std::collections::BTreeMap;
@@ -57,7 +57,7 @@ impl Replay {
     pub fn resume(&mut self, state: State) {
         let engine = &mut self.engine;
         engine.core.host = Host { config: engine.core.host.config.clone(), ..state.host };
-        (engine.core.assessment, engine.habits, engine.habits_at) =
+        (engine.core.observer, engine.habits.habits, engine.habits.at) =
             (state.assessment, state.habits, state.habits_at);
     }
 
@@ -68,7 +68,7 @@ impl Replay {
 
     /// Assesses one tick; `None` if it is not newer than the last.
     pub fn tick(&mut self, mut sample: Sample, control: Control) -> Option<Replayed> {
-        if self.engine.core.assessment.last().is_some_and(|last| sample.at <= last) {
+        if self.engine.core.observer.last().is_some_and(|last| sample.at <= last) {
             return None;
         }
         // `control` has them, as the recorded engine took them.
@@ -77,30 +77,25 @@ impl Replay {
         let is_trying = control.is_trying;
         self.impose(control);
         let engine = &mut self.engine;
-        let rates =
-            engine.core.assessment.update(&mut engine.core.host, engine.core.families, sample, is_trying);
-        if self.has_own_rules {
-            engine.apply_rules(&rates);
-        }
-        engine.update_habits(&rates);
-        engine.core.chooser.update(&engine.core.host);
-        // No queued write is ever made, so none may hold a trial back.
-        engine.core.ledger = Ledger::default();
+        let rates = engine.assess(sample, is_trying, self.has_own_rules);
         if !is_trying {
-            engine.update_layout();
-            engine.start_loan();
-            engine.decide();
+            // The others would only miss their decisions, of which a replay has none.
+            let computes = |kind: &Kind| matches!(kind.spec.proof, Proof::Computed(_));
+            engine.supervisor.follow_controllers(&mut engine.core, &rates, computes);
+            engine.supervisor.decide(&mut engine.core);
         }
         Some(Replayed { would_try: self.drop_trials(), found: found(&self.engine.core.host) })
     }
 
     fn impose(&mut self, control: Control) {
-        self.engine.core.assessment.busy_until = control.busy_until;
+        self.engine.core.observer.busy_until = control.busy_until;
         let host = &mut self.engine.core.host;
         (host.now, host.service_cpus) = (host.now.max(control.now), control.service_cpus);
         for (id, recorded) in control.guests {
             let Some(guest) = host.guests.get_mut(&id) else { continue };
             (guest.knobs, guest.is_owed) = (recorded.knobs, recorded.is_owed);
+            // No write is ever made, so none may hold a trial back.
+            guest.knobs.set_access(Access::None);
             (guest.is_node, guest.takes_turns) = (recorded.is_node, recorded.takes_turns);
             (guest.stable_since, guest.hands_off_until) = (recorded.stable_since, recorded.hands_off_until);
             if !self.has_own_rules {
@@ -112,7 +107,7 @@ impl Replay {
     /// Ends the trials that have just begun, and returns those that were not reported lately.
     fn drop_trials(&mut self) -> Vec<Decision> {
         let engine = &mut self.engine;
-        (engine.trials, engine.core.ledger) = (Trials::default(), Ledger::default());
+        engine.supervisor.forget_decisions();
         let (now, PolicyConfig { trial, arbiter, .. }) = (engine.core.host.now, &engine.core.host.config);
         self.reported.retain(|_, at| now.ms_since(*at) < REPEAT_MS);
         let mut new = Vec::new();

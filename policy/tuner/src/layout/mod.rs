@@ -18,7 +18,7 @@ use machine::Machine;
 use std::collections::{BTreeMap, BTreeSet};
 use trimtab_base::topology::{CpuSet, Topology};
 
-/// A node with this part of a cell's memory is its home.
+/// A node with this part of the memory of a guest or a cell is its home.
 pub(crate) const HOME: f64 = 0.75;
 /// Where cores are shared, rounding leaves each cell at least this part of its even share of them.
 const ROUNDED: f64 = 0.97;

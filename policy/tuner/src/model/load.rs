@@ -5,7 +5,6 @@
 
 use super::classes;
 use super::spread::spread;
-use crate::family::Families;
 use crate::host::{Guest, Host};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -47,9 +46,9 @@ pub struct CpuUse {
 }
 
 /// The load of every usable CPU, in numerical order.
-pub fn cpu_loads(host: &Host, families: Families) -> Vec<CpuLoad> {
+pub fn cpu_loads(host: &Host) -> Vec<CpuLoad> {
     let mut demand: BTreeMap<u32, f64> = BTreeMap::new();
-    demands(host, families, |cpu, _, wants| *demand.entry(cpu).or_default() += wants);
+    demands(host, |cpu, _, wants| *demand.entry(cpu).or_default() += wants);
     let load = |cpu: u32| CpuLoad {
         cpu,
         demand: demand.get(&cpu).copied().unwrap_or_default(),
@@ -59,9 +58,9 @@ pub fn cpu_loads(host: &Host, families: Families) -> Vec<CpuLoad> {
 }
 
 /// Like [`cpu_loads`], with a breakdown by guest.
-pub fn cpu_uses(host: &Host, families: Families) -> Vec<CpuUse> {
+pub fn cpu_uses(host: &Host) -> Vec<CpuUse> {
     let mut by_guest: BTreeMap<(u32, GuestId), f64> = BTreeMap::new();
-    demands(host, families, |cpu, guest, wants| *by_guest.entry((cpu, guest)).or_default() += wants);
+    demands(host, |cpu, guest, wants| *by_guest.entry((cpu, guest)).or_default() += wants);
     let of = |load: CpuLoad| {
         let all = (load.cpu, GuestId([0; 16]))..=(load.cpu, GuestId([u8::MAX; 16]));
         let wants = by_guest.range(all).filter(|(_, wants)| **wants > 0.0);
@@ -69,14 +68,14 @@ pub fn cpu_uses(host: &Host, families: Families) -> Vec<CpuUse> {
         guests.sort_by(|a, b| b.1.total_cmp(&a.1));
         CpuUse { load, guests }
     };
-    cpu_loads(host, families).into_iter().map(of).collect()
+    cpu_loads(host).into_iter().map(of).collect()
 }
 
 /// Calls `report` with (CPU, guest, demand) for each thread class on each CPU.
-fn demands(host: &Host, families: Families, mut report: impl FnMut(u32, GuestId, f64)) {
+fn demands(host: &Host, mut report: impl FnMut(u32, GuestId, f64)) {
     let cpus: Vec<u32> = host.topology.cpus.iter().map(|c| c.cpu).collect();
     let guests: Vec<&Guest> = host.present().collect();
-    let (classes, ..) = classes(host, families, &guests, &BTreeMap::new());
+    let (classes, ..) = classes(host, &guests, &BTreeMap::new());
     let loads: Vec<(&CpuSet, f64)> = classes.iter().map(|c| (&c.affinity, c.runnable)).collect();
     let spread = spread(&cpus, &loads);
     for (class, parts) in classes.iter().zip(&spread.parts) {

@@ -15,12 +15,12 @@ mod spread;
 pub use load::{CpuLoad, CpuUse, cpu_loads, cpu_uses};
 
 use crate::decision::Step;
-use crate::family::{Families, service_cores};
 use crate::host::{Guest, Host};
 use crate::identify::{GuestRole, cache};
 use crate::knob::{Knob, KnobValue};
 use crate::objective::{Score, Term, score};
 use crate::sample::ThreadRole;
+use crate::scheduling::{OVERLAP_IN_TURNS, Scheduling};
 use crate::share::{Claim, fill};
 use spread::spread;
 use std::collections::BTreeMap;
@@ -93,7 +93,7 @@ struct Class {
 struct Limit {
     /// CPU time that it may use, in CPUs.
     cpus: f64,
-    /// See `Scheduling::together`.
+    /// If the guest takes turns with its neighbours, the fraction of its CPU time in which its vCPUs overlap.
     together: Option<f64>,
 }
 
@@ -110,13 +110,12 @@ struct Raw {
     core_speed: f64,
     /// The mean of [`Guest::nearness`] over the time that it runs.
     nearness: f64,
-    /// See `Scheduling::together`.
+    /// If the guest takes turns with its neighbours, the fraction of its CPU time in which its vCPUs overlap.
     together: Option<f64>,
 }
 
 /// The model's result for the current knob values, against which plans are compared.
 pub struct Baseline {
-    families: Families,
     raw: Vec<Raw>,
     competition: Vec<f64>,
 }
@@ -127,14 +126,14 @@ const SATISFIED: f64 = 0.999;
 
 impl Baseline {
     /// Evaluates the present host.
-    pub fn of(host: &Host, families: Families) -> Self {
-        let (raw, competition) = evaluate(host, families, &BTreeMap::new(), None);
-        Self { families, raw, competition }
+    pub fn of(host: &Host) -> Self {
+        let (raw, competition) = evaluate(host, &BTreeMap::new(), None);
+        Self { raw, competition }
     }
 
     fn evaluate(&self, host: &Host, steps: &[Step]) -> Vec<Raw> {
         let changed: Changed<'_> = steps.iter().map(|c| ((c.guest, c.knob), &c.to)).collect();
-        evaluate(host, self.families, &changed, Some(&self.competition)).0
+        evaluate(host, &changed, Some(&self.competition)).0
     }
 
     /// Predicts the effect of `steps`; `None` if no guest is active.
@@ -192,15 +191,10 @@ type Changed<'a> = BTreeMap<(GuestId, Knob), &'a KnobValue>;
 
 /// The raw result and the competition of each guest. `reference` is the baseline's competition, or `None` when
 /// computing the baseline.
-fn evaluate(
-    host: &Host,
-    families: Families,
-    changed: &Changed<'_>,
-    reference: Option<&[f64]>,
-) -> (Vec<Raw>, Vec<f64>) {
+fn evaluate(host: &Host, changed: &Changed<'_>, reference: Option<&[f64]>) -> (Vec<Raw>, Vec<f64>) {
     let cpus: Vec<u32> = host.topology.cpus.iter().map(|c| c.cpu).collect();
     let subjects: Vec<&Guest> = host.present().collect();
-    let (classes, weights, limits) = classes(host, families, &subjects, changed);
+    let (classes, weights, limits) = classes(host, &subjects, changed);
     let runnable: Vec<f64> = sum_by_guest(subjects.len(), &classes, |c| c.runnable);
     let loads: Vec<(&CpuSet, f64)> = classes
         .iter()
@@ -217,7 +211,7 @@ fn evaluate(
             spread.even_out(n, STAYS_IN_CACHE);
         }
     }
-    let competition = competition(&classes, &spread, &weights, service_cores::is_on(host));
+    let competition = competition(&classes, &spread, &weights, host.wants_service_cores());
     let run_now: Vec<f64> = sum_by_guest(subjects.len(), &classes, |c| c.run);
     // A latency guest's speed follows from its waiting, and its demand from its speed.
     let speeds: Vec<f64> = (0..subjects.len())
@@ -284,21 +278,16 @@ fn sum_by_guest(n: usize, classes: &[Class], value: impl Fn(&Class) -> f64) -> V
 }
 
 /// The thread classes, and each guest's weight and quota, under the changed knobs.
-fn classes(
-    host: &Host,
-    families: Families,
-    guests: &[&Guest],
-    changed: &Changed<'_>,
-) -> (Vec<Class>, Vec<f64>, Vec<Limit>) {
+fn classes(host: &Host, guests: &[&Guest], changed: &Changed<'_>) -> (Vec<Class>, Vec<f64>, Vec<Limit>) {
     let usable = host.cpus();
     let scale = usable.len() as f64 / host.capacity().max(1e-9);
     let (mut classes, mut weights, mut limits) = (Vec::<Class>::new(), Vec::new(), Vec::new());
     for (guest, subject) in guests.iter().enumerate() {
-        let scheduling = families.scheduling(host, subject, |knob| changed.get(&(subject.id, knob)).copied());
+        let scheduling = Scheduling::of(host, subject, |knob| changed.get(&(subject.id, knob)).copied());
         weights.push(scheduling.weight);
         // The model shares out all CPUs, including the part that other processes use, so scale the quota to match.
         let cpus = scheduling.limit.map_or(f64::INFINITY, |limit| limit * scale);
-        limits.push(Limit { cpus, together: scheduling.together });
+        limits.push(Limit { cpus, together: scheduling.limit.map(|_| OVERLAP_IN_TURNS) });
         if subject.finding.role == GuestRole::Idle {
             continue;
         }

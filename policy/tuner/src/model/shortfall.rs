@@ -4,8 +4,9 @@
 use super::spread::Spread;
 use super::{Baseline, Class, Raw, evaluate, is_elastic};
 use crate::decision::Step;
-use crate::family::{home_node::REMOTE_COST, vcpu_affinity};
 use crate::host::{Guest, Host};
+use crate::locality::REMOTE_COST;
+use crate::reach;
 use std::collections::BTreeMap;
 
 /// A guest that keeps this part of its work does not pay for a change.
@@ -23,7 +24,7 @@ impl Baseline {
     /// A guest that gets too little by the changes which the steps `back` would undo. An elastic one may go down to its floor, since
     /// its entitlement moves with every phase of the others. Any other was pinned in order to gain.
     pub(crate) fn kept_short<'h>(&self, host: &'h Host, back: &[Step]) -> Option<&'h Guest> {
-        let (config, vcpu) = (&host.config.arbiter, vcpu_affinity(0));
+        let (config, vcpu) = (&host.config.arbiter, reach::vcpu(0));
         let is_pinned = |guest: &Guest| back.iter().any(|it| (it.guest, it.knob) == (guest.id, vcpu));
         let part = |guest: &Guest| match guest {
             _ if is_elastic(guest) => config.floor_pct / 100.0,
@@ -44,7 +45,7 @@ impl Baseline {
         let originals = host
             .present()
             .flat_map(|guest| guest.knobs.all_held().map(|(knob, held)| ((guest.id, *knob), &held.original)));
-        let (untouched, _) = evaluate(host, self.families, &originals.collect(), Some(&self.competition));
+        let (untouched, _) = evaluate(host, &originals.collect(), Some(&self.competition));
         let scale = host.capacity() / host.cpus().len() as f64;
         let is_short = |&(n, guest): &(usize, &Guest)| {
             let work = |raw: &Raw| {

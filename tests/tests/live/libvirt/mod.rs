@@ -11,10 +11,10 @@ use trimtab_base::units::GuestId;
 use trimtab_tests::site::Builder;
 use trimtab_tests::testbed::{proc, wait_for};
 use trimtab_tests::{Daemon, Guest, GuestSpec, Host, Site, live};
-use trimtab_tuner::decision::{HeldKnob, Holdings, Outcome, Step, Turn};
-use trimtab_tuner::family::placement::{EMULATOR, iothread, vcpu};
-use trimtab_tuner::family::priority::SHARES;
-use trimtab_tuner::family::vcpus;
+use trimtab_tuner::control::placement::{EMULATOR, iothread, vcpu};
+use trimtab_tuner::control::priority::SHARES;
+use trimtab_tuner::control::vcpus;
+use trimtab_tuner::decision::{Batch, HeldKnob, Holdings, Outcome, Step};
 use trimtab_tuner::knob::{Knob, KnobValue};
 use trimtab_tuner::sample::GuestState;
 use trimtabd::actuators::Actuator;
@@ -119,7 +119,7 @@ fn allowed(guest: &Guest, comm: &str) -> String {
 }
 
 /// Sets a knob as the engine does, first saving the original value in the guest's metadata.
-async fn turn(
+async fn write(
     actuator: &Actuator<LibvirtDbus>,
     guest: &Guest,
     knob: Knob,
@@ -127,10 +127,14 @@ async fn turn(
     to: &KnobValue,
 ) -> Outcome {
     let (guest, guest_name) = (id(guest), guest.name().to_owned());
-    let held = HeldKnob { original: from.clone(), set: to.clone(), restore_to: Some(from.clone()) };
+    let held = HeldKnob { restore_to: Some(from.clone()), ..HeldKnob::new(from.clone(), to.clone()) };
     let save = Some(Holdings { knobs: [(knob, held)].into(), ..Holdings::default() });
     let step = Step { guest, guest_name: guest_name.clone(), knob, from: from.clone(), to: to.clone() };
-    actuator.turn(&Turn { guest, guest_name, save, steps: vec![step] }).await.outcomes.remove(0)
+    actuator
+        .write(&Batch { guest, guest_name, save, steps: vec![step], ..Batch::default() })
+        .await
+        .outcomes
+        .remove(0)
 }
 
 #[test]
@@ -168,8 +172,8 @@ fn live_knobs_are_turned_undone_and_given_up_to_the_admin() {
             (SHARES, &shares, KnobValue::Number(2048), None),
         ];
         for (knob, from, to, thread) in &steps {
-            assert_eq!(turn(&actuator, a, *knob, from, to).await, Outcome::Done, "{knob}");
-            assert_eq!(turn(&actuator, a, *knob, from, to).await, Outcome::AlreadySo, "{knob}");
+            assert_eq!(write(&actuator, a, *knob, from, to).await, Outcome::Done, "{knob}");
+            assert_eq!(write(&actuator, a, *knob, from, to).await, Outcome::AlreadySo, "{knob}");
             assert_eq!(libvirt.knobs(id(a)).await.unwrap()[knob], *to);
             if let Some(thread) = thread {
                 assert_eq!(allowed(a, thread), to.to_string(), "{thread}");
@@ -179,7 +183,7 @@ fn live_knobs_are_turned_undone_and_given_up_to_the_admin() {
         let definition = host.virsh(&["dumpxml a --inactive"]).unwrap();
         assert!(!definition.contains("cputune") && !definition.contains("urn:trimtab:held"), "{definition}");
         for (knob, from, to, _) in &steps {
-            assert_eq!(turn(&actuator, a, *knob, to, from).await, Outcome::Done, "{knob}");
+            assert_eq!(write(&actuator, a, *knob, to, from).await, Outcome::Done, "{knob}");
         }
         trimtab_tests::promise_eq!(libvirt.knobs(id(a)).await.unwrap(), before);
         wait(&libvirt, |e| *e == LibvirtEvent::Tunable(id(a))).await;
@@ -189,13 +193,13 @@ fn live_knobs_are_turned_undone_and_given_up_to_the_admin() {
         wait(&libvirt, |e| *e == LibvirtEvent::Tunable(id(a))).await;
         let refused = |why: String| Outcome::Refused(why);
         assert_eq!(
-            turn(&actuator, a, vcpu(0), &all, &cpus("1")).await,
+            write(&actuator, a, vcpu(0), &all, &cpus("1")).await,
             refused(format!("somebody moved it: it is 0 and not {all}"))
         );
         // Invalid values are rejected, by us or by libvirt, and change nothing.
-        let nowhere = turn(&actuator, a, vcpu(1), &all, &cpus("4000")).await;
+        let nowhere = write(&actuator, a, vcpu(1), &all, &cpus("4000")).await;
         assert_eq!(nowhere, refused("CPU 4000 is not online".to_owned()));
-        let huge = turn(&actuator, a, SHARES, &shares, &KnobValue::Number(1 << 40)).await;
+        let huge = write(&actuator, a, SHARES, &shares, &KnobValue::Number(1 << 40)).await;
         assert!(matches!(huge, Outcome::Refused(_)), "{huge}");
         assert_eq!(libvirt.knobs(id(a)).await.unwrap()[&SHARES], shares);
 
@@ -236,8 +240,8 @@ async fn check_backup(host: &Host, actuator: &Actuator<LibvirtDbus>, a: &Guest, 
     std::fs::write(&backup, BACKUP).unwrap();
     host.virsh(&[&format!("backup-begin a {}", backup.display())]).unwrap();
     assert!(host.virsh(&["domjobinfo a"]).unwrap().contains("Backup"));
-    assert_eq!(turn(actuator, a, vcpu(1), all, &cpus("0")).await, Outcome::Done);
-    assert_eq!(turn(actuator, a, vcpu(1), &cpus("0"), all).await, Outcome::Done);
+    assert_eq!(write(actuator, a, vcpu(1), all, &cpus("0")).await, Outcome::Done);
+    assert_eq!(write(actuator, a, vcpu(1), &cpus("0"), all).await, Outcome::Done);
     host.virsh(&["domjobabort a"]).unwrap();
 }
 
@@ -247,10 +251,10 @@ async fn check_hot_plug(actuator: &Actuator<LibvirtDbus>, a: &Guest) {
         return;
     }
     let (two, three) = (KnobValue::Number(2), KnobValue::Number(3));
-    assert_eq!(turn(actuator, a, vcpus::KNOB, &two, &three).await, Outcome::Done);
+    assert_eq!(write(actuator, a, vcpus::KNOB, &two, &three).await, Outcome::Done);
     let uses = || if a.console().contains("cpus=0-2") { Ok(()) } else { Err(a.console()) };
     wait_for("a guest that uses its new vCPU", PATIENCE, uses).unwrap();
-    let undone = turn(actuator, a, vcpus::KNOB, &three, &two).await;
+    let undone = write(actuator, a, vcpus::KNOB, &three, &two).await;
     assert!(matches!(undone, Outcome::Done | Outcome::AlreadySo), "{undone}");
 }
 
@@ -356,7 +360,7 @@ fn live_a_hung_qemu_concerns_nobody_else() {
         let before = Instant::now();
         assert!(matches!(libvirt.job_active(id(a)).await, Err(LibvirtError::BackedOff { .. })));
         let first = cpus("0");
-        let pin = |guest| turn(&actuator, guest, vcpu(0), &all, &first);
+        let pin = |guest| write(&actuator, guest, vcpu(0), &all, &first);
         let Outcome::Refused(why) = pin(a).await else { panic!() };
         assert!(why.starts_with("a does not answer"), "{why}");
         assert!(before.elapsed() < config(&host).read_timeout, "a refusal that waited");

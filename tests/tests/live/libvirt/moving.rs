@@ -1,12 +1,12 @@
 //! Knobs during and after live migration.
 
-use super::{PATIENCE, allowed, client, cpus, id, run, turn};
+use super::{PATIENCE, allowed, client, cpus, id, run, write};
 use std::time::{Duration, Instant};
 use trimtab_tests::outcome::can_migrate;
 use trimtab_tests::trimtab::{Start, command};
 use trimtab_tests::{GuestSpec, Site, live};
+use trimtab_tuner::control::placement::vcpu;
 use trimtab_tuner::decision::Outcome;
-use trimtab_tuner::family::placement::vcpu;
 use trimtabd::actuators::Actuator;
 use trimtabd::libvirt::Hypervisor;
 
@@ -21,7 +21,7 @@ fn live_a_migrating_guest_is_not_tuned() {
         let actuator = Actuator::new(libvirt.clone(), "/sys".into());
         let knobs = libvirt.knobs(id(&a)).await.unwrap();
         let first = cpus("0");
-        let pin = || turn(&actuator, &a, vcpu(0), &knobs[&vcpu(0)], &first);
+        let pin = || write(&actuator, &a, vcpu(0), &knobs[&vcpu(0)], &first);
         assert!(!libvirt.job_active(id(&a)).await.unwrap());
         let migrate = format!("migrate a --live --p2p --bandwidth 1 qemu+tcp://{}/system", to.name());
         let migration = tokio::task::spawn_blocking({

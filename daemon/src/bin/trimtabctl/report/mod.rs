@@ -13,7 +13,6 @@ use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::io::Write as _;
-use trimtab_client::proxy::BEFORE_THAT;
 use trimtab_client::records::states::{Mode, Verdict};
 use trimtab_client::records::{DecisionRecord, GuestRecord, NoteRecord, SignRecord, SpeedRecord};
 use trimtab_client::{Client, HistoryQuery};
@@ -104,10 +103,10 @@ fn measured_gain(decision: &DecisionRecord) -> Option<f64> {
 }
 
 /// Classifies a decision, as an index into `RESULTS`.
-fn result_index(verdict: Option<Verdict>, outcome: &str) -> usize {
+fn result_index(verdict: Option<Verdict>, was_kept: bool) -> usize {
     match verdict {
         Some(Verdict::Kept | Verdict::Accepted) => 0,
-        Some(Verdict::Reverted) if outcome.contains(BEFORE_THAT) => 1,
+        Some(Verdict::Reverted) if was_kept => 1,
         Some(Verdict::Reverted) => 2,
         Some(Verdict::Advised) => 3,
         _ => 4,
@@ -182,7 +181,7 @@ impl Report {
         let mut counts = [0; RESULTS.len()];
         self.decisions
             .iter()
-            .for_each(|decision| counts[result_index(decision.verdict(), &decision.outcome)] += 1);
+            .for_each(|decision| counts[result_index(decision.verdict(), decision.was_kept)] += 1);
         let listed = counts.iter().zip(RESULTS).filter(|(count, _)| **count > 0);
         let listed = listed.map(|(count, end)| format!("{count} {end}")).collect::<Vec<_>>().join(", ");
         let first_seen =
@@ -312,10 +311,9 @@ mod tests {
 
     #[test]
     fn what_helped_and_was_put_back_later_is_no_failure() {
-        let listed = |verdict, outcome| RESULTS[result_index(Some(verdict), outcome)];
-        assert_eq!(listed(Verdict::Reverted, "reverted: +0.2 %"), "taken back");
-        let later = format!("reverted by command{BEFORE_THAT}kept: +12 %");
-        assert_eq!(listed(Verdict::Reverted, &later), "kept until put back");
-        assert_eq!((listed(Verdict::Accepted, ""), listed(Verdict::Pending, "")), ("kept", "on trial"));
+        let listed = |verdict, was_kept| RESULTS[result_index(Some(verdict), was_kept)];
+        assert_eq!(listed(Verdict::Reverted, false), "taken back");
+        assert_eq!(listed(Verdict::Reverted, true), "kept until put back");
+        assert_eq!((listed(Verdict::Accepted, false), listed(Verdict::Pending, false)), ("kept", "on trial"));
     }
 }

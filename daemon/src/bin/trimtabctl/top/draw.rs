@@ -261,6 +261,7 @@ mod tests {
                 after: None,
                 verdict: "kept".to_owned(),
                 outcome: String::new(),
+                was_kept: false,
                 closed: None,
             }];
             seen.moves = vec![MigrationRecord {

@@ -3,7 +3,7 @@
 use super::{Guest, Host, Priorities, Ram, numa};
 use std::sync::Arc;
 use trimtab_base::units::{MonoNs, UnixMs};
-use trimtab_tuner::family::memory;
+use trimtab_tuner::control::memory;
 use trimtab_tuner::figure::{Figure, FigureKind};
 use trimtab_tuner::knob::KnobValue;
 use trimtab_tuner::sample::{

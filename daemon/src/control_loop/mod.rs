@@ -386,6 +386,8 @@ impl ControlLoop {
                 (id, guest.sample(threads, psi))
             })
             .collect();
+        #[cfg(test)]
+        let (host, guests) = tests::promise::sensed(host, guests);
         let tick = self.recordings.observe(&mut self.engine, Sample { at, wall, host, guests });
         self.update_rates(tick.rates);
         self.report_interval(at, wall, work);

@@ -4,6 +4,7 @@ mod cluster;
 mod figures;
 mod lives;
 mod polling;
+pub(super) mod promise;
 mod ranges;
 mod undo;
 

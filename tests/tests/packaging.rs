@@ -222,8 +222,8 @@ fn prerm(argument: &str, restore: &str) -> (String, String) {
 
 #[test]
 fn removal_stops_restores_and_says_what_stays_turned() {
-    let calls = "stop trimtab-exporter.socket trimtab-link.socket trimtab-probe.socket trimtab-wake.socket trimtabd.service trimtab-restore.service\n--restore\n\
-                 stop trimtab-libvirt-dbus.service\n";
+    let calls = "stop trimtab-exporter.socket trimtab-link.socket trimtab-probe.socket trimtab-wake.socket trimtabd.service\n\
+                 stop trimtab-restore.service\n--restore\nstop trimtab-libvirt-dbus.service\n";
     assert_eq!(prerm("remove", "exit 0"), (calls.to_owned(), String::new()));
     let (called, said) = prerm("remove", "echo 'not back yet: web (does not answer)' >&2; exit 1");
     assert_eq!(called, calls);

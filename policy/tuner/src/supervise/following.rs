@@ -84,11 +84,17 @@ impl Supervisor {
     /// Has the controller's decision want another value. Returns that decision if its steps have to be recorded anew.
     fn set(&mut self, core: &mut Core, kind: Kind, step: &Step) -> Option<DecisionId> {
         let key = step.key();
-        if core.host.guests.get(&step.guest)?.knobs.goal(step.knob) == Some(&step.to) && !is_computed(kind) {
+        let knobs = &core.host.guests.get(&step.guest)?.knobs;
+        if knobs.goal(step.knob) == Some(&step.to) && !is_computed(kind) {
             return None;
         }
         let (rank, id) = (self.decisions.ranks.take(1), self.decision_for(&core.host, kind, step)?);
         let kept = self.decisions.kept.get_mut(&id)?;
+        // It may be waiting for another knob.
+        let is_wanted = |wish: &Wish| wish.value == step.to && knobs.owner(step.knob) == Some(wish.owner);
+        if kept.wishes.get(&key).is_some_and(is_wanted) && !is_computed(kind) {
+            return None;
+        }
         if !kept.wishes.contains_key(&key) && core.host.held(step).is_some() {
             // From now on it shares a probation with the decision that holds the knob.
             self.decisions.newly_kept.push((id, Outcomes::default()));

@@ -110,8 +110,13 @@ fn measure(args: &Args, pids: &Path) -> anyhow::Result<Vec<Row>> {
         ..Start::default()
     });
     let sensors = Sensors::new(SensorsConfig { perf: !args.no_perf, ..SensorsConfig::default() })?;
-    let around =
-        LoopOptions { pid_dir: pids.to_owned(), interval_ms: 1_000, journal_every_ticks: 5, max_queries: 2 };
+    let around = LoopOptions {
+        running: |_| Vec::new(),
+        pid_dir: pids.to_owned(),
+        interval_ms: 1_000,
+        journal_every_ticks: 5,
+        max_queries: 2,
+    };
     let (sender, view) = watch::channel(Arc::new(View::default()));
     let control =
         ControlLoop::new(engine, sensors, around, Vec::new(), String::new(), Legacy::default(), sender);

@@ -25,6 +25,7 @@ pub mod run;
 pub mod sensors;
 pub mod setup;
 mod stops;
+mod sweep;
 pub mod turns;
 
 pub use trimtab_client::{bus, records, systemd};

@@ -16,17 +16,17 @@ use crate::control_loop::guests::{GuestMetadata, GuestQuery};
 use crate::control_loop::{ControlLoop, Work};
 use crate::handle::{Reply, Request, RequestError};
 use crate::journal;
-use crate::libvirt::{GuestRef, GuestStats, Hypervisor, LibvirtError, LibvirtEvent, remains, running_guests};
+use crate::libvirt::{GuestRef, GuestStats, Hypervisor, LibvirtError, LibvirtEvent, remains};
 use crate::machine::{Machine, MachineEvent};
 use crate::moves::{MoveEvent, Mover};
-use crate::restore::finish_stop;
-use crate::{systemd, turns};
+use crate::sweep::finish_stop;
+use crate::{local_time, systemd, turns};
 use anyhow::Context as _;
 use futures_util::FutureExt as _;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::time::{Interval, MissedTickBehavior};
@@ -84,8 +84,7 @@ impl Clock {
         tokio::time::Instant::from_std(self.origin + Duration::from_nanos(at.0))
     }
     pub(crate) fn wall() -> UnixMs {
-        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        UnixMs(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
+        local_time::wall()
     }
 }
 
@@ -476,7 +475,7 @@ async fn stop<H: Hypervisor>(
         tracing::warn!("a write has not been answered, or a guest is on its way");
     }
     let scope = if keep { RestoreScope::Temporary } else { RestoreScope::All };
-    let left = control.leftovers(&running_guests(control.pid_dir()));
+    let left = control.leftovers();
     let mut result = finish_stop(&parts.actuator, scope, control.families(), left, deadlines[1]).await;
     // A failure would start trimtab-restore.service, and so cancel the restart.
     if let Some(error) = result.as_ref().err().filter(|_| is_restarting) {

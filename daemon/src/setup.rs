@@ -14,7 +14,7 @@ use crate::handle::{Handle, View};
 use crate::inspection::Inspector;
 use crate::journal;
 use crate::libvirt::knobs::{KNOB_IO, KnobIo, nice};
-use crate::libvirt::{Hypervisor as _, LibvirtConfig, LibvirtDbus};
+use crate::libvirt::{Hypervisor as _, LibvirtConfig, LibvirtDbus, running_guests};
 use crate::machine::Machine;
 use crate::moves::Mover;
 use crate::run::{Clock, ClusterParts, MoveParts, Parts, run, save_files};
@@ -146,6 +146,7 @@ pub async fn run_daemon(cli: Cli, config: Config, registry: Registry) -> anyhow:
 pub(crate) fn loop_options(config: &Config, pid_dir: PathBuf) -> LoopOptions {
     LoopOptions {
         pid_dir,
+        running: running_guests,
         interval_ms: config.sensors.interval_ms,
         journal_every_ticks: (u64::from(config.store.sample_every_s) * 1000 / config.sensors.interval_ms)
             .max(1),

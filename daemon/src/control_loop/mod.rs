@@ -25,7 +25,7 @@ pub mod undo;
 mod view;
 mod work;
 
-pub use work::Work;
+pub use work::{JournalQuery, Work};
 
 use crate::actuators::Written;
 use crate::figures::Directory;
@@ -40,7 +40,7 @@ use legacy::Legacy;
 use query_queue::QueryQueue;
 use recording::Recordings;
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -73,6 +73,8 @@ struct PendingSample {
 pub struct LoopOptions {
     /// Directory of qemu's pid files.
     pub pid_dir: PathBuf,
+    /// Finds the name and the PID of each qemu by those files, for the times when libvirt does not list the guests.
+    pub running: fn(&Path) -> Vec<(String, i32)>,
     /// The time between two ticks.
     pub interval_ms: u64,
     /// Ticks between two samples written to the journal.

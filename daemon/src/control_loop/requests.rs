@@ -1,44 +1,15 @@
 //! Handles API requests. Those that need the journal are passed on as [`Work`].
 
 use super::cluster::Waiting;
-use super::{ControlLoop, Work};
+use super::{ControlLoop, JournalQuery, Work};
 use crate::config::Config;
-use crate::handle::{Filter, MoveView, Reply, Request, RequestError};
+use crate::handle::{Filter, Reply, Request, RequestError};
 use crate::recording::Header;
-use crate::records::{NoteRecord, SpeedRecord};
 use trimtab_base::units::{GuestId, MonoNs, UnixMs};
 use trimtab_cluster::controller::{self, Event, Settings};
 use trimtab_tuner::advice;
 use trimtab_tuner::decision::{Decision, DecisionId};
 use trimtab_tuner::engine::{Command, CommandError};
-
-/// A query for the journal, with the channel for its reply.
-#[derive(Debug)]
-pub enum JournalQuery {
-    /// Decisions, newest first, with the cached ones as a fallback in case the journal is unavailable.
-    Decisions(Filter, Vec<Decision>, Reply<Vec<Decision>>),
-    /// One decision.
-    Decision(DecisionId, Reply<Decision>),
-    /// Notes, newest first.
-    Notes(Filter, Reply<Vec<NoteRecord>>),
-    /// Past moves, newest first.
-    Moves {
-        /// Only moves of the guest with this name or UUID.
-        guest: Option<String>,
-        /// Only moves that began at or after this time.
-        since: UnixMs,
-        /// Maximum number of moves.
-        limit: u32,
-        /// Moves in progress, which are listed first.
-        open: Vec<MoveView>,
-        /// Receives the result.
-        reply: Reply<Vec<MoveView>>,
-    },
-    /// The speed of guests up to the given time.
-    Speeds(Filter, UnixMs, Reply<Vec<SpeedRecord>>),
-    /// One decision, to be handed to `on_revert`.
-    ToRevert(DecisionId, Reply<Vec<String>>),
-}
 
 impl From<CommandError> for RequestError {
     fn from(error: CommandError) -> Self {

@@ -9,7 +9,6 @@ mod ranges;
 mod undo;
 
 use super::guests::GuestMetadata;
-use super::requests::JournalQuery;
 use super::*;
 use crate::handle::{Filter, Request, RequestError};
 use crate::libvirt::{GuestRef, GuestStats, LibvirtError};
@@ -39,6 +38,7 @@ impl Rig {
         let (sender, view) = watch::channel(Arc::new(View::default()));
         let sensors = Sensors::new(SensorsConfig { perf: false, ..SensorsConfig::default() }).unwrap();
         let around = LoopOptions {
+            running: |_| Vec::new(),
             pid_dir: "/nonexistent".into(),
             interval_ms: 1_000,
             journal_every_ticks: 2,
@@ -307,10 +307,6 @@ fn requests_are_answered() {
     assert!(matches!(answer.try_recv(), Ok(Err(RequestError::NotFound(_)))));
     let (reply, mut answer) = oneshot::channel();
     rig.control.on_request(MonoNs(1), UnixMs(1), Request::Restore(None, reply));
-    assert!(answer.try_recv().is_err(), "libvirt has not listed the guests");
-    rig.control.on_libvirt(MonoNs(1), LibvirtEvent::Connected);
-    rig.control.on_guests(Ok(Vec::new()));
-    rig.tick();
     assert_eq!(answer.try_recv(), Ok(Ok(Vec::new())));
     // A decision that is not among the newest is looked for in the journal.
     let (reply, _answer) = oneshot::channel();

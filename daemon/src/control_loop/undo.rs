@@ -7,7 +7,6 @@ use super::guests::TrackedGuest;
 use super::{ControlLoop, Work};
 use crate::handle::{Reply, RequestError};
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use trimtab_base::units::{GuestId, MonoNs, UnixMs};
 use trimtab_cluster::state::LibvirtState;
 use trimtab_tuner::control::Families;
@@ -27,7 +26,7 @@ pub struct Leftovers {
     /// The guests that have been read, and have all that they should.
     pub settled: BTreeSet<GuestId>,
     /// The names of the others.
-    pub names: Vec<String>,
+    pub names: BTreeSet<String>,
     /// What this daemon knows of them, in case their metadata has no record.
     pub records: BTreeMap<GuestId, Holdings>,
 }
@@ -134,13 +133,19 @@ impl ControlLoop {
         let wanted = self.guests.iter().filter(|(id, _)| only.is_none_or(|only| only == **id));
         let unread = wanted.filter(|(id, guest)| !self.has_adopted(**id) && !is_clean(guest));
         let mut names: Vec<String> = unread.map(|(_, guest)| guest.next.name.clone()).collect();
-        names.extend((only.is_none() && !self.is_listed).then(|| "any guest".to_owned()));
+        names.extend(self.unlisted().into_iter().filter(|_| only.is_none()));
+        names.sort();
+        names.dedup();
         names
     }
 
-    /// The directory of qemu's pid files.
-    pub fn pid_dir(&self) -> &Path {
-        &self.options.pid_dir
+    /// The names of the guests that run although libvirt does not list them, and that the engine has not read before.
+    fn unlisted(&self) -> Vec<String> {
+        let running = if self.is_listed { Vec::new() } else { (self.options.running)(&self.options.pid_dir) };
+        let is_read = |pid| {
+            self.engine.host().guests.values().any(|guest| guest.pid == Some(pid) && guest.knobs.is_known())
+        };
+        running.into_iter().filter(|(_, pid)| !is_read(*pid)).map(|(name, _)| name).collect()
     }
 
     /// The families of the engine.
@@ -148,25 +153,19 @@ impl ControlLoop {
         self.engine.families()
     }
 
-    /// What a stopping daemon has yet to put back, once the engine has done what it could. `running` has the name and the PID of each qemu,
-    /// which count while libvirt does not list the guests.
-    pub fn leftovers(&self, running: &[(String, i32)]) -> Leftovers {
+    /// What a stopping daemon has yet to put back, once the engine has done what it could.
+    pub fn leftovers(&self) -> Leftovers {
         let mut left = Leftovers { records: self.legacy.records().clone(), ..Leftovers::default() };
-        let mut settled_pids = Vec::new();
+        left.names.extend(self.unlisted());
         for (&id, tracked) in &self.guests {
             let guest = self.engine.host().guests.get(&id).filter(|_| self.has_adopted(id));
-            if let Some(guest) = guest.filter(|guest| guest.knobs.is_settled()) {
+            if guest.is_some_and(|guest| guest.knobs.is_settled()) {
                 left.settled.insert(id);
-                settled_pids.extend(guest.pid);
             } else {
-                left.names.push(tracked.next.name.clone());
+                left.names.insert(tracked.next.name.clone());
                 left.records.extend(guest.map(|guest| (id, guest.knobs.record())));
             }
         }
-        let unknown =
-            running.iter().filter(|(name, pid)| !settled_pids.contains(pid) && !left.names.contains(name));
-        let unknown: Vec<String> = unknown.map(|(name, _)| name.clone()).collect();
-        left.names.extend(unknown);
         left
     }
 

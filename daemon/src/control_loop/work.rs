@@ -1,18 +1,18 @@
 //! What the control loop asks `run` to do.
 
 use super::guests::GuestQuery;
-use super::requests::JournalQuery;
 use crate::cluster::member::Member;
-use crate::handle::{MoveView, Reply};
+use crate::handle::{Filter, MoveView, Reply};
 use crate::machine::Job;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use trimtab_base::units::{GuestId, UnixMs};
+use trimtab_client::records::{NoteRecord, SpeedRecord};
 use trimtab_cluster::controller::{Call, Ticket};
 use trimtab_cluster::link::LinkCommand;
 use trimtab_store::SampleRow;
-use trimtab_tuner::decision::Effect;
+use trimtab_tuner::decision::{Decision, DecisionId, Effect};
 use trimtab_tuner::gain::Gain;
 
 /// I/O that `run` performs for the control loop. It wraps [`Effect`] rather than extending it, because effects come from the policy,
@@ -64,4 +64,32 @@ pub enum Work {
     SaveMember(Option<Member>, Option<(Reply<String>, String)>),
     /// Pass a job to the background task that handles slow operations on the physical machine; its result goes to `on_machine`.
     Machine(Job),
+}
+
+/// A query for the journal, with the channel for its reply.
+#[derive(Debug)]
+pub enum JournalQuery {
+    /// Decisions, newest first, with the cached ones as a fallback in case the journal is unavailable.
+    Decisions(Filter, Vec<Decision>, Reply<Vec<Decision>>),
+    /// One decision.
+    Decision(DecisionId, Reply<Decision>),
+    /// Notes, newest first.
+    Notes(Filter, Reply<Vec<NoteRecord>>),
+    /// Past moves, newest first.
+    Moves {
+        /// Only moves of the guest with this name or UUID.
+        guest: Option<String>,
+        /// Only moves that began at or after this time.
+        since: UnixMs,
+        /// Maximum number of moves.
+        limit: u32,
+        /// Moves in progress, which are listed first.
+        open: Vec<MoveView>,
+        /// Receives the result.
+        reply: Reply<Vec<MoveView>>,
+    },
+    /// The speed of guests up to the given time.
+    Speeds(Filter, UnixMs, Reply<Vec<SpeedRecord>>),
+    /// One decision, to be handed to `on_revert`.
+    ToRevert(DecisionId, Reply<Vec<String>>),
 }

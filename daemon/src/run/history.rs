@@ -1,7 +1,7 @@
 //! Answers API queries about the past from the journal, without blocking.
 
 use super::Event;
-use crate::control_loop::requests::JournalQuery;
+use crate::control_loop::JournalQuery;
 use crate::handle::{Filter, MoveView, RequestError};
 use crate::journal;
 use crate::records::{NoteRecord, SpeedRecord};

@@ -1,6 +1,6 @@
 //! A reconciler with one mock guest, whose knobs are told as `cpu.shares=1024 cpu.quota=-1`.
 
-use super::setting::id;
+use super::setting::{id, value};
 use std::collections::BTreeMap;
 use trimtab_base::units::{GuestId, MonoNs};
 use trimtab_tuner::control::Families;
@@ -8,14 +8,6 @@ use trimtab_tuner::decision::{Batch, Holdings, Outcome, Step};
 use trimtab_tuner::host::Guest;
 use trimtab_tuner::knob::{Knob, KnobValue};
 use trimtab_tuner::reconcile::{Access, Knobs, Lifetime, Owner, Reading, Reconciler, Wanted, Wish};
-
-pub(crate) fn value(knob: Knob, text: &str) -> KnobValue {
-    if knob.as_str().ends_with(".affinity") {
-        KnobValue::Cpus(text.parse().unwrap())
-    } else {
-        KnobValue::Number(text.parse().unwrap())
-    }
-}
 
 pub(crate) fn values(text: &str) -> BTreeMap<Knob, KnobValue> {
     let pairs = text.split_whitespace().map(|word| word.split_once('=').unwrap());

@@ -1,6 +1,5 @@
 //! A builder for hosts with given loads and knobs, as the controllers and the model see them.
 
-use super::rig::value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use trimtab_base::topology::Topology;
@@ -173,6 +172,14 @@ impl Setting {
         self.host.score =
             score(terms, self.host.topology.cpus.len() as f64, self.host.config.arbiter.floor_pct);
         self.host
+    }
+}
+
+pub(crate) fn value(knob: Knob, text: &str) -> KnobValue {
+    if knob.as_str().ends_with(".affinity") {
+        KnobValue::Cpus(text.parse().unwrap())
+    } else {
+        KnobValue::Number(text.parse().unwrap())
     }
 }
 

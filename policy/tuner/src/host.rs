@@ -417,7 +417,7 @@ impl Host {
     }
 
     /// What the guest's work is worth to the objective; 0 if it does not count.
-    pub(crate) fn worth(&self, guest: GuestId) -> f64 {
+    pub fn worth(&self, guest: GuestId) -> f64 {
         self.score.term(guest).map_or(0.0, Term::worth)
     }
 

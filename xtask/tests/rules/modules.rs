@@ -10,6 +10,7 @@ const MAY_SEE: &[(&str, Option<&[&str]>)] = &[
     ("run", None),
     ("control_loop", None),
     ("restore", None),
+    ("sweep", None),
     // Neither the actuators nor the client that could write.
     (
         "checkup",

@@ -8,7 +8,7 @@ struct Qemu(Child);
 
 impl Qemu {
     /// It runs, and `dir` has its pid.
-    fn start(dir: &std::path::Path) -> Self {
+    fn start(dir: &Path) -> Self {
         let mut command = Command::new("sh");
         command.args(["-c", "read line", "sh", "-name", "guest=a"]).stdin(Stdio::piped());
         let qemu = Self(command.spawn().unwrap());

@@ -25,7 +25,7 @@ impl Controller for Blkio {
             let plan =
                 Plan::new(FAMILY.name, "blkio-heavier", guest.id, steps, "a heavier weight".to_owned());
             // The CPU model knows nothing about this knob.
-            Some(plan.gaining(Gain::Estimated(0.2)))
+            Some(plan.gaining(Gain::Estimated(0.2 * host.worth(guest.id))))
         };
         neediest(candidates).and_then(plan).into_iter().collect()
     }

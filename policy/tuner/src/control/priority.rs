@@ -26,6 +26,7 @@ use crate::host::{Guest, Host};
 use crate::identify::{Bottleneck, GuestRole};
 use crate::knob::cpu::{GANG, NICE_STEP, QUOTA};
 use crate::knob::{Knob, KnobValue};
+use crate::rates::Rates;
 use crate::rules::Rule;
 use crate::sample::DEFAULT_WEIGHT;
 use crate::scheduling::{SharesRange, V1_DEFAULT, shares_range as range};
@@ -68,6 +69,13 @@ fn rule_values(host: &Host, guest: &Guest, rule: &Rule) -> Vec<(Knob, KnobValue)
 struct Priority;
 
 impl Controller for Priority {
+    fn observe(&self, host: &mut Host, _: &Rates) {
+        let weights: Vec<_> = host.present().map(|guest| (guest.id, original_weight(host, guest))).collect();
+        for (id, weight) in weights {
+            host.guests.entry(id).and_modify(|guest| guest.original_weight = weight);
+        }
+    }
+
     fn propose(&self, host: &Host) -> Vec<Plan> {
         let Some(neediest_of_all) = neediest(host.present()) else { return Vec::new() };
         let mut plans: Vec<Plan> =

@@ -7,7 +7,7 @@ mod habits;
 pub(crate) use guests::{GuestEvent, follow_guests, follow_host};
 pub(crate) use habits::{HabitTracker, anomaly};
 
-use crate::control::{Controllers, Families, Undo, priority, vcpus};
+use crate::control::{Controllers, Families, Undo, vcpus};
 use crate::host::{Guest, Host};
 use crate::identify::features::{Features, History};
 use crate::identify::{Finding, GuestRole, cache, profile};
@@ -118,14 +118,8 @@ impl Observer {
         for (id, bottleneck, lost) in found {
             host.guests.entry(id).and_modify(|guest| guest.finding.blame(bottleneck, lost));
         }
-        let known = |guest: &Guest| {
-            (guest.id, priority::original_weight(host, guest), is_limited(controllers.families, guest))
-        };
-        let all: Vec<_> = host.present().map(known).collect();
-        for (id, weight, limited) in all {
-            host.guests
-                .entry(id)
-                .and_modify(|guest| (guest.original_weight, guest.limited) = (weight, limited));
+        for guest in host.guests.values_mut() {
+            guest.limited = is_limited(controllers.families, guest);
         }
         self.update_usual_capacity(host, is_trying);
         self.update_usual_idle_run(host);

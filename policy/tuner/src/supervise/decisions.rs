@@ -1,35 +1,18 @@
 //! The decisions that the supervisor tracks, the wishes that they stand for, and how they are kept and withdrawn.
 
-use super::Core;
 use super::gains::Outcomes;
 use super::trial::{End, Trial};
 use super::work::gainers;
+use super::{Blame, Core, Key};
 use crate::control::{Families, Kind, vcpus};
 use crate::decision::{Decision, DecisionId, Effect, Step, Verdict};
 use crate::host::Host;
-use crate::knob::{FamilyName, Knob, KnobValue};
+use crate::knob::{FamilyName, KnobValue};
 use crate::reconcile::{Lifetime, Owner, Wanted, Wish};
 use std::collections::BTreeMap;
-use trimtab_base::units::GuestId;
 
 /// The most kept decisions that are remembered while none of their guests runs.
 const DORMANT_MAX: usize = 1_024;
-
-/// One knob of one guest.
-pub(super) type Key = (GuestId, Knob);
-
-/// What the end of a decision counts against.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Blame {
-    /// Nothing: it was interrupted, or is not needed any more.
-    Nothing,
-    /// The host, whose load changes too often for trials.
-    Host,
-    /// The recipe, which will back off.
-    Recipe,
-    /// The recipe, for a long time: the admin has undone it.
-    Veto,
-}
 
 /// A decision that is in force.
 pub(super) struct Kept {

@@ -1,8 +1,8 @@
 //! Asks each controller what it wants, and has its kept decisions follow. That needs no trial, but must not disturb one.
 
-use super::decisions::{Blame, Key};
 use super::gains::Outcomes;
 use super::trial::End;
+use super::{Blame, Key};
 use super::{Core, Supervisor};
 use crate::control::{Kind, Proof, Scope, Situation, Undo, Want};
 use crate::decision::{DecisionId, Effect, Step};

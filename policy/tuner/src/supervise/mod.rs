@@ -21,18 +21,19 @@ mod opening;
 mod probation;
 pub mod propose;
 mod rejection;
+mod stepping;
 mod trial;
 mod verdict;
 mod withdrawal;
 mod work;
 
 pub(crate) use chooser::Chooser;
-pub(crate) use decisions::Blame;
 pub(crate) use log::Log;
 
 use crate::control::{Controllers, Families};
 use crate::decision::{Decision, DecisionId, Step};
 use crate::host::Host;
+use crate::knob::Knob;
 use crate::observe::Observer;
 use crate::reconcile::Wanted;
 use decisions::Decisions;
@@ -47,6 +48,22 @@ use trimtab_base::units::{GuestId, MonoNs};
 
 /// For this long after the first sample, guests that have not been read are waited for.
 const STARTING_MS: u64 = 30_000;
+
+/// One knob of one guest.
+type Key = (GuestId, Knob);
+
+/// What the end of a decision counts against.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Blame {
+    /// Nothing: it was interrupted, or is not needed any more.
+    Nothing,
+    /// The host, whose load changes too often for trials.
+    Host,
+    /// The recipe, which will back off.
+    Recipe,
+    /// The recipe, for a long time: the admin has undone it.
+    Veto,
+}
 
 /// The host, and what is known about it.
 #[derive(Default)]

@@ -9,16 +9,15 @@
 //! The time before the trial is the block without the change of the first pair. In each further pair the order is random. Several trials
 //! may be open at once if they affect no guest in common.
 
-use super::Core;
 use super::blocks::{Arm, Blocks, Progress};
-use super::decisions::{Blame, Decisions, Key};
 use super::gains::Outcomes;
 use super::verdict::{Aim, Case, Ruling};
 use super::work::{Compared, Side, revise};
+use super::{Blame, Core, Key};
 use crate::control::{Families, Kind, Proof, Resource, gang, vcpus};
-use crate::decision::{Decision, DecisionId, Step};
+use crate::decision::{Decision, Step};
 use crate::host::{Guest, Host};
-use crate::observe::{Observer, mark_disturbed};
+use crate::observe::Observer;
 use crate::reconcile::{Lifetime, Owner, Wanted, Wish};
 use crate::trial::{FIRST_PAIRS, look_due};
 use std::collections::BTreeSet;
@@ -47,7 +46,7 @@ impl End {
 }
 
 /// What a trial needs next.
-enum Next {
+pub(super) enum Next {
     Nothing,
     Switch(Arm),
     End(End),
@@ -72,7 +71,7 @@ pub(super) struct Trial {
     /// The steps that stand in for going back, in a block without a change that cannot be undone.
     stand_ins: Vec<Step>,
     /// The summary of a change that has proved itself, and is kept once it is on again.
-    proved: Option<String>,
+    pub(super) proved: Option<String>,
     /// That summary, while the other hosts of its job have yet to agree.
     pub(super) vote: Option<String>,
     /// What it is worth, as far as measured, and the standard error of that.
@@ -134,7 +133,7 @@ impl Trial {
     }
 
     /// Whether the knobs have the values of the present block, as far as they still exist.
-    fn is_applied(&self, host: &Host) -> bool {
+    pub(super) fn is_applied(&self, host: &Host) -> bool {
         let is_on = self.blocks.arm == Arm::On;
         let is_written =
             |step: &Step| host.guests.get(&step.guest).is_some_and(|it| it.knobs.goal(step.knob).is_none());
@@ -153,7 +152,7 @@ impl Trial {
     }
 
     /// Advances the trial by one tick. `gap` means that the tick has no measurements.
-    fn step(&mut self, host: &Host, observer: &Observer, gap: bool) -> Next {
+    pub(super) fn step(&mut self, host: &Host, observer: &Observer, gap: bool) -> Next {
         if let Some(end) = self.interruption(host, gap) {
             return Next::End(end);
         }
@@ -278,7 +277,7 @@ impl Trial {
     }
 
     /// Begins the next block, or says why it cannot.
-    fn switch(&mut self, core: &Core, arm: Arm) -> Result<(), End> {
+    pub(super) fn switch(&mut self, core: &Core, arm: Arm) -> Result<(), End> {
         let host = &core.host;
         if arm == Arm::On && self.blocks.arm == Arm::Off {
             self.why_blocked(host, core.families).map_or(Ok(()), |why| Err(End::interrupted(why)))?;
@@ -304,46 +303,5 @@ pub(super) fn wish_for_block(wanted: &mut Wanted, steps: &[Step], owner: Owner, 
             step.knob,
             Wish { value: step.to.clone(), rank, owner, lifetime: Lifetime::Block },
         );
-    }
-}
-
-impl Decisions {
-    /// Advances the open trials by one tick.
-    pub(super) fn step_trials(&mut self, core: &mut Core, gap: bool) {
-        let step = |trial: &mut Trial| match trial.step(&core.host, &core.observer, gap) {
-            Next::Nothing => None,
-            Next::Switch(arm) => Some((trial.decision.id, trial.switch(core, arm).err()?)),
-            Next::End(end) => Some((trial.decision.id, end)),
-        };
-        for (id, end) in self.open.iter_mut().filter_map(step).collect::<Vec<_>>() {
-            self.end_trials(core, |trial| trial.decision.id == id, &end);
-        }
-    }
-
-    /// Keeps a change that all hosts of its job have voted for, as soon as it is on. `agreed` ends its summary.
-    pub(super) fn carry(&mut self, core: &mut Core, id: DecisionId, agreed: &str) {
-        let is_open = |trial: &&mut Trial| trial.decision.id == id && trial.proved.is_none();
-        let Some(trial) = self.open.iter_mut().find(is_open) else { return };
-        trial.proved = trial.vote.as_ref().map(|summary| format!("{summary}{agreed}"));
-        if let Err(end) = trial.switch(core, Arm::On) {
-            self.end_trials(core, |trial| trial.decision.id == id, &end);
-        }
-    }
-
-    /// Starts to measure the blocks whose knobs are all written, and keeps the changes that only waited for that. Returns whether there
-    /// were any.
-    pub(super) fn start_blocks(&mut self, core: &mut Core) -> bool {
-        let mut proved = Vec::new();
-        for trial in &mut self.open {
-            if trial.blocks.is_switching() && trial.is_applied(&core.host) {
-                let settled = trial.blocks.written(core.host.now);
-                mark_disturbed(&mut core.host, Some(&trial.affects), settled);
-            }
-            if !trial.blocks.is_switching() {
-                proved.extend(trial.proved.clone().map(|summary| (trial.decision.id, End::Keep(summary))));
-            }
-        }
-        proved.iter().for_each(|(id, end)| self.end_trials(core, |trial| trial.decision.id == *id, end));
-        !proved.is_empty()
     }
 }

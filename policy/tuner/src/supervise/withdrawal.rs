@@ -1,8 +1,9 @@
 //! What decisions take over from a guest's record, and what they give up when the admin, another tuner or the host steps in.
 
-use super::decisions::{Blame, Kept, Key};
+use super::decisions::Kept;
 use super::gains::Outcomes;
 use super::trial::{End, Trial};
+use super::{Blame, Key};
 use super::{Core, Supervisor};
 use crate::control::{Family, Proof};
 use crate::decision::{Decision, DecisionId, Effect, Step};

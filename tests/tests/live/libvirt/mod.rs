@@ -153,6 +153,7 @@ fn live_knobs_are_turned_undone_and_given_up_to_the_admin() {
             before.keys().map(Knob::as_str).partition(|name| name.starts_with("net-"));
         assert_eq!(of_card.len(), 2, "{of_card:?}");
         let known = [
+            "cpu.period",
             "cpu.quota",
             "cpu.shares",
             "emulator.affinity",
@@ -161,6 +162,7 @@ fn live_knobs_are_turned_undone_and_given_up_to_the_admin() {
             "vcpu1.affinity",
             "vcpus.online",
             "vda.bytes_per_s",
+            "vda.identity",
             "vda.requests_per_s",
         ];
         assert_eq!(names, known);

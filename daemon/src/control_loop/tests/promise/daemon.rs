@@ -7,14 +7,14 @@ use crate::cli::RestoreScope;
 use crate::config::Config;
 use crate::control_loop::guests::{GuestMetadata, GuestQuery};
 use crate::control_loop::legacy::Legacy;
-use crate::control_loop::{ControlLoop, Work};
+use crate::control_loop::{ControlLoop, LoopOptions, Work};
 use crate::handle::{Request, View};
 use crate::libvirt::{GuestRef, GuestStats, Hypervisor, LibvirtError, LibvirtEvent};
-use crate::restore::{finish_stop, restore_all};
 use crate::run::STOP_TIMEOUTS;
 use crate::sensors::Sensors;
 use crate::setup::loop_options;
 use crate::stops::Stops;
+use crate::sweep::{finish_stop, restore_all};
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
@@ -113,7 +113,10 @@ impl Daemon {
             ..Start::default()
         });
         let (sender, view) = watch::channel(Arc::default());
-        let options = loop_options(config, sys.join("pids"));
+        let running = |_: &Path| {
+            super::HOST.with_borrow(|host| host.iter().flat_map(|host| host.lock().running()).collect())
+        };
+        let options = LoopOptions { running, ..loop_options(config, sys.join("pids")) };
         let control =
             ControlLoop::new(engine, sensors, options, newest, String::new(), Legacy::default(), sender);
         let libvirt = Arc::new(Connection::new(host, false));
@@ -297,7 +300,7 @@ impl Daemon {
             };
         }
         let scope = if keep { RestoreScope::Temporary } else { RestoreScope::All };
-        let left = self.control.leftovers(&self.host.lock().running());
+        let left = self.control.leftovers();
         tokio::select! {
             biased;
             () = async { while self.libvirt.event_or_death().await.is_some() {} } => Exit::Killed,

@@ -34,7 +34,7 @@ const STATES: [(&str, u64); 13] = [
     ("shares or pins are tried", 60),
     ("shares or pins are kept", 15),
     ("a gang is checked", 12),
-    ("shares or pins are checked", 8),
+    ("shares or pins are checked", 4),
     ("a write fails", 600),
     ("an override is recorded", 200),
     ("a restore succeeds", 1_000),

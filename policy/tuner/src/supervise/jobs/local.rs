@@ -1,9 +1,10 @@
 //! What a job's round does to this host's own trials and checks.
 
 use crate::decision::DecisionId;
+use crate::supervise::Blame;
 use crate::supervise::Core;
 use crate::supervise::blocks::Clock;
-use crate::supervise::decisions::{Blame, Decisions};
+use crate::supervise::decisions::Decisions;
 use crate::supervise::probation::Probations;
 use crate::supervise::propose::Proposal;
 use crate::supervise::trial::End;

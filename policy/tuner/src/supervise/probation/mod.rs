@@ -7,10 +7,11 @@ mod check;
 
 use super::Core;
 use super::blocks::{Arm, Blocks, chance};
-use super::decisions::{Blame, Decisions, Kept, Key};
+use super::decisions::{Decisions, Kept};
 use super::gains::Outcomes;
 use super::verdict::{Aim, Case, Ruling};
 use super::work::{Compared, Subjects, gainers, revise};
+use super::{Blame, Key};
 use crate::control::{Kind, Proof, service_cores};
 use crate::decision::{Decision, DecisionId, Effect, Step, Verdict};
 use crate::host::{Guest, Host};

@@ -7,6 +7,7 @@ use crate::actuators::Actuator;
 use crate::cli::{Cli, RestoreScope};
 use crate::config::Config;
 use crate::libvirt::{Hypervisor as _, LibvirtDbus, LibvirtEvent, remains};
+use crate::run::Clock;
 use crate::sensors::cpu_groups;
 use crate::setup::{Registry, libvirt_config, store_options, unfinished_work, with_cli_overrides};
 use crate::sweep::restore_all;
@@ -48,7 +49,9 @@ pub async fn restore(
     // The guests' metadata is enough if there is no journal.
     let journal = store_options(&config, &address).map(|options| Store::load(&options)).unwrap_or_default();
     let (legacy, _) = unfinished_work(&journal);
-    let left = restore_all(&actuator, scope, registry.families, legacy.records(), &BTreeSet::new()).await?;
+    let left =
+        restore_all(&actuator, Clock::wall(), scope, registry.families, legacy.records(), &BTreeSet::new())
+            .await?;
     if scope == RestoreScope::All {
         remains::list(&*libvirt, None).await.iter().for_each(|line| tracing::warn!("{line}"));
     }

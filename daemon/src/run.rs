@@ -20,13 +20,13 @@ use crate::libvirt::{GuestRef, GuestStats, Hypervisor, LibvirtError, LibvirtEven
 use crate::machine::{Machine, MachineEvent};
 use crate::moves::{MoveEvent, Mover};
 use crate::sweep::finish_stop;
-use crate::{local_time, systemd, turns};
+use crate::{systemd, turns};
 use anyhow::Context as _;
 use futures_util::FutureExt as _;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::time::{Interval, MissedTickBehavior};
@@ -84,7 +84,8 @@ impl Clock {
         tokio::time::Instant::from_std(self.origin + Duration::from_nanos(at.0))
     }
     pub(crate) fn wall() -> UnixMs {
-        local_time::wall()
+        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        UnixMs(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
     }
 }
 
@@ -476,7 +477,8 @@ async fn stop<H: Hypervisor>(
     }
     let scope = if keep { RestoreScope::Temporary } else { RestoreScope::All };
     let left = control.leftovers();
-    let mut result = finish_stop(&parts.actuator, scope, control.families(), left, deadlines[1]).await;
+    let mut result =
+        finish_stop(&parts.actuator, Clock::wall(), scope, control.families(), left, deadlines[1]).await;
     // A failure would start trimtab-restore.service, and so cancel the restart.
     if let Some(error) = result.as_ref().err().filter(|_| is_restarting) {
         tracing::error!("{error}; the next daemon goes on");

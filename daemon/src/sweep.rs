@@ -6,12 +6,11 @@ use crate::actuators::Actuator;
 use crate::cli::RestoreScope;
 use crate::control_loop::undo::Leftovers;
 use crate::libvirt::{GuestRef, Hypervisor, LibvirtError};
-use crate::local_time::wall;
 use anyhow::ensure;
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
-use trimtab_base::units::GuestId;
+use trimtab_base::units::{GuestId, UnixMs};
 use trimtab_tuner::control::Families;
 use trimtab_tuner::decision::Holdings;
 use trimtab_tuner::engine::Restoration;
@@ -26,12 +25,13 @@ const MAX_ROUNDS: usize = 4;
 /// Something may be left, on the guests that it names.
 pub(crate) async fn finish_stop<H: Hypervisor>(
     actuator: &Actuator<H>,
+    wall: UnixMs,
     scope: RestoreScope,
     families: Families,
     left: Leftovers,
     deadline: Instant,
 ) -> anyhow::Result<()> {
-    let restored = restore_all(actuator, scope, families, &left.records, &left.settled);
+    let restored = restore_all(actuator, wall, scope, families, &left.records, &left.settled);
     let left = match tokio::time::timeout_at(deadline, restored).await {
         Ok(Ok(failed)) => failed,
         _ => left.names.iter().map(|name| format!("{name} (libvirt does not answer)")).collect(),
@@ -44,6 +44,7 @@ pub(crate) async fn finish_stop<H: Hypervisor>(
 /// Returns a message for each that failed.
 pub(crate) async fn restore_all<H: Hypervisor>(
     actuator: &Actuator<H>,
+    wall: UnixMs,
     scope: RestoreScope,
     families: Families,
     records: &BTreeMap<GuestId, Holdings>,
@@ -55,7 +56,7 @@ pub(crate) async fn restore_all<H: Hypervisor>(
     {
         let (actuator, old) = (actuator.clone(), records.get(&guest.id).cloned());
         guests.spawn(async move {
-            let done = restore_one(&actuator, &guest, scope, families, old).await;
+            let done = restore_one(&actuator, wall, &guest, scope, families, old).await;
             let is_gone = |error: &anyhow::Error| matches!(error.downcast_ref(), Some(LibvirtError::Gone(_)));
             done.err().filter(|error| !is_gone(error)).map(|error| format!("{} ({error:#})", guest.name))
         });
@@ -65,6 +66,7 @@ pub(crate) async fn restore_all<H: Hypervisor>(
 
 async fn restore_one<H: Hypervisor>(
     actuator: &Actuator<H>,
+    wall: UnixMs,
     guest: &GuestRef,
     scope: RestoreScope,
     families: Families,
@@ -80,9 +82,9 @@ async fn restore_one<H: Hypervisor>(
         let mut restoration =
             Restoration::new(guest.id, &guest.name, families, actuator.online(), keeps_lasting);
         let (mut values, mut why) = (actuator.hypervisor().knobs(guest.id).await?, String::new());
-        let mut changes = restoration.read(&values, &left, wall());
+        let mut changes = restoration.read(&values, &left, wall);
         for round in 0.. {
-            changes.extend(restoration.read(&values, &record, wall()));
+            changes.extend(restoration.read(&values, &record, wall));
             changes.drain(..).for_each(|change| tracing::info!("{}: {change}: left as it is", guest.name));
             let Some(batch) = restoration.next_batch() else { break };
             ensure!(round < MAX_ROUNDS, "{why}");
@@ -137,15 +139,16 @@ mod tests {
         let actuator = Actuator::new(Arc::new(fake.clone()), "/sys".into());
         let (families, none) = (Families::default(), BTreeMap::new());
         assert_eq!(
-            restore_all(&actuator, RestoreScope::Temporary, families, &none, &BTreeSet::new())
+            restore_all(&actuator, UnixMs(0), RestoreScope::Temporary, families, &none, &BTreeSet::new())
                 .await
                 .unwrap()
                 .len(),
             1
         );
         assert_eq!(fake.guest(id(0)).unwrap().knobs[&SHARES], number(4096), "may outlive the daemon");
-        let left =
-            restore_all(&actuator, RestoreScope::All, families, &none, &BTreeSet::new()).await.unwrap();
+        let left = restore_all(&actuator, UnixMs(0), RestoreScope::All, families, &none, &BTreeSet::new())
+            .await
+            .unwrap();
         assert!(left.len() == 1 && left[0].starts_with("g1 ("), "{left:?}");
         let restored = fake.guest(id(0)).unwrap();
         assert_eq!(restored.knobs[&SHARES], number(1024));
@@ -164,8 +167,9 @@ mod tests {
         fake.edit(FakeHypervisor::id(0), |guest| guest.metadata.held = Some(record.clone()));
         let actuator = Actuator::new(Arc::new(fake.clone()), "/sys".into());
         let (families, none) = (Families::default(), BTreeMap::new());
-        let left =
-            restore_all(&actuator, RestoreScope::All, families, &none, &BTreeSet::new()).await.unwrap();
+        let left = restore_all(&actuator, UnixMs(0), RestoreScope::All, families, &none, &BTreeSet::new())
+            .await
+            .unwrap();
         assert_eq!(left, ["g0 (left as it is, for a newer trimtabd: net.limit)"]);
         assert!(fake.guest(FakeHypervisor::id(0)).unwrap().metadata.held.unwrap().contains("net.limit"));
     }
@@ -192,6 +196,7 @@ mod tests {
         let actuator = Actuator::new(Arc::new(fake.clone()), "/sys".into());
         let left = restore_all(
             &actuator,
+            UnixMs(0),
             RestoreScope::All,
             Families::default(),
             legacy.records(),

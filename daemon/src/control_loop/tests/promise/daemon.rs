@@ -95,7 +95,7 @@ pub(super) async fn restore(host: &Shared, sys: &Path, scope: RestoreScope) -> E
     tokio::select! {
         biased;
         () = async { while libvirt.event_or_death().await.is_some() {} } => Exit::Killed,
-        left = restore_all(&actuator, scope, Families::default(), &records, &settled) => {
+        left = restore_all(&actuator, UnixMs(0), scope, Families::default(), &records, &settled) => {
             if left.is_ok_and(|left| left.is_empty()) { Exit::Success } else { Exit::Failure }
         }
     }
@@ -305,7 +305,7 @@ impl Daemon {
             biased;
             () = async { while self.libvirt.event_or_death().await.is_some() {} } => Exit::Killed,
             () = async { while self.tasks.next().await.is_some() {} std::future::pending().await } => Exit::Failure,
-            result = finish_stop(&self.actuator, scope, Families::default(), left, end) => {
+            result = finish_stop(&self.actuator, UnixMs(0), scope, Families::default(), left, end) => {
                 if result.is_ok() { Exit::Success } else { Exit::Failure }
             }
         }

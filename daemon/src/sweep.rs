@@ -54,9 +54,9 @@ pub(crate) async fn restore_all<H: Hypervisor>(
     for guest in
         actuator.hypervisor().guests().await?.into_iter().filter(|guest| !settled.contains(&guest.id))
     {
-        let (actuator, old) = (actuator.clone(), records.get(&guest.id).cloned());
+        let (actuator, stand_in) = (actuator.clone(), records.get(&guest.id).cloned());
         guests.spawn(async move {
-            let done = restore_one(&actuator, wall, &guest, scope, families, old).await;
+            let done = restore_one(&actuator, wall, &guest, scope, families, stand_in).await;
             let is_gone = |error: &anyhow::Error| matches!(error.downcast_ref(), Some(LibvirtError::Gone(_)));
             done.err().filter(|error| !is_gone(error)).map(|error| format!("{} ({error:#})", guest.name))
         });
@@ -70,10 +70,10 @@ async fn restore_one<H: Hypervisor>(
     guest: &GuestRef,
     scope: RestoreScope,
     families: Families,
-    old: Option<Holdings>,
+    stand_in: Option<Holdings>,
 ) -> anyhow::Result<()> {
     let mut record = actuator.carried(guest.id, &guest.name).await?.1.into_holdings();
-    let left = old.filter(|_| record.is_empty()).unwrap_or_else(|| record.clone());
+    let left = stand_in.filter(|_| record.is_empty()).unwrap_or_else(|| record.clone());
     // Records written by a newer version.
     let unknown = left.knobs.keys().filter(|&&knob| families.of(knob).is_none()).map(Knob::to_string);
     let unknown: Vec<_> = left.unread.iter().cloned().chain(unknown).collect();

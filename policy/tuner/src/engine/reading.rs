@@ -45,20 +45,15 @@ impl Engine {
                 self.core.log.note(None, text);
             }
         }
-        if std::mem::take(&mut self.unread.includes_next_sample) {
-            self.unread.guests.extend(
-                self.core
-                    .host
-                    .present()
-                    .filter(|guest| !guest.knobs.is_known())
-                    .map(|guest| (guest.id, true)),
-            );
+        if self.unread.includes_next_sample {
+            self.restore_when_read(None, true);
+            self.unread.includes_next_sample = false;
         }
         let adopted = self.read_knobs(sample);
         self.adopt(&adopted);
     }
 
-    /// Has whatever one guest, or any, turns out to carry go back, if it has not been read yet.
+    /// Marks one unread guest, or all, to be restored as soon as they have been read.
     pub(super) fn restore_when_read(&mut self, only: Option<GuestId>, ends_overrides: bool) {
         let guests = self.core.host.guests.values().filter(|guest| only.is_none_or(|only| only == guest.id));
         self.unread

@@ -231,16 +231,15 @@ impl Knobs {
     /// Stores freshly read values, and returns the knobs that someone else has changed.
     pub(super) fn read(&mut self, reading: Reading<'_>) -> Vec<ForeignChange> {
         let before = std::mem::replace(&mut self.values, reading.values.clone());
-        let (mut changes, limits) = (Vec::new(), self.held.contains_key(&QUOTA));
+        let (mut changes, holds_quota) = (Vec::new(), self.held.contains_key(&QUOTA));
         for (&knob, found) in reading.values {
             let is_found = |value: &KnobValue| (reading.same)(knob, value, found);
-            let change =
-                |expected: &KnobValue, was_held| {
-                    let (expected, found) = (expected.clone(), found.clone());
-                    let is_swapped = coupling::is_swapped(knob, &before, reading.values);
-                    (!is_swapped && (!is_context(knob) || (knob == PERIOD && limits)))
-                        .then_some(ForeignChange { knob, setting: knob, expected, found, was_held })
-                };
+            let change = |expected: &KnobValue, was_held| {
+                let matters = !is_context(knob) || (knob == PERIOD && holds_quota);
+                let is_foreign = matters && !coupling::is_swapped(knob, &before, reading.values);
+                let (expected, found) = (expected.clone(), found.clone());
+                is_foreign.then_some(ForeignChange { knob, setting: knob, expected, found, was_held })
+            };
             let Some(held) = self.held.get_mut(&knob) else {
                 changes.extend(
                     before.get(&knob).filter(|old| !is_found(old)).and_then(|old| change(old, false)),

@@ -7,7 +7,7 @@
 //! 2. A value that the admin has set is never lost, and no override is recorded that the admin did not make.
 //! 3. While a daemon runs, no gang has its shares without its quota for more than two ticks.
 //!
-//! `TRIMTAB_SEED=N` plays one sequence and shows its events. The ignored test `tally` counts the kinds of violation over all seeds.
+//! `TRIMTAB_SEED=N` plays one sequence and shows its events.
 
 mod daemon;
 mod host;
@@ -144,30 +144,4 @@ fn holds_for_the_third_quarter_of_the_seeds() {
 #[test]
 fn holds_for_the_fourth_quarter_of_the_seeds() {
     check(3);
-}
-
-/// `TALLY_SEEDS` sets another number of seeds.
-#[test]
-#[ignore = "repeats the other tests, but goes on after a violation"]
-fn tally() {
-    let count = std::env::var("TALLY_SEEDS").map_or(SEEDS, |it| it.parse().unwrap());
-    let (mut stage, mut failed, mut ticks) = (Stage::new(), 0, 0);
-    let mut reached = BTreeMap::<&str, u64>::new();
-    // The seeds with each kind of violation, and those in which it came first.
-    let mut kinds = BTreeMap::<String, (u64, Vec<u64>)>::new();
-    for seed in 0..count {
-        let findings = stage.play(seed, false);
-        findings.reached.into_iter().for_each(|state| *reached.entry(state).or_default() += 1);
-        (failed, ticks) = (failed + u64::from(!findings.violations.is_empty()), ticks + findings.ticks);
-        for (place, (kind, _)) in findings.violations.into_iter().enumerate() {
-            let (all, first) = kinds.entry(kind).or_default();
-            *all += 1;
-            first.extend((place == 0).then_some(seed));
-        }
-    }
-    println!("{ticks} ticks; reached: {reached:#?}\nseeds  first");
-    for (kind, (all, first)) in kinds {
-        println!("{all:5}  {:5}  {kind}: {:?}", first.len(), &first[..first.len().min(5)]);
-    }
-    assert_eq!(failed, 0, "of {count} seeds");
 }

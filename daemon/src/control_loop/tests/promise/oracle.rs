@@ -31,7 +31,6 @@ pub(super) struct Findings {
     /// The kinds of violation, in order and each once, with their details.
     pub(super) violations: Vec<(String, String)>,
     pub(super) reached: BTreeSet<&'static str>,
-    pub(super) ticks: u64,
     /// The script only waits, so what the daemon does is of its own accord.
     pub(super) is_awaiting: bool,
 }
@@ -39,7 +38,7 @@ pub(super) struct Findings {
 impl Findings {
     pub(super) fn new(is_traced: bool) -> Self {
         let (lines, violations, reached) = (is_traced.then(Vec::new), Vec::new(), BTreeSet::new());
-        Self { began: Instant::now(), lines, violations, reached, ticks: 0, is_awaiting: false }
+        Self { began: Instant::now(), lines, violations, reached, is_awaiting: false }
     }
 
     pub(super) fn elapsed(&self) -> Duration {
@@ -372,7 +371,6 @@ impl Host {
     /// Judges a tick. `hands_off` is since when this daemon may hold no knob.
     pub(super) fn judge_tick(&mut self, view: &View, hands_off: Option<Instant>) {
         self.note_faults();
-        self.findings.ticks += 1;
         let now = Instant::now();
         for n in 0..self.guests.len() {
             self.judge_mixture(n);

@@ -19,6 +19,7 @@ use crate::reconcile::{HasKnobs, Knobs};
 use crate::rules::RuleSettings;
 use crate::sample::{DEFAULT_WEIGHT, Definition, GuestMeta, GuestState, HostSettings, Numa};
 use crate::spin::{Coupling, Spin};
+use crate::stalls::Stalls;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -119,6 +120,8 @@ pub struct Guest {
     pub granted: f64,
     /// What is known about the spinning of its vCPUs.
     pub spin: Spin,
+    /// The mean of its latest stalls, and when the last was measured.
+    pub stalls: Option<(Stalls, MonoNs)>,
     /// Whether it has clients.
     pub clients: Clients,
     /// The latest values of the further data sources, by metric.
@@ -134,6 +137,11 @@ impl Guest {
     /// The memory below which it is never ballooned, from a rule or else its metadata.
     pub fn memory_min_mib(&self) -> Option<u64> {
         self.from_rules.memory_min_mib.or(self.meta.memory_min_mib)
+    }
+
+    /// The wait for CPUs that 99 of 100 requests should not exceed, from a rule or else its metadata.
+    pub fn latency_target_ms(&self) -> Option<f64> {
+        self.from_rules.latency_target_ms.or(self.meta.latency_target_ms)
     }
 
     /// The value that the admin wants for a knob: a rule's, or else the original.

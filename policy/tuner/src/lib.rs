@@ -32,6 +32,7 @@ pub mod sample;
 mod scheduling;
 mod share;
 pub mod spin;
+pub mod stalls;
 pub mod supervise;
 pub mod trial;
 pub mod tuners;

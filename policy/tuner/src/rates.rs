@@ -17,6 +17,7 @@ use crate::sample::{
     ThreadSample,
 };
 use crate::spin::SpinSample;
+use crate::stalls::Stalls;
 use crate::trial::mean;
 use cpu_time::Polling;
 use serde::{Deserialize, Serialize};
@@ -201,6 +202,9 @@ pub struct GuestRates {
     pub together: Option<f64>,
     /// What the samples of its vCPUs' code show, if requested.
     pub spin: Option<SpinSample>,
+    /// Its stalls, if they were measured.
+    #[serde(default)]
+    pub stalls: Option<Stalls>,
     /// The guest's disks have no request counters, because another process serves them (vhost-user).
     pub uncounted_disk: bool,
     /// Pressure in its own cgroup (v2).
@@ -436,6 +440,7 @@ fn guest_rates(begin: &GuestSample, end: &GuestSample, dt_s: f64) -> GuestRates 
         throttled,
         together: end.together,
         spin: end.spin,
+        stalls: end.stalls.clone(),
         pressure: pressure(&begin.psi, &end.psi, dt_s),
         figure: end.figure,
         readings: end.readings.clone(),

@@ -12,6 +12,7 @@ use crate::figure::Figure;
 use crate::holdings::Holdings;
 use crate::knob::{FamilyName, Knob, KnobValue, Name};
 use crate::spin::SpinSample;
+use crate::stalls::Stalls;
 use crate::tuners::Tuner;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -206,6 +207,8 @@ pub struct GuestMeta {
     pub vcpus_max: Option<u32>,
     /// The admin says that its vCPUs never spin while they wait for each other, so that their CPU time is work.
     pub independent: bool,
+    /// The wait for CPUs that 99 of 100 requests should not exceed.
+    pub latency_target_ms: Option<f64>,
     /// The guest is not tuned at all.
     pub excluded: bool,
     /// Describes the first invalid entry in the metadata, and the fallback that applies.
@@ -364,6 +367,8 @@ pub struct Wanted {
     pub together: bool,
     /// Whether they spin while they wait for each other.
     pub spin: bool,
+    /// Its stalls. The sensor also measures those of all guests now and then.
+    pub stalls: bool,
     /// Its cgroup limits, which may have just changed.
     pub limits: bool,
 }
@@ -410,6 +415,9 @@ pub struct GuestSample {
     pub together: Option<f64>,
     /// What the samples of its vCPUs' code show, if requested.
     pub spin: Option<SpinSample>,
+    /// Its stalls since the last sample, if they were measured.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stalls: Option<Stalls>,
     /// Its writable disks.
     pub disks: Arc<[DiskPlace]>,
     /// Its definition, once that has been read.

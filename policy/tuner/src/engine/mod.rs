@@ -271,6 +271,7 @@ impl Engine {
             thread_io: guest.finding.role.does_io(),
             spin: tried || guest.spin.is_probed(at),
             together: tried || gang::needs_overlap(host, guest),
+            stalls: guest.latency_target_ms().is_some(),
             limits: at <= guest.stable_since.after_ms(REREAD_LIMITS_MS.max(2 * host.tick_ms())),
         }
     }

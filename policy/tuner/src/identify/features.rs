@@ -7,6 +7,7 @@ use super::cache::{Pace, SIBLING_SPEED, UsualPace};
 use crate::figure::Figure;
 use crate::rates::{GuestRates, Rates, by_role};
 use crate::sample::ThreadRole;
+use crate::stalls::Stalls;
 use crate::trial::mean;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
@@ -84,6 +85,9 @@ pub struct Point {
     pub uncounted_disk: bool,
     /// The run-queue wait before a time slice, where known.
     pub wait_per_slice_s: Option<f64>,
+    /// The mean wait of the slowest tenth of its requests and their p99, if its stalls were measured.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tail_s: Option<(f64, f64)>,
     /// The application's own figure, if one has come in this tick.
     pub figure: Option<Figure>,
 }
@@ -109,6 +113,7 @@ impl Point {
             together: rates.together,
             uncounted_disk: rates.uncounted_disk,
             wait_per_slice_s: rates.wait_per_slice_s(),
+            tail_s: rates.stalls.as_ref().map(|stalls| (stalls.tail.slowest_tenth_s(), stalls.p99_s())),
             figure: rates.figure,
         })
     }
@@ -162,6 +167,8 @@ pub struct Features {
     pub is_queued: bool,
     /// The run-queue wait before a time slice, where known.
     pub wait_per_slice_s: Option<f64>,
+    /// Its recent stalls, where they are measured. They may be older than the window.
+    pub stalls: Option<Stalls>,
     /// The application's latest figure in the window.
     pub figure: Option<Figure>,
     /// Whether it keeps answering clients.

@@ -20,3 +20,9 @@ pub const NO_LIMIT: i64 = -1;
 pub const PERIOD_US: i64 = 100_000;
 /// The period that the kernel applies the quota in. It is read, and never written.
 pub const PERIOD: Knob = Name::new("cpu.period");
+
+/// CPU time that is reserved for each vCPU in every [`RESERVATION_PERIOD_US`], and that it may not exceed, in microseconds; [`NO_LIMIT`]
+/// without a reservation. Only a guest whose vCPUs may run on all CPUs has this knob.
+pub const RESERVATION: Knob = Name::new("cpu.reservation");
+/// The period of [`RESERVATION`]: a few of the kernel's own time slices, and a whole number of its ticks.
+pub const RESERVATION_PERIOD_US: i64 = 12_000;

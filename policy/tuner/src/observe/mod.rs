@@ -16,6 +16,7 @@ use crate::objective::score;
 use crate::rates::{RateTracker, Rates};
 use crate::sample::{Sample, ThreadRole};
 use crate::scheduling::Scheduling;
+use crate::stalls;
 use serde::{Deserialize, Serialize};
 use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -100,6 +101,7 @@ impl Observer {
             let Some(guest) = host.guests.get_mut(id) else { continue };
             guest.clients.update(of_guest, rates.at);
             guest.spin.add(of_guest.spin);
+            stalls::remember(&mut guest.stalls, of_guest.stalls.as_ref(), rates.at);
         }
         let idle = ByAffinity::new(host);
         let findings: Vec<(GuestId, Finding)> = host
@@ -140,6 +142,7 @@ impl Observer {
             guest.current_habit.habit.and_then(|habit| guest.uncontended_bps.get(&habit)).copied();
         features.usual_pace =
             guest.current_habit.habit.and_then(|habit| guest.usual_pace.get(&habit)).copied();
+        features.stalls = guest.stalls.as_ref().map(|(stalls, _)| stalls.clone());
         features.is_queued = guest.traffic.is_queued;
         features.answers = guest.clients.are_answered(host.now) && !guest.is_mpi();
         features.spinning = features.overlap().map_or(0.0, |it| guest.coupling().loss_apart() * (1.0 - it));

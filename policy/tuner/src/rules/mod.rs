@@ -121,6 +121,8 @@ pub struct RuleSettings {
     pub memory_min_mib: Option<u64>,
     /// Whether its vCPUs are independent of each other.
     pub independent: Option<bool>,
+    /// The wait for CPUs that 99 of 100 requests should not exceed.
+    pub latency_target_ms: Option<f64>,
     /// The job that it is a node of.
     pub job: Option<String>,
     /// The knob values that rules set.

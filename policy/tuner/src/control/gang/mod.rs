@@ -12,7 +12,7 @@
 
 mod turns;
 
-pub use crate::knob::cpu::{NO_LIMIT, PERIOD_US, QUOTA};
+pub use crate::knob::cpu::{NO_LIMIT, PERIOD_US, QUOTA, RESERVATION, RESERVATION_PERIOD_US};
 pub(crate) use turns::scaled;
 
 use super::{
@@ -34,7 +34,7 @@ use turns::Turns;
 /// The gang family.
 pub static FAMILY: Family = Family {
     controllers: &[Spec { is_for: is_gang, ..Spec::new::<Gang>(Proof::Overlap) }],
-    owns: |knob| knob == QUOTA || knob == PERIOD,
+    owns: |knob| [QUOTA, PERIOD, RESERVATION].contains(&knob),
     // Until its vCPU overlap has been measured, a gang shows a plain CPU bottleneck.
     addresses: |guest| {
         (guest.meta.gang || guest.is_node || guest.may_spin())

@@ -10,6 +10,7 @@
 //!   <vcpus max="8"/>               it may be given vCPUs while it runs, up to so many and to its definition's maximum
 //!   <vcpus independent="yes"/>     its vCPUs never spin while they wait for each other, so that their CPU time is work
 //!   <memory-min-mib>512</memory-min-mib>  so much memory, in MiB, is never taken from it, 1..=1000000000
+//!   <latency-target-ms>5</latency-target-ms>  99 of 100 requests should wait for CPUs no longer than this, 0.1..=500
 //!   <exclude>placement</exclude>   a knob family that must not be turned: placement, priority, gang, disk, memory, vcpus, network;
 //!                                  may be repeated
 //!   <only>node7</only>             a host of the cluster on which it may run; may be repeated
@@ -28,6 +29,7 @@ pub use trimtab_base::job::MAX_JOB_CHARS;
 use std::str::FromStr;
 use trimtab_tuner::control::FAMILIES;
 use trimtab_tuner::knob::FamilyName;
+use trimtab_tuner::rules::LATENCY_TARGET_MS;
 use trimtab_tuner::sample::GuestMeta;
 
 /// Namespace of the element.
@@ -133,6 +135,14 @@ impl Reader<'_> {
                     self.exclude_guest(name, &format!("'{text}' is not a number from 1 to {MAX_MEMORY_MIB}"));
                 }
             },
+            "latency-target-ms" => match f64::from_str(text) {
+                Ok(ms) if LATENCY_TARGET_MS.contains(&ms) => self.meta.latency_target_ms = Some(ms),
+                // It was meant to protect the guest's latency.
+                _ => {
+                    let (min, max) = LATENCY_TARGET_MS.into_inner();
+                    self.exclude_guest(name, &format!("'{text}' is not a number from {min} to {max}"));
+                }
+            },
             "exclude" => match families().find(|family| family.as_str() == text) {
                 Some(family) => drop(self.meta.excluded_knobs.insert(family)),
                 None => {
@@ -155,7 +165,8 @@ impl Reader<'_> {
             "off" => self.meta.excluded = true,
             _ => self.exclude_guest(
                 name,
-                "is not known: weight, job, vcpus, memory-min-mib, exclude, only, apart, together, stay, allow, off",
+                "is not known: weight, job, vcpus, memory-min-mib, latency-target-ms, exclude, only, apart, together, stay, \
+                 allow, off",
             ),
         }
     }
@@ -245,6 +256,10 @@ mod tests {
         assert!(!bad("<guest><vcpus max='0'/></guest>").0.excluded);
         let promised = good("<guest><memory-min-mib>512</memory-min-mib></guest>");
         assert_eq!(promised.memory_min_mib, Some(512));
+        assert_eq!(
+            good("<guest><latency-target-ms>2.5</latency-target-ms></guest>").latency_target_ms,
+            Some(2.5)
+        );
         let rules = "<only>a</only><only>b</only><apart>db</apart><together>web</together><stay/>";
         let (only, label) = (vec!["a".to_owned(), "b".to_owned()], |text: &str| Some(text.to_owned()));
         let expected = Constraints {
@@ -313,6 +328,9 @@ mod tests {
             ("<guest><exclude>placment</exclude></guest>", "exclude"),
             ("<guest><of/></guest>", "of"),
             ("<guest><memory-min-mib>512M</memory-min-mib></guest>", "memory-min-mib"),
+            ("<guest><latency-target-ms>5ms</latency-target-ms></guest>", "latency-target-ms"),
+            ("<guest><latency-target-ms>0</latency-target-ms></guest>", "latency-target-ms"),
+            ("<guest><latency-target-ms>NaN</latency-target-ms></guest>", "latency-target-ms"),
             ("<guest><only/></guest>", "only"),
             ("<guest weight='7'/>", "guest"),
             ("<guest>off</guest>", "guest"),

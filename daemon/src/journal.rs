@@ -119,7 +119,8 @@ mod tests {
 
     #[test]
     fn gains_are_read_back_and_are_no_lesson() {
-        let gain = Gain { mean: 0.25, low: -0.5, high: 1.0, since: UnixMs(7), seconds: 60.0 };
+        let gain =
+            Gain { mean: 0.25, low: -0.5, high: 1.0, since: UnixMs(7), seconds: 60.0, range_only: true };
         let gains = [(GuestId([3; 16]), gain)].into();
         let rows = [gains_row(&gains)];
         assert_eq!(decode_gains(&rows), gains);

@@ -19,6 +19,11 @@ tests:
       - {series: 'trimtab_guest_cpu_cores{instance="sick",guest="u1"}', values: "0.9x30"}
       - {series: 'trimtab_guest_run_delay_ratio{instance="sick",guest="u1"}', values: "0.5x30"}
       - {series: 'trimtab_guest_run_delay_ratio{instance="well",guest="u2"}', values: "0.1x30"}
+      - {series: 'trimtab_guest_wait_p99_seconds{instance="sick",guest="u1"}', values: "0.03x30"}
+      - {series: 'trimtab_guest_latency_target_seconds{instance="sick",guest="u1"}', values: "0.005x30"}
+      - {series: 'trimtab_guest_wait_p99_seconds{instance="well",guest="u2"}', values: "0.003x30"}
+      - {series: 'trimtab_guest_latency_target_seconds{instance="well",guest="u2"}', values: "0.005x30"}
+      - {series: 'trimtab_guest_wait_p99_seconds{instance="well",guest="u3"}', values: "0.03x30"}
       - {series: 'trimtab_guest_throttled_cores{instance="sick",guest="u1"}', values: "0.5x30"}
       - {series: 'trimtab_guest_throttled_cores{instance="well",guest="u2"}', values: "0x30"}
       - {series: 'trimtab_host_memory_available_bytes{instance="sick"}', values: "1x30"}
@@ -38,6 +43,7 @@ tests:
           - {labels: '{alertname="TrimtabStandsStill", instance="gone"}', value: 1}
           - {labels: '{alertname="TrimtabWithoutLibvirt", instance="sick"}', value: 1}
           - {labels: '{alertname="GuestWaitsForCpu", instance="sick"}', value: 1}
+          - {labels: '{alertname="GuestMissesLatencyTarget", instance="sick"}', value: 1}
           - {labels: '{alertname="GuestThrottled", instance="sick"}', value: 1}
           - {labels: '{alertname="HostShortOfMemory", instance="sick"}', value: 1}
           - {labels: '{alertname="HostPartFailing", instance="sick"}', value: 1}

@@ -30,6 +30,15 @@ groups:
         annotations:
           summary: "{{ $labels.name }} waits for a CPU during {{ $value | humanizePercentage }} of the time in which it wants one"
           description: "Its host is over-committed. Look at: trimtabctl guest {{ $labels.name }}"
+      - alert: GuestMissesLatencyTarget
+        expr: |
+          (trimtab_guest_wait_p99_seconds > trimtab_guest_latency_target_seconds)
+          * on (instance, guest) group_left (name) trimtab_guest_info
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.name }} misses its latency target: the p99 of its waiting is {{ $value | humanizeDuration }}"
+          description: "To see who causes that: trimtabctl guest {{ $labels.name }}"
       - alert: GuestThrottled
         expr: trimtab_guest_throttled_cores * on (instance, guest) group_left (name) trimtab_guest_info > 0.2
         for: 15m

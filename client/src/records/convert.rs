@@ -26,6 +26,7 @@ impl From<&GuestSpeed> for GuestSpeedRecord {
             before: share(speed.before),
             expected: share(speed.expected),
             after: speed.after.map(share),
+            ratio_only: speed.ratio_only.then_some(true),
         }
     }
 }

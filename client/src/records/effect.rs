@@ -1,4 +1,4 @@
-//! What a guest gains by Trimtab, and what it loses to each resource.
+//! What a guest gains by Trimtab, what it loses to each resource, and for whom it waits.
 
 use super::define::{as_rfc3339, record};
 use trimtab_tuner::gain::Gain;
@@ -19,16 +19,23 @@ record! {
         pub since: i64,
         /// The seconds since then in which the guest worked and the daemon ran. The gain is a mean over these.
         pub seconds: f64,
+        /// True if only the interval is known, because the guest's spinning was not measured; otherwise missing. `mean` is then a guess.
+        pub range_only: Option<bool>,
     }
 }
 
 impl From<Gain> for GainRecord {
-    fn from(Gain { mean, low, high, since, seconds }: Gain) -> Self {
-        Self { mean, low, high, since: since.0, seconds }
+    fn from(Gain { mean, low, high, since, seconds, range_only }: Gain) -> Self {
+        Self { mean, low, high, since: since.0, seconds, range_only: range_only.then_some(true) }
     }
 }
 
 impl GainRecord {
+    /// The estimate, unless only the interval is known.
+    pub fn estimate(&self) -> Option<f64> {
+        (self.range_only != Some(true)).then_some(self.mean)
+    }
+
     /// Whether the whole interval is below 0.
     pub fn is_loss(&self) -> bool {
         self.high < 0.0
@@ -62,5 +69,19 @@ impl From<Lost> for LostRecord {
 impl From<&LostRecord> for Lost {
     fn from(&LostRecord { cpu, quota, disk, memory, cache, network }: &LostRecord) -> Self {
         Self { cpu, quota, disk, memory, cache, network: network.unwrap_or_default() }
+    }
+}
+
+record! {
+    /// The other guest that had the CPU for the largest part of a guest's waiting.
+    pub struct CauseRecord {
+        /// Its current name.
+        #[json(rename = "guest")]
+        pub guest_name: String,
+        /// Its UUID.
+        #[json(rename = "uuid")]
+        pub guest: String,
+        /// That part, 0..=1.
+        pub part: f64,
     }
 }

@@ -16,7 +16,7 @@ record! {
         pub percent: Option<u32>,
         /// What that is a part of.
         pub of: String,
-        /// Where the figure comes from: `measured`, `at-most`, `published` or `unknown`.
+        /// Where the figure comes from: `measured`, `at-least`, `at-most`, `published` or `unknown`.
         pub basis: String,
         /// Who has published it.
         pub source: Option<String>,
@@ -39,6 +39,7 @@ impl From<Advice> for LossRecord {
         let (basis, source) = match size.basis {
             Basis::Unknown => ("unknown", None),
             Basis::Measured => ("measured", None),
+            Basis::AtLeast => ("at-least", None),
             Basis::AtMost => ("at-most", None),
             Basis::Published(source) => ("published", Some(source.to_owned())),
         };

@@ -7,6 +7,7 @@ mod cluster;
 mod convert;
 mod define;
 mod effect;
+mod knob;
 mod layout;
 mod loss;
 pub mod round;
@@ -14,7 +15,8 @@ pub mod states;
 
 pub use cluster::{ClusterRecord, EvacuationRecord, MigrationRecord, MoveRecord, PeerRecord, PlanRecord};
 pub use define::{Property, rfc3339};
-pub use effect::{GainRecord, LostRecord};
+pub use effect::{CauseRecord, GainRecord, LostRecord};
+pub use knob::{is_cpu_limit, knob_value};
 pub use layout::{CoreRecord, LayoutRecord};
 pub use loss::LossRecord;
 
@@ -147,6 +149,13 @@ record! {
         /// changes at every tick, even for an idle guest, so no signal announces it.
         #[emits_changed_signal = "false"]
         pub wait_per_slice_ms: Option<f64>,
+        /// The wait for CPUs that 99 of 100 requests to it do not exceed, in ms, rounded to 0.01; missing where it is not measured.
+        pub wait_p99_ms: Option<f64>,
+        /// The other guest that had the CPU for the largest part of its waiting; missing if none had, or WaitP99Ms is 0 or missing. Keys:
+        /// guest (s: UUID), guest_name (s), part (d: 0 to 1, rounded to 0.001).
+        pub wait_cause: Option<CauseRecord>,
+        /// What WaitP99Ms should stay below, from a rule or else the domain's metadata; missing without a target.
+        pub latency_target_ms: Option<f64>,
         /// Bytes read per second from all disks, rounded to 1.
         #[dbus(rename = "ReadBytesPerSecond")]
         pub read_bytes_per_s: Option<f64>,
@@ -159,20 +168,22 @@ record! {
         /// Bytes sent per second by all network cards, rounded to 1.
         #[dbus(rename = "SentBytesPerSecond")]
         pub sent_bytes_per_s: Option<f64>,
-        /// Estimated speed relative to running alone, 0 to 1, rounded to 0.001.
+        /// Estimated speed relative to running alone, 0 to 1, rounded to 0.001. Missing unless it is busy, and also where it cannot be
+        /// known because the guest may be spinning.
         pub speed: Option<f64>,
-        /// The part of its speed that it loses to each resource, 0 to 1, rounded to 0.001; missing if Speed is. Keys: cpu, quota, disk,
-        /// memory, cache, network (all d). Waits can overlap, so the parts need not add up.
+        /// The part of its speed that it loses to each resource, 0 to 1, rounded to 0.001; missing unless it is busy. Keys: cpu, quota,
+        /// disk, memory, cache, network (all d). Waits can overlap, so the parts need not add up. Without Speed they are lower bounds.
         pub lost: Option<LostRecord>,
         /// An estimate of the part of its memory that is on other NUMA nodes than its vCPUs, 0 to 1, rounded to 0.001. It is a lower
         /// bound if they are on several. Missing while the guest is idle, on a host with one node, and if its memory cannot be located.
         pub remote_memory: Option<f64>,
         /// An estimate of the part of its CPU time in which another thread ran on the same core, beyond what it would cause alone, 0 to
-        /// 1, rounded to 0.001; missing if Speed is.
+        /// 1, rounded to 0.001; missing unless it is busy.
         pub shared_cores: Option<f64>,
         /// Its work under Trimtab relative to untouched, with failed trials and probation as cost; missing until a trial has measured
         /// it. Keys: mean (d: 0.1 is 10 % more), low and high (d: the 95 % confidence interval), all rounded to 0.001; since (x: its
-        /// first trial, in ms since the Unix epoch), seconds (d: the time since then in which it worked and the daemon ran).
+        /// first trial, in ms since the Unix epoch), seconds (d: the time since then in which it worked and the daemon ran), range_only
+        /// (b: true if mean is a guess, because its spinning was not measured; otherwise missing).
         pub gain: Option<GainRecord>,
         /// Its application's own figure; missing unless one is supplied. Keys, of which all but the first may be missing: source (s: a
         /// file, or trimtabctl figure), metric (s), work_per_s (d) or latency_s (d), problem (s: why it is ignored). Only Get and GetAll
@@ -306,6 +317,8 @@ record! {
         pub expected: f64,
         /// Measured speed with the change.
         pub after: Option<f64>,
+        /// True if its speed alone could not be known, so that only the ratios of these three mean something; otherwise missing.
+        pub ratio_only: Option<bool>,
     }
 }
 

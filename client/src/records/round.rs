@@ -3,7 +3,7 @@
 //! Fractions are rounded to 0.001, CPUs to 0.01 and rates to whole bytes. Otherwise noise would change every property at every tick, even
 //! for idle guests.
 
-use super::{GainRecord, GuestRecord, LostRecord, ManagerRecord};
+use super::{CauseRecord, GainRecord, GuestRecord, LostRecord, ManagerRecord};
 
 /// Rounded to 0.001.
 pub fn share(value: f64) -> f64 {
@@ -27,6 +27,8 @@ impl GuestRecord {
             cpu_cores: self.cpu_cores.map(cpus),
             run_delay: self.run_delay.map(share),
             wait_per_slice_ms: self.wait_per_slice_ms.map(|ms| rounded(ms, 1000.0)),
+            wait_p99_ms: self.wait_p99_ms.map(|ms| rounded(ms, 100.0)),
+            wait_cause: self.wait_cause.clone().map(|it| CauseRecord { part: share(it.part), ..it }),
             read_bytes_per_s: self.read_bytes_per_s.map(f64::round),
             write_bytes_per_s: self.write_bytes_per_s.map(f64::round),
             received_bytes_per_s: self.received_bytes_per_s.map(f64::round),
@@ -45,7 +47,7 @@ impl GainRecord {
     /// The record as clients see it.
     pub fn rounded(&self) -> Self {
         let [mean, low, high] = [self.mean, self.low, self.high].map(share);
-        Self { mean, low, high, since: self.since, seconds: self.seconds.round() }
+        Self { mean, low, high, seconds: self.seconds.round(), ..*self }
     }
 }
 

@@ -52,6 +52,11 @@ impl GuestRecord {
         variant(&self.state)
     }
 
+    /// Whether it is busy, and its speed cannot be known because it may be spinning.
+    pub fn is_speed_unknown(&self) -> bool {
+        self.speed.is_none() && self.lost.is_some()
+    }
+
     /// What limits its speed.
     pub fn bottleneck(&self) -> Option<Bottleneck> {
         variant(&self.bottleneck)

@@ -7,7 +7,7 @@ use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use trimtab_base::units::{GuestId, MonoNs};
-use trimtab_tuner::advice::{Advice, Basis, Tally};
+use trimtab_tuner::advice::{Advice, Tally};
 use trimtab_tuner::engine::recording::{Entry, Found, RecordedTick};
 use trimtab_tuner::engine::replay::Replay;
 use trimtab_tuner::host::Guest;
@@ -103,10 +103,8 @@ impl Examination {
             self.tally.look(host);
         }
         let loss = |advice: Advice| {
-            let waits = advice
-                .guest
-                .as_ref()
-                .filter(|_| advice.size.basis == Basis::Measured && advice.kind != "quota");
+            let waits =
+                advice.guest.as_ref().filter(|_| advice.size.basis.is_measured() && advice.kind != "quota");
             LossRecord { enforce: waits.and_then(|(id, _)| self.would_try.get(id)).cloned(), ..advice.into() }
         };
         Report {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use trimtab_base::units::GuestId;
-use trimtab_tuner::gain::Gain;
+use trimtab_tuner::gain::{DISAGREEMENT, Gain};
 
 /// Guests that do not run keep their gain, up to this number. Those that were measured longest stay.
 const MAX_ABSENT: usize = 256;
@@ -25,13 +25,10 @@ fn joined(first: Gain, second: Gain) -> Gain {
     let seconds = first.seconds + second.seconds;
     let part = if seconds > 0.0 { second.seconds / seconds } else { 1.0 };
     let mean = |of: fn(&Gain) -> f64| (1.0 - part) * of(&first) + part * of(&second);
-    Gain {
-        mean: mean(|it| it.mean),
-        low: mean(|it| it.low),
-        high: mean(|it| it.high),
-        since: first.since,
-        seconds,
-    }
+    let (low, high) = (mean(|it| it.low), mean(|it| it.high));
+    // A run without an estimate matters until the other has narrowed the interval.
+    let range_only = (first.range_only || second.range_only) && high - low > DISAGREEMENT;
+    Gain { mean: mean(|it| it.mean), low, high, since: first.since, seconds, range_only }
 }
 
 /// The gains of all guests.
@@ -95,7 +92,7 @@ mod tests {
     }
 
     fn gain(mean: f64, since: i64, seconds: f64) -> Gain {
-        Gain { mean, low: mean - 0.125, high: mean + 0.125, since: UnixMs(since), seconds }
+        Gain { mean, low: mean - 0.125, high: mean + 0.125, since: UnixMs(since), seconds, range_only: false }
     }
 
     #[test]

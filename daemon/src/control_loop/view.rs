@@ -3,7 +3,7 @@
 use super::ControlLoop;
 use super::guests::TrackedGuest;
 use crate::handle::View;
-use crate::records::{GuestRecord, ManagerRecord, OffRecord, OriginalRecord, SignRecord};
+use crate::records::{CauseRecord, GuestRecord, ManagerRecord, OffRecord, OriginalRecord, SignRecord};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use trimtab_base::topology::CpuSet;
@@ -86,7 +86,8 @@ impl ControlLoop {
     fn guest_record(&self, id: GuestId, guest: &TrackedGuest) -> GuestRecord {
         let known = self.engine.host().guests.get(&id);
         let found = known.map(|known| &known.finding);
-        let value = |name: &str| of_guest(name, self.rates.guests.get(&id)?, found?);
+        let shown = known.map(Guest::shown).unwrap_or_default();
+        let value = |name: &str| of_guest(name, self.rates.guests.get(&id)?, &shown);
         let busy = known.filter(|known| known.finding.speed.is_some());
         let held = known.into_iter().flat_map(|known| known.knobs.all_held());
         let going_back = known.into_iter().flat_map(|known| known.knobs.going_back());
@@ -98,16 +99,19 @@ impl ControlLoop {
             vcpus: guest.next.vcpus,
             weight: known.map_or(DEFAULT_WEIGHT, Guest::weight),
             job: known.and_then(Guest::job).map(str::to_owned).or_else(|| guest.next.meta.job.clone()),
-            job_state: self.engine.job_state(id).or_else(|| may_be_job(known?)).or_else(|| spinning(known?)),
+            job_state: self.engine.job_state(id).or_else(|| job_hints(known?)),
             cpu_cores: value("cpu_cores"),
             run_delay: value("run_delay"),
             wait_per_slice_ms: value("wait_per_slice_ms"),
+            wait_p99_ms: shown.wait_p99_ms,
+            wait_cause: known.and_then(|it| self.wait_cause(it)),
+            latency_target_ms: shown.latency_target_ms,
             write_bytes_per_s: value("disk_written_bytes_per_s"),
             read_bytes_per_s: value("disk_read_bytes_per_s"),
             received_bytes_per_s: value("net_received_bytes_per_s"),
             sent_bytes_per_s: value("net_sent_bytes_per_s"),
             speed: value("speed"),
-            lost: found.filter(|f| f.speed.is_some()).map(|f| f.lost.into()),
+            lost: shown.lost.map(Into::into),
             remote_memory: busy
                 .and_then(|it| local_memory(self.engine.host(), it))
                 .map(|local| (1.0 - local).max(0.0)),
@@ -126,12 +130,16 @@ impl ControlLoop {
         }
     }
 
+    fn wait_cause(&self, guest: &Guest) -> Option<CauseRecord> {
+        let (id, part) = guest.finding.features.stalls.as_ref().filter(|it| it.p99_s() > 0.0)?.cause()?;
+        Some(CauseRecord { guest_name: self.guests.get(&id)?.next.name.clone(), guest: id.to_string(), part })
+    }
+
     /// The current sample of each guest as a journal row.
     pub(super) fn sample_rows(&self, wall: UnixMs) -> Vec<SampleRow> {
         let row = |(id, rates): (&GuestId, &GuestRates)| {
-            let found =
-                self.engine.host().guests.get(id).map(|guest| guest.finding.clone()).unwrap_or_default();
-            let value = |name: &str| of_guest(name, rates, &found);
+            let shown = self.engine.host().guests.get(id).map(Guest::shown).unwrap_or_default();
+            let value = |name: &str| of_guest(name, rates, &shown);
             SampleRow {
                 time_ms: wall.0,
                 guest: id.to_string(),
@@ -145,6 +153,14 @@ impl ControlLoop {
         };
         self.rates.guests.iter().map(row).collect()
     }
+}
+
+/// What is known of the spinning of a guest without a job, and how to mark it if it may be a node of one.
+fn job_hints(guest: &Guest) -> Option<String> {
+    [spinning(guest), may_be_job(guest)]
+        .into_iter()
+        .flatten()
+        .reduce(|one, other| format!("{one}; it {other}"))
 }
 
 fn original_record((knob, held): (&Knob, &HeldKnob)) -> OriginalRecord {

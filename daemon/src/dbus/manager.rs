@@ -18,7 +18,7 @@ use trimtab_client::records::{
     CpuLoadRecord, DecisionRecord, FigureRecord, GuestRecord, LayoutRecord, LossRecord, ManagerRecord,
     NoteRecord, Property, SpeedRecord,
 };
-use trimtab_tuner::identify::Finding;
+use trimtab_tuner::identify::shown::Shown;
 use trimtab_tuner::metrics::Metric;
 use zbus::message::Header;
 use zbus::object_server::SignalEmitter;
@@ -58,10 +58,13 @@ impl ExportedInterface for Manager {
 
 /// A guest's metrics for the last interval.
 fn counters_of(view: &View, id: GuestId) -> BTreeMap<String, f64> {
-    let guest = view.guests.get(&id);
-    let lost = guest.and_then(|guest| guest.lost.as_ref()).map(Into::into).unwrap_or_default();
-    let found = Finding { speed: guest.and_then(|guest| guest.speed), lost, ..Finding::default() };
-    let values = view.rates.guests.get(&id).map(|rates| view.catalogue.guest(rates, &found));
+    let shown = view.guests.get(&id).map_or_else(Shown::default, |guest| Shown {
+        speed: guest.speed,
+        lost: guest.lost.as_ref().map(Into::into),
+        wait_p99_ms: guest.wait_p99_ms,
+        latency_target_ms: guest.latency_target_ms,
+    });
+    let values = view.rates.guests.get(&id).map(|rates| view.catalogue.guest(rates, &shown));
     values.into_iter().flatten().collect()
 }
 
@@ -311,8 +314,8 @@ impl Manager {
 
     /// What a guest (UUID or name) loses, also to the host's settings, the largest loss first. Keys: kind (s), guest (s: its name,
     /// missing for a setting of the host), reason (s), percent (u: missing without a figure), of (s: what that is a part of), basis
-    /// (s: measured, at-most, published, unknown), source (s: who has published it), cpus (d: the estimate by which losses are ranked),
-    /// cure (s), commands (as: for a shell), xml (s: the elements that the cure changes).
+    /// (s: measured, at-least, at-most, published, unknown), source (s: who has published it), cpus (d: the estimate by which losses are
+    /// ranked), cure (s), commands (as: for a shell), xml (s: the elements that the cure changes).
     /// Errors: NotFound, Failed.
     #[zbus(out_args("losses"))]
     async fn losses(&self, guest: &str) -> Result<Vec<LossRecord>, Error> {
@@ -336,7 +339,7 @@ impl Manager {
     /// The speed history of guests, sorted by name. Filter keys as in Decisions, except that since defaults to an hour ago and limit is
     /// the number of points (1 to 1000) to which each guest's samples are averaged. Keys: guest (s: UUID), guest_name (s), speed (a(xd):
     /// ms since the Unix epoch, and speed relative to running alone, 0 to 1, rounded to 0.001). There are no points while a guest was idle
-    /// or absent, nor for the last few seconds.
+    /// or absent or its speed was not known, nor for the last few seconds.
     /// Errors: NotFound, InvalidArgs, Failed.
     #[zbus(out_args("speeds"))]
     async fn speeds(&self, filter: HashMap<String, OwnedVariant>) -> Result<Vec<SpeedRecord>, Error> {

@@ -20,7 +20,8 @@ use trimtab_tuner::knob::{Knob, KnobValue};
 use trimtab_tuner::model::{CpuLoad, CpuUse};
 use trimtabd::handle::{ClusterView, Filter, Handle, MoveView, PeerView, Request, RequestError, View};
 use trimtabd::records::{
-    FigureRecord, GainRecord, GuestRecord, LostRecord, ManagerRecord, NoteRecord, OriginalRecord, SpeedRecord,
+    CauseRecord, FigureRecord, GainRecord, GuestRecord, LostRecord, ManagerRecord, NoteRecord, OffRecord,
+    OriginalRecord, SpeedRecord,
 };
 
 /// The guest that writes.
@@ -256,7 +257,7 @@ fn first_view() -> View {
         power: Some("stays on: power.keep is set (mode enforce)".to_owned()),
         hours_off: Some(12.5),
         energy_kwh: Some(1.5),
-        hosts_off: Some(vec![trimtabd::records::OffRecord {
+        hosts_off: Some(vec![OffRecord {
             name: "hostc".to_owned(),
             state: "off".to_owned(),
             since: NOON,
@@ -352,6 +353,9 @@ pub(crate) fn writer() -> GuestRecord {
         cpu_cores: Some(0.31),
         run_delay: Some(0.4201),
         wait_per_slice_ms: Some(0.650_2),
+        wait_p99_ms: Some(7.251),
+        wait_cause: Some(CauseRecord { guest_name: "burner".into(), guest: BURNER.into(), part: 0.820_4 }),
+        latency_target_ms: Some(5.0),
         remote_memory: Some(0.480_2),
         shared_cores: Some(0.25),
         write_bytes_per_s: Some(123_456_789.4),
@@ -367,6 +371,7 @@ pub(crate) fn writer() -> GuestRecord {
             high: 0.75,
             since: NOON - 7_200_000,
             seconds: 5400.2,
+            range_only: None,
         }),
         figure: Some(FigureRecord {
             source: "/run/trimtab/figures/writer.prom".to_owned(),
@@ -427,7 +432,14 @@ fn decision(number: u64) -> Decision {
         guests: [(WRITER, "writer", 0.55, 0.9), (BURNER, "burner", 0.7, 0.65)]
             .map(|(uuid, name, before, expected)| {
                 let after = (number < 3).then_some(expected - 0.02);
-                GuestSpeed { guest: id(uuid), name: name.to_owned(), before, expected, after }
+                GuestSpeed {
+                    guest: id(uuid),
+                    name: name.to_owned(),
+                    before,
+                    expected,
+                    after,
+                    ratio_only: false,
+                }
             })
             .into(),
         profile: "w1-io".to_owned(),

@@ -34,6 +34,15 @@
       <annotation name="org.freedesktop.DBus.Property.EmitsChangedSignal" value="false"/>
       <annotation name="org.gtk.GDBus.DocString" value="Its wait in a run queue before each time slice, in ms, rounded to 0.001: that of its vCPUs plus that of its other threads. It changes at every tick, even for an idle guest, so no signal announces it."/>
     </property>
+    <property name="WaitP99Ms" type="d" access="read">
+      <annotation name="org.gtk.GDBus.DocString" value="The wait for CPUs that 99 of 100 requests to it do not exceed, in ms, rounded to 0.01; missing where it is not measured."/>
+    </property>
+    <property name="WaitCause" type="a{sv}" access="read">
+      <annotation name="org.gtk.GDBus.DocString" value="The other guest that had the CPU for the largest part of its waiting; missing if none had, or WaitP99Ms is 0 or missing. Keys: guest (s: UUID), guest_name (s), part (d: 0 to 1, rounded to 0.001)."/>
+    </property>
+    <property name="LatencyTargetMs" type="d" access="read">
+      <annotation name="org.gtk.GDBus.DocString" value="What WaitP99Ms should stay below, from a rule or else the domain's metadata; missing without a target."/>
+    </property>
     <property name="ReadBytesPerSecond" type="d" access="read">
       <annotation name="org.gtk.GDBus.DocString" value="Bytes read per second from all disks, rounded to 1."/>
     </property>
@@ -47,19 +56,19 @@
       <annotation name="org.gtk.GDBus.DocString" value="Bytes sent per second by all network cards, rounded to 1."/>
     </property>
     <property name="Speed" type="d" access="read">
-      <annotation name="org.gtk.GDBus.DocString" value="Estimated speed relative to running alone, 0 to 1, rounded to 0.001."/>
+      <annotation name="org.gtk.GDBus.DocString" value="Estimated speed relative to running alone, 0 to 1, rounded to 0.001. Missing unless it is busy, and also where it cannot be known because the guest may be spinning."/>
     </property>
     <property name="Lost" type="a{sv}" access="read">
-      <annotation name="org.gtk.GDBus.DocString" value="The part of its speed that it loses to each resource, 0 to 1, rounded to 0.001; missing if Speed is. Keys: cpu, quota, disk, memory, cache, network (all d). Waits can overlap, so the parts need not add up."/>
+      <annotation name="org.gtk.GDBus.DocString" value="The part of its speed that it loses to each resource, 0 to 1, rounded to 0.001; missing unless it is busy. Keys: cpu, quota, disk, memory, cache, network (all d). Waits can overlap, so the parts need not add up. Without Speed they are lower bounds."/>
     </property>
     <property name="RemoteMemory" type="d" access="read">
       <annotation name="org.gtk.GDBus.DocString" value="An estimate of the part of its memory that is on other NUMA nodes than its vCPUs, 0 to 1, rounded to 0.001. It is a lower bound if they are on several. Missing while the guest is idle, on a host with one node, and if its memory cannot be located."/>
     </property>
     <property name="SharedCores" type="d" access="read">
-      <annotation name="org.gtk.GDBus.DocString" value="An estimate of the part of its CPU time in which another thread ran on the same core, beyond what it would cause alone, 0 to 1, rounded to 0.001; missing if Speed is."/>
+      <annotation name="org.gtk.GDBus.DocString" value="An estimate of the part of its CPU time in which another thread ran on the same core, beyond what it would cause alone, 0 to 1, rounded to 0.001; missing unless it is busy."/>
     </property>
     <property name="Gain" type="a{sv}" access="read">
-      <annotation name="org.gtk.GDBus.DocString" value="Its work under Trimtab relative to untouched, with failed trials and probation as cost; missing until a trial has measured it. Keys: mean (d: 0.1 is 10 % more), low and high (d: the 95 % confidence interval), all rounded to 0.001; since (x: its first trial, in ms since the Unix epoch), seconds (d: the time since then in which it worked and the daemon ran)."/>
+      <annotation name="org.gtk.GDBus.DocString" value="Its work under Trimtab relative to untouched, with failed trials and probation as cost; missing until a trial has measured it. Keys: mean (d: 0.1 is 10 % more), low and high (d: the 95 % confidence interval), all rounded to 0.001; since (x: its first trial, in ms since the Unix epoch), seconds (d: the time since then in which it worked and the daemon ran), range_only (b: true if mean is a guess, because its spinning was not measured; otherwise missing)."/>
     </property>
     <property name="Figure" type="a{sv}" access="read">
       <annotation name="org.freedesktop.DBus.Property.EmitsChangedSignal" value="false"/>

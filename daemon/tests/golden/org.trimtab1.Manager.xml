@@ -87,7 +87,7 @@
     <method name="Losses">
       <arg name="guest" type="s" direction="in"/>
       <arg name="losses" type="aa{sv}" direction="out"/>
-      <annotation name="org.gtk.GDBus.DocString" value="What a guest (UUID or name) loses, also to the host's settings, the largest loss first. Keys: kind (s), guest (s: its name, missing for a setting of the host), reason (s), percent (u: missing without a figure), of (s: what that is a part of), basis (s: measured, at-most, published, unknown), source (s: who has published it), cpus (d: the estimate by which losses are ranked), cure (s), commands (as: for a shell), xml (s: the elements that the cure changes). Errors: NotFound, Failed."/>
+      <annotation name="org.gtk.GDBus.DocString" value="What a guest (UUID or name) loses, also to the host's settings, the largest loss first. Keys: kind (s), guest (s: its name, missing for a setting of the host), reason (s), percent (u: missing without a figure), of (s: what that is a part of), basis (s: measured, at-least, at-most, published, unknown), source (s: who has published it), cpus (d: the estimate by which losses are ranked), cure (s), commands (as: for a shell), xml (s: the elements that the cure changes). Errors: NotFound, Failed."/>
     </method>
     <method name="Notes">
       <arg name="filter" type="a{sv}" direction="in"/>
@@ -97,7 +97,7 @@
     <method name="Speeds">
       <arg name="filter" type="a{sv}" direction="in"/>
       <arg name="speeds" type="aa{sv}" direction="out"/>
-      <annotation name="org.gtk.GDBus.DocString" value="The speed history of guests, sorted by name. Filter keys as in Decisions, except that since defaults to an hour ago and limit is the number of points (1 to 1000) to which each guest's samples are averaged. Keys: guest (s: UUID), guest_name (s), speed (a(xd): ms since the Unix epoch, and speed relative to running alone, 0 to 1, rounded to 0.001). There are no points while a guest was idle or absent, nor for the last few seconds. Errors: NotFound, InvalidArgs, Failed."/>
+      <annotation name="org.gtk.GDBus.DocString" value="The speed history of guests, sorted by name. Filter keys as in Decisions, except that since defaults to an hour ago and limit is the number of points (1 to 1000) to which each guest's samples are averaged. Keys: guest (s: UUID), guest_name (s), speed (a(xd): ms since the Unix epoch, and speed relative to running alone, 0 to 1, rounded to 0.001). There are no points while a guest was idle or absent or its speed was not known, nor for the last few seconds. Errors: NotFound, InvalidArgs, Failed."/>
     </method>
     <method name="PolicyShow">
       <arg name="toml" type="s" direction="out"/>

@@ -123,6 +123,19 @@ fn a_verdict_names_the_true_gain_of_a_job_and_none_for_its_neighbour() {
 }
 
 #[test]
+fn a_job_in_turns_is_shown_at_its_true_speed_or_at_none() {
+    for has_perf in [true, false] {
+        let mut w = wide(2, [Load::Ranks, Load::Burner], Constants::default(), has_perf);
+        w.seconds(80);
+        let done = hosts::during(&mut w, |w| w.seconds(10))[0];
+        let job = w.engine.host().present().next().unwrap();
+        let error = job.shown_speed().map(|shown| shown - done.work / done.seconds);
+        assert_eq!(error.map(|it| it.abs() < 0.1), has_perf.then_some(true), "{error:?}\n{}", w.story());
+        assert_eq!(job.gain.unwrap().range_only, !has_perf, "{:?}", job.gain);
+    }
+}
+
+#[test]
 fn a_weight_takes_effect_beside_batch_guests_and_stalls_no_job() {
     for (load, has_perf) in [(Load::Burner, true), (Load::Ranks, true), (Load::Ranks, false)] {
         let mut w = wide(2, [load, Load::Burner], Constants::default(), has_perf);

@@ -53,6 +53,9 @@ pub struct GuestSpeed {
     pub expected: f64,
     /// The measured speed after the change.
     pub after: Option<f64>,
+    /// Its speed alone could not be known, so only the ratios of these three mean something.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub ratio_only: bool,
 }
 
 /// The state of a decision.

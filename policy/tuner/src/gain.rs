@@ -20,7 +20,13 @@ pub struct Gain {
     pub since: UnixMs,
     /// The seconds since then in which the guest worked. The gain is a mean over these.
     pub seconds: f64,
+    /// Only the interval is known: where the gain lies in it depends on spinning that was not measured.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub range_only: bool,
 }
+
+/// Two measures of a gain that differ by more than this give no estimate.
+pub const DISAGREEMENT: f64 = 0.1;
 
 /// The one-sided confidence of each end of a gain's interval.
 const CONFIDENCE: f64 = 0.975;
@@ -184,6 +190,7 @@ impl Account {
             high: one[2].max(other[2]),
             since: self.since,
             seconds: self.seconds,
+            range_only: (one[0] - other[0]).abs() > DISAGREEMENT,
         })
     }
 }
@@ -246,6 +253,7 @@ mod tests {
         for (is_gang, mean) in [(false, 0.0), (true, 1.0)] {
             let gain = account.gain(&[&tallies], is_gang).unwrap();
             assert!((gain.mean - mean).abs() < 1e-9 && gain.low < 0.0 && gain.high > 3.0, "{gain:?}");
+            assert!(gain.range_only && !account.gain(&[&[tallies[0]; 2]], is_gang).unwrap().range_only);
         }
     }
 

@@ -31,6 +31,7 @@ pub mod rules;
 pub mod sample;
 mod scheduling;
 mod share;
+mod shown;
 pub mod spin;
 pub mod stalls;
 pub mod supervise;

@@ -2,7 +2,7 @@
 //!
 //! A data source adds metrics of its own and stores their values in `GuestSample::readings`.
 
-use crate::identify::Finding;
+use crate::identify::shown::Shown;
 use crate::rates::{GuestRates, HostRates, RoleRates};
 use crate::sample::ThreadRole;
 use trimtab_base::sign_kind::Kind;
@@ -11,7 +11,7 @@ use trimtab_base::sign_kind::Kind;
 #[derive(Clone, Copy, Debug)]
 pub enum Get {
     /// One value per guest.
-    Guest(fn(&GuestRates, &Finding) -> Option<f64>),
+    Guest(fn(&GuestRates, &Shown) -> Option<f64>),
     /// One value per thread role, which prefixes the name: `vcpu0.run`.
     Thread(fn(&RoleRates) -> Option<f64>),
     /// One value for the host.
@@ -77,20 +77,20 @@ macro_rules! sign {
     }};
 }
 
-/// The metric of what a guest loses to one resource. Like its speed, it is absent unless the guest is active.
+/// The metric of what a guest loses to one resource. It is absent unless the guest is active.
 macro_rules! lost {
     ($resource:ident, $to:literal) => {
         metric(
             concat!("lost.", stringify!($resource)),
             "share",
             concat!("Speed lost to ", $to, "."),
-            Get::Guest(|_, f| f.speed.map(|_| f.lost.$resource)),
+            Get::Guest(|_, shown| Some(shown.lost?.$resource)),
         )
     };
 }
 
 /// The built-in metrics.
-pub static METRICS: [Metric; 71] = [
+pub static METRICS: [Metric; 73] = [
     metric("cpu_cores", "cores", "CPU time that the guest's threads got.", Get::Guest(|r, _| r.run)),
     metric(
         "cpu_guest_cores",
@@ -135,6 +135,18 @@ pub static METRICS: [Metric; 71] = [
         Get::Guest(|r, _| Some(1e3 * r.wait_per_slice_s()?)),
     ),
     metric(
+        "wait_p99_ms",
+        "ms",
+        "Wait for CPUs that 99 of 100 requests to the guest do not exceed.",
+        Get::Guest(|_, shown| shown.wait_p99_ms),
+    ),
+    metric(
+        "latency_target_ms",
+        "ms",
+        "The admin's target for the p99 of the guest's wait for CPUs.",
+        Get::Guest(|_, shown| shown.latency_target_ms),
+    ),
+    metric(
         "throttled",
         "cores",
         "Time in which limits on CPU time kept the guest's threads from running.",
@@ -146,7 +158,7 @@ pub static METRICS: [Metric; 71] = [
         "Part of the time in which all vCPUs ran at once; measured of gangs that wait for CPUs.",
         Get::Guest(|r, _| r.together),
     ),
-    metric("speed", "share", "Estimated speed relative to running alone.", Get::Guest(|_, f| f.speed)),
+    metric("speed", "share", "Estimated speed relative to running alone.", Get::Guest(|_, it| it.speed)),
     lost!(cpu, "waiting for CPUs, or spinning while another vCPU does"),
     lost!(quota, "a limit on CPU time that is not Trimtab's"),
     lost!(disk, "a device that others use, or to a limit on the disk"),
@@ -386,11 +398,11 @@ impl Catalogue {
     }
 
     /// Values of a guest by name; what is absent is left out.
-    pub fn guest(&self, rates: &GuestRates, finding: &Finding) -> Vec<(String, f64)> {
+    pub fn guest(&self, rates: &GuestRates, shown: &Shown) -> Vec<(String, f64)> {
         let mut values = Vec::new();
         for metric in self.metrics() {
             let value = match metric.get {
-                Get::Guest(get) => get(rates, finding),
+                Get::Guest(get) => get(rates, shown),
                 Get::Reading => metric.name.parse().ok().and_then(|name| rates.readings.get(&name).copied()),
                 Get::Thread(get) => {
                     let of = |r: &RoleRates| Some((format!("{}.{}", thread(r.role), metric.name), get(r)?));
@@ -421,9 +433,9 @@ impl Catalogue {
 }
 
 /// One value of a guest, by the name of its metric.
-pub fn of_guest(name: &str, rates: &GuestRates, finding: &Finding) -> Option<f64> {
+pub fn of_guest(name: &str, rates: &GuestRates, shown: &Shown) -> Option<f64> {
     METRICS.iter().find(|metric| metric.name == name).and_then(|metric| match metric.get {
-        Get::Guest(get) => get(rates, finding),
+        Get::Guest(get) => get(rates, shown),
         _ => None,
     })
 }
@@ -462,7 +474,7 @@ mod tests {
     fn what_part_of_next_to_nothing_a_guest_waits_is_not_told() {
         let delay = |run, wait| {
             let rates = GuestRates { run: Some(run), wait: Some(wait), ..GuestRates::default() };
-            of_guest("run_delay", &rates, &Finding::default())
+            of_guest("run_delay", &rates, &Shown::default())
         };
         assert_eq!((delay(0.002, 0.001), delay(0.0, 0.0)), (None, None));
         assert_eq!((delay(0.3, 0.1), delay(0.0, 0.5)), (Some(0.25), Some(1.0)));

@@ -1,7 +1,7 @@
 //! Validates a rule. That needs the registry of families, while the families only need to know what a rule says.
 
 use crate::control::FAMILIES;
-use crate::rules::{Condition, Pattern, Problem, Rule};
+use crate::rules::{Condition, LATENCY_TARGET_MS, Pattern, Problem, Rule};
 use trimtab_base::job::MAX_JOB_CHARS;
 use trimtab_base::section::check_range;
 
@@ -17,6 +17,12 @@ impl Rule {
             ("disk_mb_per_s", self.disk_mb_per_s, 0.1, 1e6),
             ("disk_iops", self.disk_iops.map(f64::from), 1.0, 1e9),
             ("memory_min_mib", self.memory_min_mib.map(|mib| mib as f64), 1.0, 1e9),
+            (
+                "latency_target_ms",
+                self.latency_target_ms,
+                *LATENCY_TARGET_MS.start(),
+                *LATENCY_TARGET_MS.end(),
+            ),
         ];
         for (key, value, min, max) in ranges {
             if let Some(text) = value.and_then(|value| check_range(value, &(min..=max))) {
@@ -44,6 +50,7 @@ impl Rule {
             self.disk_iops.is_some(),
             self.memory_min_mib.is_some(),
             self.independent.is_some(),
+            self.latency_target_ms.is_some(),
             self.job.is_some(),
         ];
         if self.watch.is_some() && self.when.iter().all(Condition::is_of_host) {
@@ -54,7 +61,7 @@ impl Rule {
             found.push(Problem { key: None, text: "does not say which guests it is for".to_owned() });
         } else if !does.contains(&true) && self.exclude.is_empty() {
             let text = "does nothing: want weight, cpu_max, disk_mb_per_s, disk_iops, memory_min_mib, \
-                independent, job, exclude or allow";
+                independent, latency_target_ms, job, exclude or allow";
             found.push(Problem { key: None, text: text.to_owned() });
         }
         found
@@ -76,6 +83,9 @@ mod tests {
         let good = Rule { guests: guests.clone(), weight: Some(7), ..Rule::default() };
         assert_eq!(text(good.clone()), [""; 0]);
         assert_eq!(text(Rule { weight: None, independent: Some(false), ..good.clone() }), [""; 0]);
+        let target = |ms| text(Rule { weight: None, latency_target_ms: Some(ms), ..good.clone() });
+        assert_eq!(target(2.5), [""; 0]);
+        assert_eq!(target(0.0), ["latency_target_ms: 0 is outside 0.1..=500"]);
         assert_eq!(text(Rule::default()), ["-: does not say which guests it is for"]);
         assert_eq!(
             text(Rule { watch: Some(guests.clone()), ..good.clone() }),
@@ -84,7 +94,7 @@ mod tests {
         assert_eq!(
             text(Rule { guests, ..Rule::default() }),
             ["-: does nothing: want weight, cpu_max, disk_mb_per_s, disk_iops, memory_min_mib, \
-                independent, job, exclude or allow"]
+                independent, latency_target_ms, job, exclude or allow"]
         );
         let allowing = Rule { weight: None, allow: vec!["eject".to_owned()], ..good.clone() };
         assert_eq!(text(allowing.clone()), [""; 0]);

@@ -70,7 +70,7 @@ pub(super) fn spinning(host: &Host) -> Result<()> {
     sleep_s(SETTLE_S);
     paranoia(2)?;
     let told = host.wait_for("both are judged rightly", PATIENCE_S, || {
-        Ok((is(JOB, "measured to spin")? && is(BURNER, "measured not to wait")?).then_some(()))
+        Ok((is(JOB, "measured to spin")? && is(BURNER, "measured not to spin")?).then_some(()))
     });
     paranoia(3).and(told)
 }

@@ -46,6 +46,9 @@ fn size(loss: &LossRecord) -> String {
     let Some(percent) = loss.percent else { return "There is no figure.".to_owned() };
     let size = match (&loss.source, loss.basis.as_str()) {
         (Some(source), _) => format!("{percent} % of the {}, as measured by others ({source}).", loss.of),
+        (None, "at-least") => {
+            format!("At least {percent} % of the {}, measured here, and more if it spins.", loss.of)
+        }
         (None, "at-most") => format!("At most {percent} % of the {}, by this host's figures.", loss.of),
         (None, _) => format!("{percent} % of the {}, measured here.", loss.of),
     };

@@ -5,17 +5,19 @@ use crate::history::HistoryArgs;
 use crate::json;
 use crate::output::{Output, Style};
 use crate::table::{Align, Cell, Table};
-use crate::text::{ABSENT, ago, gain, local_time, now, number, wrapped};
+use crate::text::{ABSENT, ago, gain, is_cpu_limit, knob_value, local_time, now, number, or_absent, wrapped};
 use jiff::Timestamp;
 use std::fmt::Write;
 use trimtab_client::Client;
 use trimtab_client::records::states::Verdict;
-use trimtab_client::records::{ChangeRecord, DecisionRecord};
+use trimtab_client::records::{ChangeRecord, DecisionRecord, GuestSpeedRecord};
 
 /// Line width when the output is not a terminal.
 const DEFAULT_WIDTH: usize = 100;
 /// Without `--json`, `explain` lists at most this many changes and this many guests.
 const MAX_LISTED: usize = 24;
+const RATIO_ONLY: &str = "A guest without a speed may be spinning, so only its change is shown. If its spinning was not \
+    measured, the true change can be much larger.";
 
 /// Prints the table of decisions.
 pub(crate) async fn list(client: &Client, output: &Output, args: &HistoryArgs) -> Result<(), Failure> {
@@ -66,13 +68,20 @@ pub(crate) fn table(decisions: &[DecisionRecord]) -> Table {
     table
 }
 
-/// The first change, and how many more there are.
+/// The changes of the guest that the decision is for, and then those of the others. A limit says more than the shares that go with it.
+fn own_first(decision: &DecisionRecord) -> Vec<&ChangeRecord> {
+    let mut changes: Vec<_> = decision.changes.iter().collect();
+    changes.sort_by_key(|c| (c.guest != decision.guest, !is_cpu_limit(&c.knob)));
+    changes
+}
+
+/// The main change, and how many more there are. It names a guest only if that is not the one that the decision is for.
 pub(crate) fn change_text(decision: &DecisionRecord) -> String {
     let one = |c: &ChangeRecord| {
         let whose = if c.guest == decision.guest { String::new() } else { format!("{}: ", c.guest_name) };
-        format!("{whose}{} {} → {}", c.knob, c.from, c.to)
+        format!("{whose}{} {} → {}", c.knob, knob_value(&c.knob, &c.from), knob_value(&c.knob, &c.to))
     };
-    match decision.changes.as_slice() {
+    match own_first(decision).as_slice() {
         [] => "none".to_owned(),
         [only] => one(only),
         [first, rest @ ..] => format!("{} (+{})", one(first), rest.len()),
@@ -101,6 +110,9 @@ fn details(d: &DecisionRecord, output: &Output, now: Timestamp) -> String {
             speeds(d).render(output)
         );
     }
+    if d.guests.iter().any(is_ratio_only) {
+        let _ = writeln!(text, "{}\n", wrapped(RATIO_ONLY, 0, width));
+    }
     let mut line = |name: &str, value: &str| {
         // Writing to a String cannot fail.
         let colon = if name.is_empty() { ' ' } else { ':' };
@@ -109,8 +121,9 @@ fn details(d: &DecisionRecord, output: &Output, now: Timestamp) -> String {
     line("Made", &format!("{} ({})", local_time(d.time), ago(d.time, now)));
     line("Guest", &format!("{} {}", d.guest_name, d.guest));
     let verb = if d.verdict() == Some(Verdict::Advised) { "Would do" } else { "Changed" };
-    for (i, c) in d.changes.iter().take(MAX_LISTED).enumerate() {
-        let change = format!("{} {} from {} to {}", c.guest_name, c.knob, c.from, c.to);
+    for (i, c) in own_first(d).into_iter().take(MAX_LISTED).enumerate() {
+        let [from, to] = [&c.from, &c.to].map(|value| knob_value(&c.knob, value));
+        let change = format!("{} {} from {from} to {to}", c.guest_name, c.knob);
         line(if i == 0 { verb } else { "" }, &change);
     }
     if d.changes.len() > MAX_LISTED {
@@ -125,6 +138,10 @@ fn details(d: &DecisionRecord, output: &Output, now: Timestamp) -> String {
     line("Verdict", &format!("{}{closed}{outcome}", d.verdict));
     line("Undo", &undo_hint(d));
     text
+}
+
+fn is_ratio_only(guest: &GuestSpeedRecord) -> bool {
+    guest.ratio_only == Some(true)
 }
 
 /// A table of each guest's speed without and with the change, in percent of running alone.
@@ -147,9 +164,14 @@ fn speeds(d: &DecisionRecord) -> Table {
             let more = format!("({} more)", d.guests.len() - MAX_LISTED);
             table.row(vec![more.into(), "".into(), "".into(), "".into()]);
         }
-        let speeds = [Some(guest.before), Some(guest.expected), guest.after].map(|s| speed(s).into());
+        let change = |to: Option<f64>| or_absent(to.map(|to| gain(to / guest.before.max(0.001) - 1.0)));
+        let speeds = if is_ratio_only(guest) {
+            [speed(None), change(Some(guest.expected)), change(guest.after)]
+        } else {
+            [Some(guest.before), Some(guest.expected), guest.after].map(speed)
+        };
         let name = Cell::from(guest.guest_name.as_str());
-        table.row(std::iter::once(name).chain(speeds).collect());
+        table.row(std::iter::once(name).chain(speeds.map(Cell::from)).collect());
     }
     table
 }
@@ -184,7 +206,44 @@ fn undo_hint(d: &DecisionRecord) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use trimtab_client::records::GuestSpeedRecord;
+
+    #[test]
+    fn turns_are_shown_by_the_limit_of_the_job_and_by_its_change_in_speed() {
+        let change = |[guest, knob, from, to]: [&str; 4]| {
+            let [guest, knob, from, to] = [guest, knob, from, to].map(str::to_owned);
+            ChangeRecord { guest_name: guest.clone(), guest, knob, from, to }
+        };
+        let turns = |knob, to| DecisionRecord {
+            guest: "job".to_owned(),
+            changes: [
+                ["cache", "cpu.quota", "-1", "300000"],
+                ["job", "cpu.shares", "100", "3200"],
+                ["job", knob, "-1", to],
+            ]
+            .map(change)
+            .into(),
+            guests: vec![GuestSpeedRecord {
+                guest_name: "job".to_owned(),
+                before: 0.45,
+                expected: 0.54,
+                after: Some(0.9),
+                ratio_only: Some(true),
+                ..GuestSpeedRecord::default()
+            }],
+            ..DecisionRecord::default()
+        };
+        assert_eq!(change_text(&turns("cpu.quota", "62000")), "cpu.quota none → 0.62 CPUs (+2)");
+        let reserved = turns("cpu.reservation", "3700");
+        assert_eq!(change_text(&reserved), "cpu.reservation none → 3.7 of 12 ms (+2)");
+        let text = details(&reserved, &Output::new(false, crate::cli::ColorWhen::Never), now());
+        for part in [
+            "-   +20.0 %  +100.0 %",
+            "Changed: job cpu.reservation from none to 3.7 of 12 ms",
+            "may be spinning",
+        ] {
+            assert!(text.contains(part), "{part}: {text}");
+        }
+    }
 
     #[test]
     fn a_decision_on_500_guests_is_explained_by_its_extremes() {
@@ -194,6 +253,7 @@ mod tests {
             before: 0.5,
             expected: 0.5,
             after: Some(f64::from((n + 250) % 500) / 500.0),
+            ratio_only: None,
         };
         let change = |n: u32| ChangeRecord {
             guest: String::new(),

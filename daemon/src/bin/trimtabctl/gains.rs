@@ -2,7 +2,7 @@
 
 use crate::output::{Output, Style};
 use crate::table::{Align, Cell, Table};
-use crate::text::{duration, gain, local_time};
+use crate::text::{duration, gain, local_time, or_absent};
 use serde::Serialize;
 use trimtab_client::records::{GainRecord, GuestRecord};
 
@@ -30,7 +30,18 @@ impl Line<'_> {
     /// The cells under [`COLUMNS`].
     pub(crate) fn cells(&self) -> [String; 5] {
         let it = self.gain;
-        [self.guest.to_owned(), gain(it.mean), interval(it), duration(it.seconds), local_time(it.since)]
+        let estimate = or_absent(it.estimate().map(gain));
+        [self.guest.to_owned(), estimate, interval(it), duration(it.seconds), local_time(it.since)]
+    }
+
+    /// The least and the most that the gain is taken to be.
+    fn span(&self) -> [f64; 2] {
+        self.gain.estimate().map_or([self.gain.low, self.gain.high], |mean| [mean; 2])
+    }
+
+    fn size(&self) -> f64 {
+        let [least, most] = self.span();
+        f64::midpoint(least, most).abs()
     }
 }
 
@@ -44,7 +55,7 @@ impl<'a> Gains<'a> {
             |it: &'a GuestRecord| Some(Line { guest: &it.name, uuid: &it.uuid, gain: it.gain.as_ref()? });
         let mut lines: Vec<Line<'a>> = guests.into_iter().filter_map(line).collect();
         lines.sort_by(|a, b| {
-            let by_size = b.gain.mean.abs().total_cmp(&a.gain.mean.abs());
+            let by_size = b.size().total_cmp(&a.size());
             b.gain.is_loss().cmp(&a.gain.is_loss()).then(by_size).then(a.guest.cmp(b.guest))
         });
         Self(lines)
@@ -61,22 +72,29 @@ impl<'a> Gains<'a> {
 
     /// A sentence about the guests that are not listed.
     pub(crate) fn others(&self) -> Option<String> {
-        let means = || self.0[self.listed().len()..].iter().map(|line| line.gain.mean);
-        let (least, most) = (means().reduce(f64::min)?, means().reduce(f64::max)?);
-        Some(format!(
-            "And {} more, from {} to {}; --json lists all.",
-            means().count(),
-            gain(least),
-            gain(most)
-        ))
+        let others = &self.0[self.listed().len()..];
+        let ends = || others.iter().flat_map(Line::span);
+        let (least, most) = (ends().reduce(f64::min)?, ends().reduce(f64::max)?);
+        Some(format!("And {} more, from {} to {}; --json lists all.", others.len(), gain(least), gain(most)))
+    }
+
+    /// A sentence about the listed guests that have no estimate.
+    pub(crate) fn why_no_estimate(&self) -> Option<String> {
+        let text = "Where only an interval is given, the gain depends on how much the guest spins, which is not known.";
+        self.listed().iter().any(|line| line.gain.estimate().is_none()).then(|| text.to_owned())
     }
 
     /// A sentence about how many guests gain and lose; `None` if none was measured.
     pub(crate) fn counts(&self) -> Option<String> {
         let gains = self.0.iter().filter(|line| line.gain.low > 0.0).count();
-        let (losses, unclear) = (self.losses(), self.0.len() - gains - self.losses());
-        let text =
-            format!("Guests that gain: {gains}; that lose: {losses}; with no clear difference: {unclear}.");
+        let includes_zero = || self.0.iter().filter(|line| line.gain.low <= 0.0 && !line.gain.is_loss());
+        let unknown = includes_zero().filter(|line| line.gain.estimate().is_none()).count();
+        let (losses, unclear) = (self.losses(), includes_zero().count() - unknown);
+        let unknown =
+            if unknown > 0 { format!("; not known, since they may spin: {unknown}") } else { String::new() };
+        let text = format!(
+            "Guests that gain: {gains}; that lose: {losses}; with no clear difference: {unclear}{unknown}."
+        );
         (!self.0.is_empty()).then_some(text)
     }
 
@@ -108,7 +126,8 @@ impl<'a> Gains<'a> {
                 since.into(),
             ]);
         }
-        let others = self.others().map(|text| text + "\n").unwrap_or_default();
+        let remarks = [self.why_no_estimate(), self.others()].into_iter().flatten();
+        let others: String = remarks.map(|text| text + "\n").collect();
         format!("\n{HEADING}:\n{}{others}", table.render(output))
     }
 }
@@ -120,7 +139,10 @@ fn interval(it: &GainRecord) -> String {
 /// One guest's gain, in two lines.
 pub(crate) fn describe(it: &GainRecord) -> [String; 2] {
     [
-        format!("{} speed against untouched (95 % interval: {})", gain(it.mean), interval(it)),
+        match it.estimate() {
+            Some(mean) => format!("{} speed against untouched (95 % interval: {})", gain(mean), interval(it)),
+            None => format!("{} speed against untouched, depending on how much it spins", interval(it)),
+        },
         format!("in {} of work since {}", duration(it.seconds), local_time(it.since)),
     ]
 }
@@ -134,7 +156,13 @@ mod tests {
     fn guests(means: impl Iterator<Item = f64>) -> Vec<GuestRecord> {
         let guest = |(n, mean): (usize, f64)| GuestRecord {
             name: format!("g{n}"),
-            gain: Some(GainRecord { mean, low: mean - 0.005, high: mean + 0.005, since: 0, seconds: 60.0 }),
+            gain: Some(GainRecord {
+                mean,
+                low: mean - 0.005,
+                high: mean + 0.005,
+                seconds: 60.0,
+                ..GainRecord::default()
+            }),
             ..GuestRecord::default()
         };
         means.enumerate().map(guest).chain([GuestRecord::default()]).collect()
@@ -152,6 +180,26 @@ mod tests {
             gains.counts().unwrap(),
             "Guests that gain: 57; that lose: 2; with no clear difference: 1."
         );
+    }
+
+    #[test]
+    fn a_gain_that_depends_on_unmeasured_spinning_is_only_a_range() {
+        let gain = GainRecord {
+            mean: 0.012,
+            low: -0.069,
+            high: 1.239,
+            range_only: Some(true),
+            ..GainRecord::default()
+        };
+        let all = [GuestRecord { gain: Some(gain.clone()), ..GuestRecord::default() }];
+        let gains = Gains::of(&all);
+        for text in [gains.render(&Output::new(false, ColorWhen::Never)), describe(&gain).concat()] {
+            assert!(
+                text.contains("-6.9 % to +123.9 %") && text.contains("spins") && !text.contains("+1.2"),
+                "{text}"
+            );
+        }
+        assert!(gains.counts().unwrap().ends_with("difference: 0; not known, since they may spin: 1."));
     }
 
     #[test]

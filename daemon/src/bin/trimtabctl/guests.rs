@@ -3,7 +3,7 @@
 use crate::exit::Failure;
 use crate::output::{Output, Style};
 use crate::table::{Align, Cell, Table};
-use crate::text::{figure, mb_per_s, number, or_absent, percent};
+use crate::text::{figure, knob_value, mb_per_s, number, or_absent, percent};
 use crate::{decisions, gains, json};
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -114,6 +114,8 @@ fn summary(g: &GuestRecord, counters: &BTreeMap<String, f64>) -> Vec<(&'static s
         ("CPU time", cpu_time(counters)),
         ("Run delay", format!("{} % of the CPU time it wanted", percent(g.run_delay))),
         ("Wait", format!("{} ms for a CPU before each time slice", number(g.wait_per_slice_ms, 2))),
+        ("Wait p99", tail(g)),
+        ("Target", or_absent(g.latency_target_ms.map(|ms| target(ms, g.wait_p99_ms)))),
         (
             "Disks",
             format!(
@@ -130,9 +132,9 @@ fn summary(g: &GuestRecord, counters: &BTreeMap<String, f64>) -> Vec<(&'static s
                 mb_per_s(g.sent_bytes_per_s)
             ),
         ),
-        ("Speed", format!("{} % of running alone (estimated)", percent(g.speed))),
+        ("Speed", speed(g)),
         ("Figure", or_absent(g.figure.as_ref().map(crate::figure::describe))),
-        ("Loses", or_absent(g.lost.as_ref().map(losses))),
+        ("Loses", or_absent(g.lost.as_ref().map(|lost| losses(lost, g.speed.is_some())))),
         ("Locality", locality(g, counters)),
         ("Bottleneck", g.bottleneck.clone()),
         ("Gain", gain.unwrap_or_else(|| "no trial has measured it".to_owned())),
@@ -163,15 +165,18 @@ fn render(
         for (knob, value) in g.knobs.iter() {
             let original = g.originals.iter().find(|o| &o.knob == knob);
             let restore_to = g.going_back.get(knob);
+            let text = |value: &str| knob_value(knob, value);
             let (style, original) = match (original, restore_to) {
                 (Some(o), Some(to)) if *to == o.original => {
-                    (Some(Style::Yellow), format!("{}, going back", o.original))
+                    (Some(Style::Yellow), format!("{}, going back", text(&o.original)))
                 }
-                (Some(o), Some(to)) => (Some(Style::Yellow), format!("{}, going back to {to}", o.original)),
-                (Some(o), None) => (Some(Style::Yellow), o.original.clone()),
+                (Some(o), Some(to)) => {
+                    (Some(Style::Yellow), format!("{}, going back to {}", text(&o.original), text(to)))
+                }
+                (Some(o), None) => (Some(Style::Yellow), text(&o.original)),
                 (None, _) => (None, "untouched".to_owned()),
             };
-            knobs.row(vec![knob.as_str().into(), Cell::styled(value.as_str(), style), original.into()]);
+            knobs.row(vec![knob.as_str().into(), Cell::styled(text(value), style), original.into()]);
         }
         text.push_str(&knobs.render(output));
     }
@@ -186,8 +191,34 @@ fn render(
     text
 }
 
-/// What the guest loses to each resource, the most first.
-fn losses(lost: &LostRecord) -> String {
+/// The p99 of its waiting, and the guest that is most to blame.
+fn tail(g: &GuestRecord) -> String {
+    let Some(ms) = g.wait_p99_ms else { return "not measured".to_owned() };
+    let cause = g
+        .wait_cause
+        .as_ref()
+        .map(|it| format!("; {} causes {:.0} % of its waiting", it.guest_name, 100.0 * it.part));
+    format!("{ms:.2} ms{}", cause.unwrap_or_default())
+}
+
+fn target(target_ms: f64, p99_ms: Option<f64>) -> String {
+    let state = match p99_ms {
+        None => "not checked, since the wait is not measured",
+        Some(ms) if ms > target_ms => "missed",
+        Some(_) => "met",
+    };
+    format!("a p99 of at most {target_ms} ms: {state}")
+}
+
+fn speed(g: &GuestRecord) -> String {
+    if g.is_speed_unknown() {
+        return "not known: it may be spinning while it waits".to_owned();
+    }
+    format!("{} % of running alone (estimated)", percent(g.speed))
+}
+
+/// What the guest loses to each resource, the most first. Without its speed, these are lower bounds.
+fn losses(lost: &LostRecord, has_speed: bool) -> String {
     let mut parts = vec![
         (lost.cpu, "CPUs"),
         (lost.quota, "its quota"),
@@ -200,7 +231,12 @@ fn losses(lost: &LostRecord) -> String {
     parts.sort_by(|a, b| b.0.total_cmp(&a.0));
     let parts: Vec<String> =
         parts.iter().map(|(part, to)| format!("{} % to {to}", percent(Some(*part)))).collect();
-    if parts.is_empty() { "nothing".to_owned() } else { parts.join(", ") }
+    match (parts.is_empty(), has_speed) {
+        (true, true) => "nothing".to_owned(),
+        (true, false) => "nothing that this host can see".to_owned(),
+        (false, true) => parts.join(", "),
+        (false, false) => format!("at least {}", parts.join(", ")),
+    }
 }
 
 /// What can be observed of the guest's place on the host, one fact in a line.
@@ -249,6 +285,25 @@ fn table_of(counters: &BTreeMap<String, f64>) -> Table {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_busy_guest_without_a_speed_has_only_lower_bounds() {
+        let lost = Some(LostRecord { cpu: 0.55, ..LostRecord::default() });
+        let lines: BTreeMap<_, _> =
+            summary(&GuestRecord { lost, ..GuestRecord::default() }, &BTreeMap::new()).into_iter().collect();
+        assert!(lines["Speed"].starts_with("not known"), "{lines:?}");
+        assert_eq!(lines["Loses"], "at least 55.0 % to CPUs");
+    }
+
+    #[test]
+    fn a_target_is_met_only_by_a_measured_wait() {
+        let states = [Some(5.0), Some(5.01), None].map(|p99_ms| target(5.0, p99_ms));
+        assert!(
+            states[0].ends_with("5 ms: met")
+                && states[1].ends_with("missed")
+                && states[2].contains("not checked")
+        );
+    }
 
     #[test]
     fn cpu_time_is_split_as_far_as_it_is_known() {

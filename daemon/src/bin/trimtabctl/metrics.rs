@@ -128,6 +128,11 @@ impl Families {
             let about = "Knobs of the guest that Trimtab has turned and holds.";
             all.add("trimtab_guest_held_knobs", about, [id()].into(), guest.originals.len() as f64);
             guest.gain.iter().for_each(|gain| all.add_gain(&guest.uuid, gain));
+            if let Some(cause) = &guest.wait_cause {
+                let about = "Part of the guest's waiting for CPUs that is due to the guest that causes most.";
+                let labels = [id(), ("cause", cause.guest.clone()), ("cause_name", cause.guest_name.clone())];
+                all.add("trimtab_guest_wait_cause_ratio", about, labels.into(), cause.part);
+            }
             for (name, &value) in counters.get(&guest.uuid).into_iter().flatten() {
                 all.add_counter(catalogue, "trimtab_guest", name, [id()].into(), value);
             }
@@ -137,13 +142,13 @@ impl Families {
 
     fn add_gain(&mut self, uuid: &str, gain: &GainRecord) {
         let about = "Speed under Trimtab against untouched since the guest's first trial; 0.1 is 10 % more.";
-        for (name, about, value) in [
-            ("ratio", about, gain.mean),
+        let estimate = gain.estimate().map(|mean| ("ratio", about, mean));
+        for (name, about, value) in estimate.into_iter().chain([
             ("low_ratio", "Lower end of the gain's 95 % confidence interval.", gain.low),
             ("high_ratio", "Upper end of the gain's 95 % confidence interval.", gain.high),
             ("start_time_seconds", "Unix time of the guest's first trial.", gain.since as f64 / 1e3),
             ("worked_seconds", "Time of work over which the gain is a mean.", gain.seconds),
-        ] {
+        ]) {
             self.add(
                 &format!("trimtab_guest_gain_{name}"),
                 about,
@@ -273,7 +278,8 @@ mod tests {
             METRICS.iter().filter(wanted).map(|m| (name(m), 1.0)).collect()
         };
         let gain = Some(GainRecord::default());
-        let guest = GuestRecord { uuid: "u".to_owned(), gain, ..GuestRecord::default() };
+        let wait_cause = Some(Default::default());
+        let guest = GuestRecord { uuid: "u".to_owned(), gain, wait_cause, ..GuestRecord::default() };
         let counters = [("u".to_owned(), of(false))].into();
         let status = ManagerRecord {
             signs: Some(vec![Default::default()]),

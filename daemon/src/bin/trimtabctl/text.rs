@@ -4,7 +4,7 @@ use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use jiff::{SpanRound, Timestamp, Unit, Zoned};
 pub(crate) use trimtab_cli::text::{visible, wrapped};
-pub(crate) use trimtab_client::records::rfc3339;
+pub(crate) use trimtab_client::records::{is_cpu_limit, knob_value, rfc3339};
 
 /// Placeholder for a missing value.
 pub(crate) const ABSENT: &str = "-";

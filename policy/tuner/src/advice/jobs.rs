@@ -9,7 +9,7 @@ pub fn spinning(guest: &Guest) -> Option<String> {
     match guest.spin.verdict {
         _ if guest.finding.features.busy_vcpus() < 2 => None,
         Coupling::Unknown => None,
-        Coupling::Independent => Some("its busy vCPUs were measured not to wait for each other".to_owned()),
+        Coupling::Independent => Some("its busy vCPUs were measured not to spin".to_owned()),
         spins @ Coupling::Spinning(_) => Some(format!(
             "its vCPUs were measured to spin for about {:.0} % of the time in which one of them has no CPU",
             10.0 * (10.0 * spins.loss_apart()).round()
@@ -23,12 +23,11 @@ pub fn may_be_job(guest: &Guest) -> Option<String> {
     if guest.is_mpi() || is_denied || !guest.finding.role.is_active() {
         return None;
     }
-    // A job within one guest needs no mark.
     if !guest.is_always_busy() || !guest.traffic.talks() {
         return None;
     }
-    let sign =
-        "may be a node of an MPI job: it never sleeps, and exchanges messages. Give all nodes one name";
+    let sign = "never sleeps, and exchanges messages. A job within one guest needs no mark. If this is one of several \
+        nodes of an MPI job, give them all one name";
     let job = "<job>NAME</job>";
     let command =
         format!("virsh metadata {} --uri urn:trimtab:guest:1 --key trimtab --live --config", guest.id);

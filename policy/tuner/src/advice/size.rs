@@ -21,10 +21,19 @@ pub enum Basis {
     Unknown,
     /// It follows from this host's counters.
     Measured,
+    /// This host's counters show that it cannot be smaller.
+    AtLeast,
     /// This host's counters show that it cannot be larger.
     AtMost,
     /// This source has measured it elsewhere.
     Published(&'static str),
+}
+
+impl Basis {
+    /// Whether the loss was seen to happen here, and may pass.
+    pub fn is_measured(self) -> bool {
+        matches!(self, Self::Measured | Self::AtLeast)
+    }
 }
 
 impl Size {

@@ -1,6 +1,5 @@
 //! Sums up several looks at a host, so that a loss that comes and goes counts for as long as it lasted.
 
-use super::size::Basis;
 use super::{Advice, all, rank};
 use crate::host::Host;
 use std::collections::BTreeMap;
@@ -42,7 +41,7 @@ impl Tally {
     /// Each loss with its mean size and the evidence of its worst moment, the largest first.
     pub fn advice(self) -> Vec<Advice> {
         let mean = |Sum { mut worst, looks, percent, millicpus }| {
-            let (peak, is_measured) = (worst.size.percent, worst.size.basis == Basis::Measured);
+            let (peak, is_measured) = (worst.size.percent, worst.size.basis.is_measured());
             worst.size.millicpus = (millicpus / self.looks) as u32;
             if is_measured {
                 worst.size.percent = (percent / self.looks) as u32;

@@ -173,6 +173,19 @@ fn a_wait_names_those_on_its_cpus_and_counts_for_as_long_as_it_lasts() {
 }
 
 #[test]
+fn a_guest_that_may_spin_loses_at_least_its_waits_and_is_told_how_to_stop_spinning() {
+    for bottleneck in [Bottleneck::Cpu, Bottleneck::CoScheduling] {
+        let mut job = guest("job", &[ALL; 2], |_| ());
+        let finding = &mut job.finding;
+        (finding.bottleneck, finding.speed, finding.waits_for_cpus) = (bottleneck, Some(0.6), true);
+        let Advice { size, cure, .. } = all(&host([job])).remove(0);
+        assert_eq!((size.basis, size.percent), (Basis::AtLeast, 40));
+        let names = ["OMP_WAIT_POLICY=passive", "mpi_yield_when_idle", "turns"];
+        assert!(names.iter().all(|name| cure.contains(name)), "{cure}");
+    }
+}
+
+#[test]
 fn no_command_is_given_where_its_effect_is_unknown() {
     assert_eq!(all(&host([guest("isolated", &["32"; 16], |_| ())])), []);
     let netbooted = |it: &mut Definition| {

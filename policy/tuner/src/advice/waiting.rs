@@ -14,16 +14,21 @@ use trimtab_base::topology::CpuSet;
 
 const CROWDED: &str =
     "Move some of the load to another host, or give this guest more CPU shares at its neighbours' cost.";
+const SLEEP: &str = "set OMP_WAIT_POLICY=passive for OpenMP, or pass --mca mpi_yield_when_idle 1 to Open MPI";
+const TURNS: &str = "In the mode enforce, Trimtab tries turns, in which all its vCPUs run at the same time.";
 
 pub(super) fn of(case: Case) -> Option<Advice> {
     let finding = Some(&case.guest.finding).filter(|it| it.role.is_active())?;
-    let (lost, by_hand) = (finding.lost, Cure::by_hand);
+    let (shown, by_hand) = (case.guest.shown(), Cure::by_hand);
+    let lost = shown.lost?;
     let (kind, part, cure) = match finding.bottleneck {
         Bottleneck::Unknown | Bottleneck::None | Bottleneck::Vcpus | Bottleneck::Quota => return None,
         Bottleneck::DiskLimit if case.guest.limited => return None,
-        Bottleneck::Cpu | Bottleneck::IoService | Bottleneck::CoScheduling => {
-            ("waiting", lost.cpu, by_hand(CROWDED))
+        Bottleneck::CoScheduling => ("waiting", lost.cpu, against_spinning("Make its threads give way")),
+        Bottleneck::Cpu if case.guest.may_spin() => {
+            ("waiting", lost.cpu, against_spinning("If its threads spin, make them give way"))
         }
+        Bottleneck::Cpu | Bottleneck::IoService => ("waiting", lost.cpu, by_hand(CROWDED)),
         Bottleneck::PinnedIn => ("pinned-in", lost.cpu, widened(case).unwrap_or_else(|| by_hand(CROWDED))),
         Bottleneck::Cache => (
             "shared-cores",
@@ -38,11 +43,19 @@ pub(super) fn of(case: Case) -> Option<Advice> {
         Bottleneck::Network if lost.network > 0.0 => ("network", lost.network, bandwidth(case)),
         Bottleneck::Network => ("waiting", lost.cpu, by_hand(CROWDED)),
     };
-    let size = Size::seen(Basis::Measured, part).of_load(case.computing().max(case.on_disk()));
+    let basis = if shown.speed.is_some() { Basis::Measured } else { Basis::AtLeast };
+    let size = Size::seen(basis, part).of_load(case.computing().max(case.on_disk()));
     let mut reason = format!("It {}.", cause(case.host, case.guest, finding.bottleneck));
     let rivals = (finding.bottleneck == Bottleneck::PinnedIn).then(|| others(case.host, case.guest));
     reason.extend(rivals.filter(|it| it != UNKNOWN).map(|it| format!(" It competes with {it}.")));
     case.advise(kind, size, reason, cure)
+}
+
+/// The cure inside the guest comes first, because it costs the neighbours nothing.
+fn against_spinning(opening: &str) -> Cure {
+    Cure::by_hand(format!(
+        "{opening} while they wait for each other: in the guest, {SLEEP}. {TURNS} {CROWDED}"
+    ))
 }
 
 /// Lets it use the CPUs that are dedicated to nobody else: those of its own NUMA nodes, if enough of them are idle.

@@ -4,7 +4,6 @@
 
 use crate::control::Families;
 use crate::host::{Guest, Host};
-use crate::identify::Finding;
 use crate::knob::{Knob, KnobValue, Name};
 use crate::rates::Rates;
 use crate::reconcile::Wanted;
@@ -87,12 +86,8 @@ impl Enforcer {
     ) -> BTreeMap<GuestId, RuleSettings> {
         let Self { rules, watch, .. } = self;
         let guests: Vec<(GuestId, &str)> = host.guests.values().map(|g| (g.id, name_in_rules(g))).collect();
-        let nothing = Finding::default();
         let value = |guest: Option<GuestId>, when: &Condition| match guest {
-            Some(id) => {
-                let finding = host.guests.get(&id).map_or(&nothing, |guest| &guest.finding);
-                when.of_guest(rates.guests.get(&id)?, finding)
-            }
+            Some(id) => when.of_guest(rates.guests.get(&id)?, &host.guests.get(&id)?.shown()),
             None => when.of_host(&rates.host),
         };
         let now = Moment { at: host.now, minute: host.minute(), guests: &guests, value: &value };
@@ -108,6 +103,7 @@ impl Enforcer {
             settings.weight = rule.weight.or(settings.weight);
             settings.memory_min_mib = rule.memory_min_mib.or(settings.memory_min_mib);
             settings.independent = rule.independent.or(settings.independent);
+            settings.latency_target_ms = rule.latency_target_ms.or(settings.latency_target_ms);
             settings.job = rule.job.clone().or(settings.job.take());
             for family in families.iter() {
                 let of = family.name;

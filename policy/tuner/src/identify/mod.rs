@@ -12,6 +12,7 @@ pub mod memory;
 pub mod network;
 pub mod profile;
 pub mod service;
+pub mod shown;
 
 use crate::config::IdentifyConfig;
 use crate::sample::ThreadRole;
@@ -303,8 +304,11 @@ impl Finding {
             ((1.0 - speed * (1.0 - self.features.spinning)) * 100.0, disk_bps.unwrap_or_default() / 1e6);
         let (requests, overlap) = (ops_per_s.unwrap_or_default(), together.unwrap_or_default() * 100.0);
         let (vcpus, service) = (self.features.vcpu().1, self.features.service().1);
+        // vCPUs that are always busy may also spin, which only counts where it was measured.
+        let least =
+            if self.features.busy_vcpus() > 1 && self.features.spinning <= 0.0 { "at least " } else { "" };
         let waits = format!(
-            "loses {lost:.0} % of its speed to waiting for CPUs (vCPUs {vcpus:.2}, service threads {service:.2} seconds a second, while it runs {run:.2})"
+            "loses {least}{lost:.0} % of its speed to waiting for CPUs (vCPUs {vcpus:.2}, service threads {service:.2} seconds a second, while it runs {run:.2})"
         );
         match self.bottleneck {
             Bottleneck::None => format!("loses {lost:.0} % of its speed to waiting, not worth acting on"),

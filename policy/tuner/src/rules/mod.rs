@@ -12,6 +12,10 @@ pub use watch::{Moment, Watch};
 use crate::knob::{FamilyName, Knob, KnobValue, Name};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+/// The range of a latency target. Shorter and longer waits than these are not told apart.
+pub const LATENCY_TARGET_MS: RangeInclusive<f64> = 0.1..=500.0;
 
 /// All rules by name. If two conflict on a guest, the name that sorts last wins.
 pub type Rules = BTreeMap<Name, Rule>;
@@ -52,6 +56,9 @@ pub struct Rule {
     /// Whether the vCPUs of each guest never spin while they wait for each other, so that their CPU time is work.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub independent: Option<bool>,
+    /// The wait for CPUs that 99 of 100 requests to each guest should not exceed, in [`LATENCY_TARGET_MS`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub latency_target_ms: Option<f64>,
     /// The MPI job that the guests are nodes of; 1 to 128 characters.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub job: Option<String>,
@@ -82,6 +89,7 @@ impl Default for Rule {
             disk_iops: None,
             memory_min_mib: None,
             independent: None,
+            latency_target_ms: None,
             job: None,
             exclude: Vec::new(),
             allow: Vec::new(),

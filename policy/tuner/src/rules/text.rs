@@ -1,6 +1,6 @@
 //! Parses the strings in a rule: guest patterns, conditions and hours. Each round-trips through `Display`.
 
-use crate::identify::Finding;
+use crate::identify::shown::Shown;
 use crate::metrics::{Get, METRICS, Metric};
 use crate::rates::{GuestRates, HostRates};
 use std::fmt;
@@ -97,8 +97,8 @@ impl Condition {
     }
 
     /// The value of a guest's metric.
-    pub fn of_guest(&self, rates: &GuestRates, finding: &Finding) -> Option<f64> {
-        if let Get::Guest(get) = self.metric.get { get(rates, finding) } else { None }
+    pub fn of_guest(&self, rates: &GuestRates, shown: &Shown) -> Option<f64> {
+        if let Get::Guest(get) = self.metric.get { get(rates, shown) } else { None }
     }
 
     /// The value of a host's metric.

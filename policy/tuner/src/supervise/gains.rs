@@ -3,6 +3,7 @@
 use super::work::{Compared, Subjects, Unit};
 use crate::gain::{Account, Tallies, Tally};
 use crate::host::{Guest, Host};
+use crate::spin::Coupling;
 use std::collections::BTreeMap;
 use trimtab_base::units::{GuestId, UnixMs};
 
@@ -95,6 +96,9 @@ impl Accounts {
             }
             let open: Vec<&Tallies> = changes.iter().filter_map(|(_, outcomes)| outcomes.0.get(id)).collect();
             guest.gain = account.gain(&open, guest.meta.gang);
+            if let Some(gain) = &mut guest.gain {
+                gain.range_only &= guest.spin.verdict == Coupling::Unknown;
+            }
             guest.is_owed =
                 guest.gain.is_some_and(|gain| account.is_owed(&gain, host.config.arbiter.floor_pct / 100.0));
         }

@@ -27,7 +27,8 @@ impl Log {
         let speed = |then: &Term| {
             let (guest, name) = (then.guest, then.name.clone());
             let before = host.score.term(guest)?.net_speed();
-            Some(GuestSpeed { guest, name, before, expected: then.net_speed(), after: None })
+            let ratio_only = host.guests.get(&guest)?.shown_speed().is_none();
+            Some(GuestSpeed { guest, name, before, expected: then.net_speed(), after: None, ratio_only })
         };
         let id = self.next_decision;
         self.next_decision += 1;

@@ -55,9 +55,9 @@ struct Report {
 struct GuestLine<'a> {
     guest: &'a str,
     uuid: &'a str,
-    /// Mean speed while busy, relative to running alone.
-    mean_speed: f64,
-    /// Current speed; `None` if the guest is idle or gone.
+    /// Mean speed while busy, relative to running alone, over the time in which it was known.
+    mean_speed: Option<f64>,
+    /// Current speed; `None` if the guest is idle or gone, or may be spinning.
     speed: Option<f64>,
     /// Number of kept decisions that changed one of its knobs.
     changes_kept: usize,
@@ -138,30 +138,43 @@ impl Report {
             let turned: BTreeSet<&str> = decision.changes.iter().map(|c| c.guest.as_str()).collect();
             turned.into_iter().for_each(|guest| *kept.entry(guest).or_default() += 1);
         }
-        let line = |report: &'a SpeedRecord| {
-            let guest = self.guests.get(&report.guest);
-            let sum: f64 = report.speed.iter().map(|(_, speed)| speed).sum();
+        let mut busy: BTreeMap<&str, (&str, Option<f64>)> =
+            self.without_speed().map(|guest| (guest.uuid.as_str(), (guest.name.as_str(), None))).collect();
+        for of in self.speeds.iter().filter(|of| !of.speed.is_empty()) {
+            let sum: f64 = of.speed.iter().map(|(_, speed)| speed).sum();
+            busy.insert(&of.guest, (&of.guest_name, Some(sum / of.speed.len() as f64)));
+        }
+        let line = |(uuid, (name, mean_speed)): (&'a str, (&'a str, Option<f64>))| {
+            let guest = self.guests.get(uuid);
             GuestLine {
-                guest: &report.guest_name,
-                uuid: &report.guest,
-                mean_speed: sum / report.speed.len() as f64,
+                guest: name,
+                uuid,
+                mean_speed,
                 speed: guest.and_then(|guest| guest.speed),
-                changes_kept: kept.get(report.guest.as_str()).copied().unwrap_or(0),
+                changes_kept: kept.get(uuid).copied().unwrap_or(0),
                 bottleneck: guest.map(|guest| guest.bottleneck.as_str()),
                 weight: guest.map_or(DEFAULT_WEIGHT, |guest| guest.weight),
             }
         };
-        let mut lines: Vec<_> =
-            self.speeds.iter().filter(|report| !report.speed.is_empty()).map(line).collect();
-        lines.sort_by(|a, b| b.changes_kept.cmp(&a.changes_kept).then(a.mean_speed.total_cmp(&b.mean_speed)));
+        let mut lines: Vec<_> = busy.into_iter().map(line).collect();
+        lines.sort_by(|a, b| {
+            let by_speed = a.mean_speed.unwrap_or(0.0).total_cmp(&b.mean_speed.unwrap_or(0.0));
+            b.changes_kept.cmp(&a.changes_kept).then(by_speed).then(a.guest.cmp(b.guest))
+        });
         lines
+    }
+
+    /// The guests that are busy now, and whose speed cannot be known.
+    fn without_speed(&self) -> impl Iterator<Item = &GuestRecord> {
+        self.guests.values().filter(|guest| guest.is_speed_unknown())
     }
 
     /// Weighted mean speed of the guests that were busy.
     fn mean_speed(&self) -> Option<f64> {
         let lines = self.lines();
-        let weights: f64 = lines.iter().map(|line| f64::from(line.weight)).sum();
-        let sum: f64 = lines.iter().map(|line| f64::from(line.weight) * line.mean_speed).sum();
+        let known = || lines.iter().filter_map(|line| Some((f64::from(line.weight), line.mean_speed?)));
+        let weights: f64 = known().map(|(weight, _)| weight).sum();
+        let sum: f64 = known().map(|(weight, speed)| weight * speed).sum();
         (weights > 0.0).then(|| sum / weights)
     }
 
@@ -187,6 +200,7 @@ impl Report {
         let first_seen =
             self.speeds.iter().filter_map(|report| report.speed.first()).map(|(time, _)| *time).min();
         let span = format!("{} to {}, mode {}.", local_time(self.since), local_time(self.until), self.mode);
+        let unknown = self.without_speed().count();
         let decisions = match self.is_observing {
             _ if !listed.is_empty() => format!("Changes: {listed}."),
             true => "It only watches now, and has decided nothing. In the mode advise it would say what it \
@@ -197,6 +211,7 @@ impl Report {
                     "It has seen busy guests since {}, and found nothing worth a change.",
                     local_time(time)
                 ),
+                None if unknown > 0 => "It has found nothing worth a change.".to_owned(),
                 None => "It has seen no busy guest.".to_owned(),
             },
         };
@@ -212,10 +227,13 @@ impl Report {
                 speed * 100.0
             )
         });
+        let unknown = (unknown > 0).then(|| {
+            format!("Guests whose speed is not known now, since they may be spinning: {unknown}. No mean includes such times.")
+        });
         let signs =
             self.signs.iter().map(|it| format!("Failing since {}: {}.", local_time(it.since), it.text));
         let fault = self.journal_fault.as_ref().map(|it| format!("Changes may be missing (journal: {it})."));
-        [Some(span), Some(decisions), fault, gains, speed]
+        [Some(span), Some(decisions), fault, gains, speed, unknown]
             .into_iter()
             .flatten()
             .chain(signs)
@@ -261,7 +279,7 @@ impl Report {
             let _ = writeln!(text, "{}", wrapped(&line, 0, width));
         }
         text += &self.gains().render(output);
-        if !self.speeds.is_empty() {
+        if !self.lines().is_empty() {
             let _ = write!(text, "\n{}", self.table().render(output));
         }
         for (n, decision) in self.kept().into_iter().take(MAX_CHANGES).enumerate() {
@@ -297,7 +315,7 @@ impl GuestLine<'_> {
     fn cells(&self) -> [String; 5] {
         [
             self.guest.to_owned(),
-            percent(Some(self.mean_speed)),
+            percent(self.mean_speed),
             percent(self.speed),
             self.changes_kept.to_string(),
             or_absent(self.bottleneck),

@@ -19,13 +19,15 @@ pub(super) fn page(report: &Report) -> Page {
     let mut blocks = vec![Block::Text(report.summary().join(" "))];
     let gains = report.gains();
     if !gains.listed().is_empty() {
-        blocks.push(Block::Chart(ratios(&gains)));
+        blocks.extend(ratios(&gains).map(Block::Chart));
         let rows = gains.listed().iter().map(|line| line.cells().into()).collect();
         blocks.push(Block::Table(Table { head: COLUMNS.map(str::to_owned).into(), rows }));
-        blocks.extend(gains.others().map(Block::Text));
+        blocks.extend([gains.why_no_estimate(), gains.others()].into_iter().flatten().map(Block::Text));
     }
     if !report.speeds.is_empty() {
         blocks.push(Block::Chart(speeds(report)));
+    }
+    if !report.lines().is_empty() {
         let head = ["guest", "mean speed, %", "now, %", "changes kept", "bottleneck now"];
         let rows = report.lines().iter().take(MAX_GUESTS).map(|line| line.cells().into()).collect();
         blocks.push(Block::Table(Table { head: head.map(str::to_owned).into(), rows }));
@@ -61,7 +63,13 @@ fn speeds(report: &Report) -> Chart {
         }
         points
     };
-    let shown: Vec<&str> = report.lines().iter().take(LINES).map(|line| line.uuid).collect();
+    let shown: Vec<&str> = report
+        .lines()
+        .iter()
+        .filter(|line| line.mean_speed.is_some())
+        .take(LINES)
+        .map(|line| line.uuid)
+        .collect();
     let lines = report.speeds.iter().filter(|of| shown.contains(&of.guest.as_str()));
     let lines = lines.map(|of| Line { name: of.guest_name.clone(), points: points(of) }).collect();
     let mark = |d: &DecisionRecord| Mark {
@@ -86,16 +94,17 @@ fn speeds(report: &Report) -> Chart {
     }
 }
 
-/// Each guest's work under Trimtab over that untouched, with its interval.
-fn ratios(gains: &Gains<'_>) -> Chart {
+/// Each guest's work under Trimtab over that untouched, with its interval; `None` if no guest has an estimate.
+fn ratios(gains: &Gains<'_>) -> Option<Chart> {
     let factor = |gain: f64| (1.0 + gain).max(LEAST_FACTOR);
-    let rows = gains.listed().iter().map(|line| {
+    let rows = gains.listed().iter().filter_map(|line| {
         let ci95 = Some([line.gain.low, line.gain.high].map(factor));
-        (line.guest.to_owned(), Ratio { value: factor(line.gain.mean), ci95 })
+        Some((line.guest.to_owned(), Ratio { value: factor(line.gain.estimate()?), ci95 }))
     });
-    Chart {
+    let rows: Vec<_> = rows.collect();
+    (!rows.is_empty()).then(|| Chart {
         name: "gains".to_owned(),
         title: HEADING.to_owned(),
-        plot: Plot::Ratios { value: "work, under Trimtab / untouched".to_owned(), rows: rows.collect() },
-    }
+        plot: Plot::Ratios { value: "work, under Trimtab / untouched".to_owned(), rows },
+    })
 }

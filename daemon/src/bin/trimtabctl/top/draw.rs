@@ -3,7 +3,7 @@
 use super::app::{App, HISTORY, Snapshot};
 use crate::decisions::{change_text, verdict_style};
 use crate::output::Style as Meaning;
-use crate::text::{gain, local_time, mb_per_s, number, percent, visible};
+use crate::text::{gain, local_time, mb_per_s, number, or_absent, percent, visible};
 use ratatui::Frame;
 use ratatui::layout::Constraint::{Fill, Length, Min};
 use ratatui::layout::{Alignment, Constraint, Layout, Rect};
@@ -17,7 +17,7 @@ use trimtab_client::records::{DecisionRecord, GuestRecord, MigrationRecord};
 /// Width of a bar, in cells.
 const BAR: usize = 10;
 /// Number of snapshots in a guest's sparkline.
-const SPARK: usize = 20;
+const SPARK: usize = 12;
 /// Lines of decisions, with their border, if the screen is high enough.
 const DECISIONS_HEIGHT: u16 = 10;
 /// Maximum number of moves shown. Only one runs in each direction; any others are waiting for an unreachable host.
@@ -114,19 +114,21 @@ fn spark(history: &VecDeque<Option<f64>>, width: usize) -> String {
 }
 
 /// The guest table's columns: heading, width, alignment, and the minimum screen width at which the column is shown.
-const COLUMNS: [(&str, Constraint, Alignment, u16); 13] = [
+const COLUMNS: [(&str, Constraint, Alignment, u16); 15] = [
     ("NAME", Fill(1), Alignment::Left, 0),
-    ("STATE", Length(8), Alignment::Left, 98),
+    ("STATE", Length(8), Alignment::Left, 130),
     ("CPU", Length(6), Alignment::Right, 0),
-    ("OF VCPUS", Length(BAR as u16 + 2), Alignment::Left, 88),
+    ("OF VCPUS", Length(BAR as u16 + 2), Alignment::Left, 108),
     ("DELAY %", Length(7), Alignment::Right, 0),
     ("WAIT ms", Length(7), Alignment::Right, 70),
+    ("P99 ms", Length(6), Alignment::Right, 78),
+    ("WAITS FOR", Length(14), Alignment::Left, 96),
     ("SPEED %", Length(7), Alignment::Right, 0),
-    ("SPEED SO FAR", Length(SPARK as u16), Alignment::Left, 118),
-    ("READ MB/s", Length(9), Alignment::Right, 128),
+    ("SPEED SO FAR", Length(SPARK as u16), Alignment::Left, 120),
+    ("READ MB/s", Length(9), Alignment::Right, 140),
     ("WRITE MB/s", Length(10), Alignment::Right, 60),
-    ("RECV MB/s", Length(9), Alignment::Right, 148),
-    ("SEND MB/s", Length(9), Alignment::Right, 138),
+    ("RECV MB/s", Length(9), Alignment::Right, 160),
+    ("SEND MB/s", Length(9), Alignment::Right, 150),
     ("BOTTLENECK", Length(12), Alignment::Left, 50),
 ];
 
@@ -135,6 +137,9 @@ fn guest_cells(app: &App, g: &GuestRecord) -> [Cell<'static>; COLUMNS.len()] {
     let warn_if = |condition: bool| style(app, condition.then_some(Meaning::Yellow));
     let vcpus = g.vcpus.filter(|&vcpus| vcpus > 0);
     let bottleneck = g.not_tuned.as_ref().map_or_else(|| g.bottleneck.clone(), |why| format!("({why})"));
+    let is_missed = g.wait_p99_ms.zip(g.latency_target_ms).is_some_and(|(p99, target)| p99 > target);
+    // The part comes first, so that a long name does not push it out.
+    let cause = g.wait_cause.as_ref().map(|it| format!("{:.0} % {}", 100.0 * it.part, it.guest_name));
     [
         left(&g.name),
         left(&g.state).style(warn_if(g.state() != Some(GuestState::Running))),
@@ -142,6 +147,8 @@ fn guest_cells(app: &App, g: &GuestRecord) -> [Cell<'static>; COLUMNS.len()] {
         bar(g.cpu_cores.zip(vcpus).map(|(cores, vcpus)| cores / f64::from(vcpus))).into(),
         right(percent(g.run_delay)),
         right(number(g.wait_per_slice_ms, 2)),
+        right(number(g.wait_p99_ms, 2)).style(style(app, is_missed.then_some(Meaning::Red))),
+        left(&or_absent(cause)),
         right(percent(g.speed)),
         app.speeds.get(&g.uuid).map(|history| spark(history, SPARK)).unwrap_or_default().into(),
         right(mb_per_s(g.read_bytes_per_s)),
@@ -224,6 +231,7 @@ mod tests {
     use super::*;
     use ratatui::Terminal;
     use ratatui::backend::TestBackend;
+    use trimtab_client::records::CauseRecord;
 
     fn screen(app: &App, width: u16, height: u16) -> String {
         let mut terminal = Terminal::new(TestBackend::new(width, height)).unwrap();
@@ -240,6 +248,9 @@ mod tests {
             burner.wait_per_slice_ms = Some(1.5);
             let mut writer = guest("writer", Some(0.3), (step != 5).then_some(share));
             writer.write_bytes_per_s = Some(12_345_678.0);
+            writer.wait_p99_ms = Some(28.6);
+            writer.wait_cause =
+                Some(CauseRecord { guest_name: "burner".to_owned(), part: 0.82, ..CauseRecord::default() });
             writer.bottleneck = "io-service".to_owned();
             let mut idle = guest("idle", None, None);
             idle.state = "paused".to_owned();

@@ -6,7 +6,7 @@ import { Daemon, HOUR, STEP } from "./daemon.js";
 import { Rows, fill, h, setText, show } from "./dom.js";
 import { LayoutCard } from "./layout.js";
 import { DecisionRow, GuestRow } from "./rows.js";
-import { MODES, VERDICTS, count, localTime, heldBack, percent } from "./text.js";
+import { MODES, VERDICTS, count, heldBack, isSpeedUnknown, localTime, percent } from "./text.js";
 import "./theme.js";
 
 /** @import { Mark } from "./chart.js" */
@@ -189,7 +189,7 @@ function drawWarnings({ Libvirt, Store, Paused, Health, Signs = [] }) {
 }
 
 /**
- * Returns the guests' weighted mean speed over time, which is the history of the daemon's objective.
+ * Returns the guests' weighted mean speed over time.
  * @param {Guest[]} all
  * @returns {Point[]}
  */
@@ -224,14 +224,22 @@ function recentEvents(all, decisions, now) {
 
 /** @type {(all: Guest[], events: Mark[], now: number) => void} */
 function drawHost(all, events, now) {
-    const { Objective, HostBusy, HostPressure, Cpus } = daemon.manager;
-    setText(objective, percent(Objective));
-    setText(host, `${Objective === undefined ? "No guest is busy" : "of the speed that guests would have alone, on average by weight"}. ` +
+    const { HostBusy, HostPressure, Cpus } = daemon.manager;
+    // The daemon's objective would include what it only assumes of guests that may be spinning.
+    const known = all.filter(guest => guest.Speed !== undefined);
+    const weights = known.reduce((sum, guest) => sum + guest.Weight, 0);
+    const mean = weights ? known.reduce((sum, guest) => sum + guest.Weight * (guest.Speed ?? 0), 0) / weights : undefined;
+    const unknown = count(all.filter(isSpeedUnknown).length, "guest");
+    const [none, without] = all.some(isSpeedUnknown)
+        ? [`The speed of ${unknown} that may be spinning is not known`, `, without ${unknown} that may be spinning`]
+        : ["No guest is busy", ""];
+    setText(objective, percent(mean));
+    setText(host, `${mean === undefined ? none : `of the speed that guests would have alone, on average by weight${without}`}. ` +
         `CPUs ${Cpus} are ${percent(HostBusy)} busy` +
         (HostPressure === undefined ? "." : `; ${percent(HostPressure)} of the time something waited for one.`));
     const points = meanSpeed(all);
-    if (Objective !== undefined)
-        points.push([now, Objective]);
+    if (mean !== undefined)
+        points.push([now, mean]);
     hostChart.update({ name: "all guests", points, events, now });
 }
 

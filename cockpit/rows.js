@@ -3,7 +3,9 @@
 import { Chart } from "./chart.js";
 import { cpuTime } from "./cpu-time.js";
 import { fill, h, setText, show } from "./dom.js";
-import { VERDICTS, duration, figure, localTime, gain, heldBack, interval, knobValue, losses, percent, rate } from "./text.js";
+import {
+    VERDICTS, duration, figure, localTime, gain, heldBack, interval, isCpuLimit, isSpeedUnknown, knobValue, losses, percent, rate, tail,
+} from "./text.js";
 
 /** @typedef {{ guest: Guest, points: Point[], events: import("./chart.js").Mark[], now: number }} GuestItem */
 /** @typedef {{ decision: Decision, allowed: boolean }} DecisionItem */
@@ -62,9 +64,19 @@ function describeGain(measured) {
     if (!measured)
         return ["no trial has measured it"];
     return [
-        `${gain(measured.mean)} speed against untouched (95 % interval: ${interval(measured)})`,
+        measured.range_only
+            ? `${interval(measured)} speed against untouched, depending on how much it spins`
+            : `${gain(measured.mean)} speed against untouched (95 % interval: ${interval(measured)})`,
         `in ${duration(measured.seconds)} of work since ${localTime(measured.since)}, with failed trials and probation as cost`,
     ];
+}
+
+/** @param {Decision["guests"][number]} effect */
+function describeEffect({ guest_name: name, before, expected, after, ratio_only: ratioOnly }) {
+    if (!ratioOnly)
+        return `${name}: ${percent(before)} without the change, ${percent(expected)} expected, ${percent(after)} with it`;
+    const [hoped, seen] = [expected, after].map(to => to === undefined ? "–" : gain(to / Math.max(before, 0.001) - 1));
+    return `${name}: ${hoped} expected, ${seen} with the change; it may be spinning, and the true change can then be larger`;
 }
 
 /** How often an expanded row asks why nothing is being done for its guest, how long it waits and where its CPU time goes, in ms. */
@@ -108,7 +120,7 @@ export class GuestRow extends Row {
         const { guest } = item;
         setText(this.name, guest.Name);
         setText(this.speed, guest.Speed === undefined && guest.Profile === "idle" ? "idle" : percent(guest.Speed));
-        setText(this.mean, guest.Gain ? gain(guest.Gain.mean) : "–");
+        setText(this.mean, guest.Gain && !guest.Gain.range_only ? gain(guest.Gain.mean) : "–");
         setText(this.range, guest.Gain ? interval(guest.Gain) : "");
         this.mean.classList.toggle("gains", (guest.Gain?.low ?? 0) > 0);
         this.mean.classList.toggle("loses", (guest.Gain?.high ?? 0) < 0);
@@ -132,12 +144,14 @@ export class GuestRow extends Row {
             ["Weight", String(guest.Weight)],
             ["Uses", guest.CpuCores === undefined ? "–" : `${guest.CpuCores.toFixed(2)} CPUs`],
             ["Waits for a CPU", this.wait === undefined ? "–" : `${this.wait.toFixed(2)} ms before each time slice`],
+            ["p99 of its waiting", ...tail(guest)],
             ["Reads", rate(guest.ReadBytesPerSecond)],
             ["Writes", rate(guest.WriteBytesPerSecond)],
             ["Receives", rate(guest.ReceivedBytesPerSecond)],
             ["Sends", rate(guest.SentBytesPerSecond)],
             ...(guest.Job || guest.JobState ? [["Job", [guest.Job, guest.JobState].filter(Boolean).join(": ")]] : []),
-            ...(guest.Lost ? [["Loses of its speed", ...losses(guest.Lost)]] : []),
+            ...(isSpeedUnknown(guest) ? [["Speed", "not known: it may be spinning while it waits"]] : []),
+            ...(guest.Lost ? [["Loses of its speed", ...losses(guest.Lost, isSpeedUnknown(guest))]] : []),
             ...(this.figure ? [["Its own figure", ...figure(this.figure)]] : []),
             ["Gain by Trimtab", ...describeGain(guest.Gain)],
             ["Changed by Trimtab", ...(turned.length ? turned : ["nothing"])],
@@ -176,9 +190,10 @@ export class DecisionRow extends Row {
 
     /** @param {DecisionItem} item */
     describe({ decision }) {
-        const speeds = decision.guests.map(guest => `${guest.guest_name}: ${percent(guest.before)} without the change, ` +
-            `${percent(guest.expected)} expected, ${percent(guest.after)} with it`);
-        const changes = decision.changes.map(([, guest, knob, from, to]) =>
+        const speeds = decision.guests.map(describeEffect);
+        /** @type {(change: Decision["changes"][number]) => number} The guest that the decision is for comes first, and its limit before its shares. */
+        const rank = ([uuid, , knob]) => (uuid === decision.guest ? 0 : 2) + (isCpuLimit(knob) ? 0 : 1);
+        const changes = [...decision.changes].sort((a, b) => rank(a) - rank(b)).map(([, guest, knob, from, to]) =>
             `${guest} ${knob}: ${knobValue(knob, from)} → ${knobValue(knob, to)}`);
         return [
             ["Decision", `${decision.id}, for ${decision.guest_name}`],

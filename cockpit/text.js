@@ -58,14 +58,38 @@ export function duration(seconds) {
 }
 
 /**
+ * Whether a guest is busy, and its speed cannot be known because it may be spinning.
+ * @param {Guest} guest
+ */
+export function isSpeedUnknown({ Speed, Lost }) {
+    return Speed === undefined && Lost !== undefined;
+}
+
+/**
+ * Describes the p99 of a guest's waiting, who causes it, and whether it meets the guest's target.
+ * @param {Guest} guest
+ */
+export function tail({ WaitP99Ms: p99, WaitCause: cause, LatencyTargetMs: target }) {
+    const lines = [p99 === undefined ? "not measured" : `${p99.toFixed(2)} ms`];
+    if (cause)
+        lines.push(`${cause.guest_name} causes ${percent(cause.part)} of its waiting`);
+    if (target !== undefined)
+        lines.push(`its target of ${target} ms is ${p99 === undefined ? "not checked" : p99 > target ? "missed" : "met"}`);
+    return lines;
+}
+
+/**
  * Lists what a guest loses to each resource, the most first.
  * @param {NonNullable<Guest["Lost"]>} lost
+ * @param {boolean} areBounds whether it may lose more
  */
-export function losses({ cpu, quota, disk, memory, cache, network = 0 }) {
+export function losses({ cpu, quota, disk, memory, cache, network = 0 }, areBounds) {
     /** @type {[part: number, to: string][]} */
     const parts = [[cpu, "CPUs"], [quota, "its quota"], [disk, "disks"], [memory, "memory"], [cache, "shared cores and caches"],
         [network, "the network"]];
     const lines = parts.filter(([part]) => part >= 0.005).sort(([a], [b]) => b - a).map(([part, to]) => `${percent(part)} to ${to}`);
+    if (areBounds)
+        return lines.length ? lines.map(line => `at least ${line}`) : ["nothing that this host can see"];
     return lines.length ? lines : ["nothing"];
 }
 
@@ -92,13 +116,23 @@ export function count(n, word) {
 }
 
 /**
- * Formats a knob's value. A CPU quota comes in µs per 100 ms, and is negative if there is none.
+ * Whether a knob bounds a guest's CPU time, as it does for turns.
+ * @param {string} knob
+ */
+export function isCpuLimit(knob) {
+    return knob === "cpu.quota" || knob === "cpu.reservation";
+}
+
+/**
+ * Formats a knob's value. A CPU quota comes in µs per 100 ms, and a reservation in µs per 12 ms. Both are negative if there is none.
  * @param {string} knob
  * @param {string} value
  */
 export function knobValue(knob, value) {
-    if (knob !== "cpu.quota" || !/^-?\d+$/.test(value))
+    if (!isCpuLimit(knob) || !/^-?\d+$/.test(value))
         return value;
+    if (knob === "cpu.reservation")
+        return Number(value) < 0 ? "none" : `${(Number(value) / 1e3).toFixed(1)} of 12 ms for each vCPU`;
     return Number(value) < 0 ? "no limit" : count(Number((Number(value) / 1e5).toFixed(2)), "CPU");
 }
 

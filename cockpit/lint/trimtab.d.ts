@@ -36,6 +36,9 @@ interface Guest {
     Job?: string;
     CpuCores?: number;
     RunDelay?: number;
+    WaitP99Ms?: number;
+    WaitCause?: { guest_name: string; part: number };
+    LatencyTargetMs?: number;
     Speed?: number;
     Lost?: Record<"cpu" | "quota" | "disk" | "memory" | "cache", number> & { network?: number };
     Gain?: Gain;
@@ -70,6 +73,7 @@ interface Gain {
     high: number;
     since: number;
     seconds: number;
+    range_only?: boolean;
 }
 
 interface Cluster {
@@ -100,7 +104,7 @@ interface Decision {
     guest_name: string;
     why: string;
     changes: [uuid: string, name: string, knob: string, from: string, to: string][];
-    guests: { guest_name: string; before: number; expected: number; after?: number }[];
+    guests: { guest_name: string; before: number; expected: number; after?: number; ratio_only?: boolean }[];
     expected: number;
     before?: number;
     after?: number;

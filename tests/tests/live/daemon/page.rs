@@ -61,7 +61,9 @@ fn live_the_page_shows_guests_and_undoes_decisions() {
 
     browser.click(".guests li:last-child summary").unwrap();
     browser.reads(&["CPU time, in CPUs", "in I/O threads", "waiting"]).unwrap();
-    browser.reads(&["Loses of its speed", "% to CPUs", "ms before each time slice"]).unwrap();
+    browser
+        .reads(&["Loses of its speed", "% to CPUs", "ms before each time slice", "p99 of its waiting"])
+        .unwrap();
 
     // Idling both burners must raise the writer's graph. First wait for the trial's effect to wear off.
     let slow = wait_for("the end of the writer's line, low", SOON, || {

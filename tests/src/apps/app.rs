@@ -1,4 +1,9 @@
-//! The applications: how each is started, and how it reports its work.
+//! The applications: what kind of work each is, and how it is started.
+
+/// The length of each of the workflow's two stages.
+const STAGE_S: u32 = 25;
+/// The time in which the workflow has gone through both.
+pub(super) const ROUND_S: u32 = 2 * STAGE_S;
 
 /// What a guest runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,6 +24,24 @@ pub(super) enum App {
     Nginx { requests_per_s: u32 },
     /// Direct writes to a slow disk, `depth` at a time.
     Fio { depth: u32 },
+    /// Molecular dynamics on two OpenMP threads.
+    Gromacs,
+    /// Compression on two threads.
+    Zstd,
+    /// GROMACS and zstd by turns.
+    Workflow,
+    /// A cache that a client asks. A busy one's guest fills its idle time with work of the lowest priority.
+    Memcached { is_busy: bool },
+    /// The likelihood of phylogenetic trees, on two threads that spin at barriers of their own.
+    Raxml,
+    /// Compression on two threads.
+    Lbzip2,
+    /// Compression on two threads.
+    Pigz,
+    /// A work queue that a client asks, light or busy like memcached.
+    Beanstalkd { is_busy: bool },
+    /// Transactions, each of which waits for a fast disk.
+    Sqlite,
 }
 
 /// What a client sends to a service.
@@ -42,16 +65,35 @@ impl App {
             Self::Compile => &["gcc", "libc6-dev", "zlib1g-dev"],
             Self::Nginx { .. } => &["nginx-light"],
             Self::Fio { .. } => &["fio"],
+            Self::Gromacs => &["gromacs"],
+            Self::Zstd => &["zstd"],
+            Self::Workflow => &["gromacs", "zstd"],
+            Self::Memcached { .. } => &["memcached"],
+            Self::Raxml => &["raxml"],
+            Self::Lbzip2 => &["lbzip2"],
+            Self::Pigz => &["pigz"],
+            Self::Beanstalkd { .. } => &["beanstalkd"],
+            Self::Sqlite => &["sqlite3"],
         }
     }
 
     pub(super) fn vcpus(self) -> u32 {
-        if matches!(self, Self::Lammps | Self::Xz | Self::Magick | Self::Compile) { 2 } else { 1 }
+        if self.is_job() || self.is_batch() { 2 } else { 1 }
+    }
+
+    /// Whether its threads wait for each other. Its guest also sends log lines.
+    pub(super) fn is_job(self) -> bool {
+        matches!(self, Self::Lammps | Self::Magick | Self::Gromacs | Self::Workflow | Self::Raxml)
     }
 
     /// Whether it uses any CPU time that it gets, whenever that comes.
     pub(super) fn is_batch(self) -> bool {
-        matches!(self, Self::Xz | Self::Compile)
+        matches!(self, Self::Xz | Self::Compile | Self::Zstd | Self::Lbzip2 | Self::Pigz)
+    }
+
+    /// Whether it is a service whose vCPU never sleeps.
+    pub(super) fn is_busy(self) -> bool {
+        matches!(self, Self::Memcached { is_busy: true } | Self::Beanstalkd { is_busy: true })
     }
 
     /// Whether its figure is a latency, of which less is better.
@@ -66,12 +108,23 @@ impl App {
     /// The unit of its figure.
     pub(super) fn unit(self) -> &'static str {
         match self {
-            Self::Lammps => "steps/s",
-            Self::Xz | Self::Fio { .. } => "KiB/s",
-            Self::Redis { .. } | Self::Nginx { .. } => "ms p90",
-            Self::Postgres => "tps",
+            Self::Lammps | Self::Gromacs | Self::Workflow => "steps/s",
+            Self::Raxml => "trees/s",
+            Self::Xz | Self::Fio { .. } | Self::Zstd | Self::Lbzip2 | Self::Pigz => "KiB/s",
+            Self::Redis { .. } | Self::Nginx { .. } | Self::Memcached { .. } | Self::Beanstalkd { .. } => {
+                "ms p90"
+            }
+            Self::Postgres | Self::Sqlite => "tps",
             Self::Magick => "images/s",
             Self::Compile => "files/s",
+        }
+    }
+
+    /// The id and the unit of its second figure, if it has one: a service's far tail, or the workflow's other stage.
+    pub(super) fn second(self) -> Option<(&'static str, &'static str)> {
+        match self {
+            Self::Workflow => Some(("zstd", "KiB/s")),
+            _ => self.is_service().then_some(("p99", "ms p99")),
         }
     }
 
@@ -83,6 +136,12 @@ impl App {
             Self::Nginx { requests_per_s: per_s } => {
                 let text = "GET /index.html HTTP/1.1\r\nHost: guest\r\n\r\n";
                 Some(Requests { port: 80, per_s, text, last_line: "<!-- end -->" })
+            }
+            Self::Memcached { .. } => {
+                Some(Requests { port: 11211, per_s: 50, text: "get key\r\n", last_line: "END" })
+            }
+            Self::Beanstalkd { .. } => {
+                Some(Requests { port: 11300, per_s: 80, text: "list-tube-used\r\n", last_line: "USING" })
             }
             _ => None,
         }
@@ -111,58 +170,35 @@ impl App {
                 "fio --name=write --filename=/dev/vda --rw=write --bs=256k --direct=1 --ioengine=libaio --iodepth={depth} \
                  --time_based --runtime=10d --status-interval=1 --minimal | stdbuf -oL cut -d \";\" -f 47"
             ),
+            Self::Gromacs => "cd /tmp; exec gmx -quiet mdrun -s /apps/water.tpr -ntmpi 1 -ntomp 2 -pin off -v -stepout 10 -cpt -1".into(),
+            // Its usual jobs have many MiB, and would make its reports coarse.
+            Self::Zstd => fed("zstd -q -3 -T2 -B512K --zstd=wlog=20"),
+            Self::Workflow => format!(
+                "({}) & a=$!; {} & b=$!; while :; do kill -STOP $b; kill -CONT $a; sleep {STAGE_S}; \
+                 kill -STOP $a; kill -CONT $b; sleep {STAGE_S}; done",
+                Self::Gromacs.command(),
+                Self::Zstd.command()
+            ),
+            Self::Memcached { is_busy } => served("memcached -u root -l 0.0.0.0", is_busy),
+            Self::Raxml => "cd /tmp; while raxmlHPC-PTHREADS-SSE3 -T 2 -f n -m GTRGAMMA -s /apps/genes.phy -z /apps/trees -n out; \
+                            do rm RAxML_*; done"
+                .into(),
+            Self::Lbzip2 => fed("lbzip2 -1 -n 2"),
+            Self::Pigz => fed("pigz -6 -p 2"),
+            Self::Beanstalkd { is_busy } => served("beanstalkd", is_busy),
+            Self::Sqlite => "{ echo \"create table t as select 0 as n;\"; \
+                             yes \"update t set n = n + 1; select n from t where n % 20 = 0;\"; } | sqlite3 -bail /data/db"
+                .into(),
         }
-    }
-
-    /// The work done after a line of its output, or `None` if the line is no report.
-    pub(super) fn count(self, line: &str, before: Count) -> Option<Count> {
-        let number = |word: &str| word.parse::<f64>().ok();
-        let words: Vec<&str> = line.split_whitespace().collect();
-        let work = match (self, words.as_slice()) {
-            (Self::Lammps | Self::Fio { .. }, [total]) => number(total)?,
-            (Self::Magick | Self::Compile, ["done"]) => before.work + 1.0,
-            (Self::Xz, _) => {
-                let read = words.windows(3).find(|three| three[0] == "/")?;
-                let (power, _) =
-                    (0..).zip(["KiB", "MiB", "GiB", "TiB"]).find(|(_, unit)| *unit == read[2])?;
-                number(read[1])? * 1024_f64.powi(power)
-            }
-            (Self::Postgres, ["progress:", clock, "s,", rate, "tps,", ..]) => {
-                let clock_s = number(clock)?;
-                return Some(Count {
-                    work: before.work + number(rate)? * (clock_s - before.clock_s),
-                    clock_s,
-                });
-            }
-            _ => return None,
-        };
-        Some(Count { work, ..before })
     }
 }
 
-/// The work that an application has reported so far.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Count {
-    pub(super) work: f64,
-    /// The time of pgbench's last report, which has the rate since the one before.
-    clock_s: f64,
+/// Feeds a compressor, and reports each sample that it has taken. The first newline ends a line that GROMACS has left open.
+fn fed(compressor: &str) -> String {
+    format!("while cat /apps/sample; do printf \"\\ndone\\n\" >&2; done | {compressor} >/dev/null")
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_reports_are_counted() {
-        for (app, output, work) in [
-            (App::Lammps, "Step\n  21 \n  42 \nCreated 500 atoms\nTB-RC 0", 42.0),
-            (App::Xz, "  --- %   4.5 MiB / 10.5 MiB = 0.429   650 KiB/s   0:16", 10752.0),
-            (App::Postgres, "progress: 1.0 s, 20.0 tps, lat 5 ms\nprogress: 3.0 s, 5.0 tps, lat 9 ms", 30.0),
-            (App::Compile, "done\ngcc: not found\ndone", 2.0),
-        ] {
-            let count =
-                output.lines().fold(Count::default(), |was, line| app.count(line, was).unwrap_or(was));
-            assert_eq!(count.work, work, "{app:?}");
-        }
-    }
+/// Adds a filler to a server if it is to be busy.
+fn served(server: &str, is_busy: bool) -> String {
+    format!("{}{server}", if is_busy { "chrt --idle 0 sha256sum /dev/zero & " } else { "" })
 }

@@ -17,6 +17,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use trimtab_stats::pairs::Order;
 use trimtab_stats::row::Row;
+use trimtab_stats::sample::mean;
 
 /// What to measure.
 #[derive(Debug, clap::Args)]
@@ -28,10 +29,10 @@ pub struct Options {
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = value_parser!(u32).range(1..=100))]
     pairs: u32,
     /// Length of a phase under `observe` or a static setting, up to 3600
-    #[arg(long, value_name = "SECONDS", default_value_t = 40, value_parser = value_parser!(u32).range(1..=3600))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 20, value_parser = value_parser!(u32).range(1..=3600))]
     observe: u32,
     /// Length of a phase under `enforce`, up to 3600
-    #[arg(long, value_name = "SECONDS", default_value_t = 120, value_parser = value_parser!(u32).range(1..=3600))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = value_parser!(u32).range(1..=3600))]
     enforce: u32,
     /// Measure the static settings in every mix, not only in those that are kept aside
     #[arg(long)]
@@ -89,28 +90,40 @@ impl Options {
 
     fn planned(&self, mix: Mix) -> Duration {
         let statics = if self.has_statics(mix) { 1 + Static::of(mix).len() as u32 } else { 0 };
-        Duration::from_secs((40 + self.pairs * (self.enforce + (1 + statics) * (self.observe + 4))).into())
+        let pair = mix.phase_s(self.enforce) + (1 + statics) * (mix.phase_s(self.observe) + 4);
+        let once = 30 + mix.alone_s().map_or(0, |seconds| 2 * (seconds + 4)) + mix.learning_s().unwrap_or(0);
+        Duration::from_secs((once + self.pairs * pair).into())
     }
 
     fn measure(&self, stage: &mut Stage) -> Result<Vec<Row>> {
         let mix = stage.mix;
+        if let Some(seconds) = mix.learning_s() {
+            stage.trimtab.ctl(&["mode", "enforce"])?;
+            stage.measure("learning", seconds)?;
+            observe(&stage.trimtab)?;
+        }
         let pairs = paired::run(stage.progress, &mix.name(), Order::BaseFirst, self.pairs, |phase| {
             switch_mode(&stage.trimtab, phase)?;
             let (mode, seconds) = phase.arm.pick(("observe", self.observe), ("enforce", self.enforce));
-            stage.measure(&format!("{mode}-{}", phase.pair), seconds)
+            stage.measure(&format!("{mode}-{}", phase.pair), mix.phase_s(seconds))
         })?;
         let enforced = Gains { members: mix.members(), pairs };
         let mut rows = rows::of_guests(mix, &enforced);
+        observe(&stage.trimtab)?;
+        stage.measure_alone()?;
+        rows.extend(
+            mean(&stage.alone).into_iter().flat_map(|alone| rows::against_alone(mix, &enforced, alone)),
+        );
         if self.has_statics(mix) {
-            observe(&stage.trimtab)?;
-            let mut all = Static::of(mix).map(|setting| (setting, Gains::of(mix.members())));
+            let mut all: Vec<_> =
+                Static::of(mix).into_iter().map(|it| (it, Gains::of(mix.members()))).collect();
             for round in 1..=self.pairs {
                 stage.progress.step(format!(
                     "{}: static settings, round {round} of {}",
                     mix.name(),
                     self.pairs
                 ));
-                statics::round(stage, round, self.observe, &mut all)?;
+                statics::round(stage, round, mix.phase_s(self.observe), &mut all)?;
             }
             rows.extend(rows::of_statics(mix, &enforced, &all));
         }

@@ -1,4 +1,4 @@
-//! The demonstration `apps`: LAMMPS beside xz and Redis, none of them marked.
+//! The demonstration `apps`: LAMMPS beside xz and Redis, none of them marked. LAMMPS sends log lines, and Redis answers requests.
 //!
 //! Two minutes hold too few whole phases of `enforce` for an interval. So Trimtab decides once, and what it has kept is switched off and on.
 
@@ -13,7 +13,7 @@ use crate::scenario::progress::Progress;
 use crate::scenario::{Result, report};
 use std::path::Path;
 use std::time::Duration;
-use trimtab_stats::pairs::Order;
+use trimtab_stats::pairs::{Order, Pairs};
 use trimtab_stats::row::{Bound, Row};
 
 const TITLE: &str = "LAMMPS beside xz and Redis on two CPUs, with no guest marked";
@@ -67,6 +67,7 @@ fn show(stage: &mut Stage) -> Result<Shown> {
     let no_gain = missing(&gains).map(|missing| NoGain { missing, seen, others_cpus: others.taken() });
     let guests = gains.members.iter().enumerate().map(|(guest, member)| Compared {
         better: if member.app.is_service() { "less" } else { "more" },
+        alone: stage.alone.first().copied().filter(|_| guest == 0),
         ..Compared::of(member.name, member.app.unit(), &gains.figures(guest))
     });
     Ok(Shown { guests: guests.filter(|guest| guest.ratio_ci95.is_some()).collect(), decisions, no_gain })
@@ -82,8 +83,13 @@ fn missing(gains: &Gains) -> Option<String> {
     }
     let meets = |bound: Bound, ends: [f64; 2]| ends.iter().any(|end| Row::new("", *end, bound, "1").passes());
     gains.members.iter().enumerate().find_map(|(guest, member)| {
-        let (ratio, bound) = gains.kept(guest);
-        (!meets(bound, ratio?.ci95?))
+        let is_missed = |(pairs, bound): &(Pairs<f64>, Bound)| {
+            pairs.mean_ratio().and_then(|ratio| ratio.ci95).is_some_and(|ends| !meets(*bound, ends))
+        };
+        gains
+            .kept(guest)
+            .iter()
+            .any(is_missed)
             .then(|| format!("{} is faster, but {} is harmed", gains.members[0].name, member.name))
     })
 }

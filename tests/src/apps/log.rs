@@ -10,7 +10,7 @@ use std::path::Path;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 const HEAD: &str = "unix_s\tphase\tguest\tfigure\tcpus\twaiting_vcpus\tvcpu_wait_ms\tmain_wait_ms\t\
-                    shares\tquota_us\tperiod_us\tvcpu_pins\temulator_pin\n";
+                    shares\tquota_us\tperiod_us\tvcpu_pins\temulator_pin\treserved_us\n";
 
 /// All guests at one instant.
 #[derive(Clone, Debug)]
@@ -59,9 +59,9 @@ pub(super) fn unix_s(at: Instant) -> f64 {
 fn lines(tenants: &[Tenant], from: &Moment, to: &Moment, phase: &str) -> String {
     let (time, seconds) = (unix_s(to.at), (to.at - from.at).as_secs_f64());
     let line = |(tenant, (was, is)): (&Tenant, (&Sample, &Sample))| {
-        let Knobs { shares, quota_us, period_us, vcpu_pins, emulator_pin } = &is.knobs;
+        let Knobs { shares, quota_us, period_us, vcpu_pins, emulator_pin, reservation } = &is.knobs;
         format!(
-            "{time:.2}\t{phase}\t{}\t{}\t{:.2}\t{:.3}\t{:.3}\t{:.3}\t{shares}\t{}\t{period_us}\t{}\t{emulator_pin}\n",
+            "{time:.2}\t{phase}\t{}\t{}\t{:.2}\t{:.3}\t{:.3}\t{:.3}\t{shares}\t{}\t{period_us}\t{}\t{emulator_pin}\t{}\n",
             tenant.member.name,
             tenant.figure(&(from.at..to.at)).map_or_else(|| "-".to_owned(), |figure| format!("{figure:.2}")),
             (is.cpu_s - was.cpu_s) / seconds,
@@ -70,6 +70,7 @@ fn lines(tenants: &[Tenant], from: &Moment, to: &Moment, phase: &str) -> String 
             is.main.ms_per_slice_since(was.main),
             quota_us.map_or_else(|| "-".to_owned(), |us| us.to_string()),
             vcpu_pins.join("/"),
+            reservation.map_or_else(|| "-".to_owned(), |it| format!("{}/{}", it.runtime_us, it.period_us)),
         )
     };
     tenants.iter().zip(from.guests.iter().zip(&to.guests)).map(line).collect()

@@ -1,6 +1,6 @@
 //! The mixes: which guests share the host, and what the first of them has to gain.
 
-use super::app::App;
+use super::app::{App, ROUND_S};
 use trimtab_stats::row::Bound;
 
 /// The weight of a guest without metadata.
@@ -22,10 +22,22 @@ pub(super) enum Mix {
     Postgres,
     /// Two guests with xz
     Batch,
-    /// Kept aside: GraphicsMagick beside gcc and nginx
+    /// GraphicsMagick beside gcc and nginx
     Openmp,
-    /// Kept aside: fio beside a greedier fio on the same disk, gcc and nginx
+    /// fio beside a greedier fio on the same disk, gcc and nginx
     Fio,
+    /// GROMACS beside zstd and a light memcached
+    Gromacs,
+    /// The same with a busy memcached
+    GromacsBusy,
+    /// A light memcached beside two guests with zstd
+    Memcached,
+    /// A workflow that runs GROMACS and zstd by turns, beside zstd and a light memcached
+    Stages,
+    /// Kept aside: RAxML beside lbzip2 and a busy beanstalkd
+    Raxml,
+    /// Kept aside: SQLite beside lbzip2, pigz and a light beanstalkd
+    Sqlite,
 }
 
 /// A guest of a mix.
@@ -41,13 +53,25 @@ impl Mix {
         clap::ValueEnum::to_possible_value(&self).map(|value| value.get_name().to_owned()).unwrap_or_default()
     }
 
-    /// Its guests, of which at most one is a service.
+    /// Its guests, of which at most one is a service. Only the first may be a job.
     pub(super) fn members(self) -> Vec<Member> {
         let guest = |name, app| Member { name, app, weight: USUAL_WEIGHT };
         let redis = |requests_per_s| guest("redis", App::Redis { requests_per_s });
         let [xz, xz1, xz2] = ["xz", "xz1", "xz2"].map(|name| guest(name, App::Xz));
         let (gcc, nginx) = (guest("gcc", App::Compile), guest("nginx", App::Nginx { requests_per_s: 20 }));
+        let [zstd, zstd1, zstd2] = ["zstd", "zstd1", "zstd2"].map(|name| guest(name, App::Zstd));
+        let (gromacs, lbzip2) = (guest("gromacs", App::Gromacs), guest("lbzip2", App::Lbzip2));
+        let memcached = |is_busy| guest("memcached", App::Memcached { is_busy });
+        let beanstalkd = |is_busy| guest("beanstalkd", App::Beanstalkd { is_busy });
         match self {
+            Self::Gromacs => vec![gromacs, zstd, memcached(false)],
+            Self::GromacsBusy => vec![gromacs, zstd, memcached(true)],
+            Self::Memcached => vec![memcached(false), zstd1, zstd2],
+            Self::Stages => vec![guest("workflow", App::Workflow), zstd, memcached(false)],
+            Self::Raxml => vec![guest("raxml", App::Raxml), lbzip2, beanstalkd(true)],
+            Self::Sqlite => {
+                vec![guest("sqlite", App::Sqlite), lbzip2, guest("pigz", App::Pigz), beanstalkd(false)]
+            }
             Self::Lammps10 => vec![guest("lammps", App::Lammps), xz, redis(10)],
             Self::Lammps40 => vec![guest("lammps", App::Lammps), xz, redis(40)],
             Self::Redis40 => vec![redis(40), xz1, xz2],
@@ -79,12 +103,41 @@ impl Mix {
             Self::Lammps40 => Some(Bound::AtLeast(1.15)),
             Self::Redis40 => Some(Bound::AtMost(0.7)),
             Self::Postgres => Some(Bound::AtLeast(1.3)),
-            Self::Batch | Self::Openmp | Self::Fio => None,
+            Self::Gromacs => Some(Bound::AtLeast(1.4)),
+            Self::GromacsBusy | Self::Stages => Some(Bound::AtLeast(1.25)),
+            Self::Batch | Self::Openmp | Self::Fio | Self::Memcached | Self::Raxml | Self::Sqlite => None,
         }
+    }
+
+    /// The bound on the tuner's part of the best static setting's gain.
+    pub(super) fn goal_of_best(self) -> Bound {
+        match self {
+            Self::Openmp | Self::Fio => Bound::AtLeast(0.6),
+            _ if self.is_aside() => Bound::AtLeast(0.8),
+            _ => Bound::Reported,
+        }
+    }
+
+    /// For how long its first guest is measured alone, if it is. A p99 needs a thousand requests.
+    pub(super) fn alone_s(self) -> Option<u32> {
+        match self {
+            Self::Memcached => Some(20),
+            _ => self.members()[0].app.is_job().then_some(6),
+        }
+    }
+
+    /// The length of a phase. A workflow is measured in whole rounds, which hold equal parts of its stages wherever they begin.
+    pub(super) fn phase_s(self, wanted_s: u32) -> u32 {
+        if self == Self::Stages { ((wanted_s + ROUND_S / 2) / ROUND_S).max(1) * ROUND_S } else { wanted_s }
+    }
+
+    /// The time under `enforce` before the pairs. A workflow is judged from its third round on.
+    pub(super) fn learning_s(self) -> Option<u32> {
+        (self == Self::Stages).then_some(2 * ROUND_S)
     }
 
     /// Whether it is kept out of the tuner's development, to show how that does on what it was not made for.
     pub(super) fn is_aside(self) -> bool {
-        matches!(self, Self::Openmp | Self::Fio)
+        matches!(self, Self::Raxml | Self::Sqlite)
     }
 }

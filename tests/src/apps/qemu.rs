@@ -1,6 +1,8 @@
 //! A guest's CPU knobs and counters, read from the kernel so that neither libvirt nor the guest is disturbed.
 
+use super::reservation::{self, Reservation};
 use crate::testbed::proc;
+use std::io;
 use std::path::{Path, PathBuf};
 
 /// The CPU knobs of a guest.
@@ -14,12 +16,14 @@ pub(super) struct Knobs {
     /// The CPUs of each vCPU.
     pub(super) vcpu_pins: Vec<String>,
     pub(super) emulator_pin: String,
+    /// That of each vCPU.
+    pub(super) reservation: Option<Reservation>,
 }
 
 impl Knobs {
-    /// The commands of virsh that set them.
+    /// The commands of virsh that set them, except for the reservation.
     pub(super) fn commands(&self, guest: &str) -> Vec<String> {
-        let Self { shares, quota_us, period_us, vcpu_pins, emulator_pin } = self;
+        let Self { shares, quota_us, period_us, vcpu_pins, emulator_pin, .. } = self;
         let quota = quota_us.map_or_else(|| "-1".to_owned(), |us| us.to_string());
         let pins = vcpu_pins.iter().enumerate().map(|(n, cpus)| format!("vcpupin {guest} {n} {cpus} --live"));
         pins.chain([
@@ -66,6 +70,8 @@ pub(super) struct Sample {
 pub(super) struct Qemu {
     pid: i32,
     vcpus: Vec<PathBuf>,
+    /// The ids of those threads.
+    threads: Vec<i32>,
     group: PathBuf,
 }
 
@@ -73,7 +79,14 @@ impl Qemu {
     pub(super) fn find(pid: i32, vcpus: u32) -> Option<Self> {
         let vcpus: Vec<PathBuf> = (0..vcpus).map(|n| proc::vcpu_task(pid, n)).collect::<Option<_>>()?;
         let group = proc::cpu_group(vcpus.first()?)?.parent()?.to_owned();
-        Some(Self { pid, vcpus, group })
+        let threads =
+            vcpus.iter().map(|task| task.file_name()?.to_str()?.parse().ok()).collect::<Option<_>>()?;
+        Some(Self { pid, vcpus, threads, group })
+    }
+
+    /// Gives each vCPU this reservation, or none.
+    pub(super) fn reserve(&self, wanted: Option<Reservation>) -> io::Result<()> {
+        self.threads.iter().try_for_each(|thread| reservation::set(*thread, wanted))
     }
 
     /// `None` once it is gone.
@@ -87,6 +100,7 @@ impl Qemu {
             period_us: knob("cpu.cfs_period_us", "cpu.max", 1)?,
             vcpu_pins: self.vcpus.iter().map(pin).collect::<Option<_>>()?,
             emulator_pin: pin(&main)?,
+            reservation: reservation::get(*self.threads.first()?).ok()?,
         };
         Some(Sample {
             knobs,

@@ -30,14 +30,14 @@ impl Reports {
         Some((work(span.end)? - work(span.start)?) / (span.end - span.start).as_secs_f64())
     }
 
-    /// The 90th percentile of the values in the span.
-    pub(super) fn p90(&self, span: &Range<Instant>) -> Option<f64> {
+    /// The value below which the part `p` (0..=1) of those in the span lies.
+    pub(super) fn percentile(&self, span: &Range<Instant>, p: f64) -> Option<f64> {
         let values: Vec<f64> = {
             let all = self.all();
             let [from, to] = [span.start, span.end].map(|time| all.partition_point(|(at, _)| *at < time));
             all[from..to].iter().map(|(_, value)| *value).collect()
         };
-        percentile(&values, 0.9)
+        percentile(&values, p)
     }
 }
 
@@ -54,7 +54,7 @@ mod tests {
         assert_eq!(reports.rate(&(at(2)..at(5))), Some(4.0));
         assert_eq!(reports.rate(&(at(0)..at(5))), None);
         assert_eq!(reports.rate(&(at(2)..at(8))), None);
-        assert_eq!(reports.p90(&(at(0)..at(7))), Some(20.0));
-        assert_eq!(reports.p90(&(at(4)..at(6))), None);
+        assert_eq!(reports.percentile(&(at(0)..at(7)), 0.9), Some(20.0));
+        assert_eq!(reports.percentile(&(at(4)..at(6)), 0.9), None);
     }
 }

@@ -10,7 +10,7 @@ use trimtab_base::topology::CpuSet;
 use trimtab_tuner::trial::mean_and_error;
 
 /// CPUs of the scenario's host.
-const CPUS: usize = 2;
+pub const CPUS: usize = 2;
 /// Guest names. All arrays in this module use this order.
 pub const NAMES: [&str; 3] = ["writer", "burner1", "burner2"];
 /// vCPUs of each guest.

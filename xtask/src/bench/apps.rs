@@ -6,20 +6,23 @@ use crate::{cmd, demo};
 use anyhow::Result;
 use clap::value_parser;
 use serde_json::Value;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The options that only this group has.
 #[derive(Default, clap::Args)]
 pub(super) struct Options {
-    /// In group apps: length of a phase under `observe` or a static setting (default: 40)
+    /// In group apps: length of a phase under `observe` or a static setting (default: 20)
     #[arg(long, value_name = "SECONDS", value_parser = value_parser!(u32).range(1..=3600))]
     observe: Option<u32>,
-    /// In group apps: length of a phase under `enforce` (default: 120)
+    /// In group apps: length of a phase under `enforce` (default: 60)
     #[arg(long, value_name = "SECONDS", value_parser = value_parser!(u32).range(1..=3600))]
     enforce: Option<u32>,
     /// In group apps: measure the static settings in every mix
     #[arg(long)]
     statics: bool,
+    /// In group apps: measure the trimtabd and trimtabctl in DIR
+    #[arg(long, value_name = "DIR")]
+    programs: Option<PathBuf>,
     /// In group apps: hold the mix while this command runs, instead of measuring pairs
     #[arg(last = true, value_name = "COMMAND", requires = "part", conflicts_with_all = ["json", "record", "statics"])]
     command: Vec<String>,
@@ -42,6 +45,9 @@ impl Options {
         program.args(self.statics.then_some("--statics"));
         if let Some(dir) = dir {
             program.arg("--dir").arg(dir);
+        }
+        if let Some(programs) = &self.programs {
+            program.arg("--programs").arg(programs);
         }
         if self.command.is_empty() {
             return Group::Apps.rows_of(&mut program);

@@ -44,7 +44,8 @@ pub(crate) struct Args {
     /// or health-cost; lab: small, agents, lines, store, verdicts, equal, tune, agent or first;
     /// node: gang, disk, memory, not-full, lending, cpu-limit, beside, interval, named, job, rules, busy-neighbour,
     /// busy-gang, busy-disk or simulated; vcluster: spread, guests, crowd, thousand, slurm, survive or filter;
-    /// apps: lammps-10, lammps-40, redis-40, postgres, batch, openmp or fio, or several with commas;
+    /// apps: lammps-10, lammps-40, redis-40, postgres, batch, openmp, fio, gromacs, gromacs-busy, memcached, stages,
+    /// raxml or sqlite, or several with commas;
     /// jobs: turns or link; ranks: counts, growth, accept, fabrics or threads;
     /// hpcc: avx512, avx2 or baseline, the newest instructions that both programs may use
     #[arg(long, value_name = "NAME")]

@@ -26,6 +26,12 @@ pub struct Cli {
     /// Answer the daemon's question about shared storage on standard input, and exit. For trimtab-probe.socket.
     #[arg(long, exclusive = true)]
     pub probe: bool,
+    /// Open perf events and set guests' threads for the daemon, on the listening socket on standard input. For trimtab-helper.socket.
+    #[arg(long, exclusive = true)]
+    pub helper: bool,
+    /// End the reservations of CPU time that a killed helper has left, and exit. For trimtab-helper.service.
+    #[arg(long, exclusive = true)]
+    pub end_reservations: bool,
     /// Read only this directory: DIR/trimtab.toml, DIR/config.d/*.toml and DIR/rules.d/*.toml.
     #[arg(long, value_name = "DIR")]
     pub config_dir: Option<PathBuf>,

@@ -13,6 +13,7 @@ pub mod control_loop;
 pub mod dbus;
 pub mod figures;
 pub mod handle;
+pub mod helper;
 pub mod inspection;
 pub mod journal;
 pub mod libvirt;

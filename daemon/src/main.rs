@@ -18,6 +18,12 @@ fn main() -> ExitCode {
         return exit_status(trimtabd::inspection::probe::serve().context("--probe"));
     }
     log_to_stderr();
+    if cli.helper {
+        return exit_status(trimtabd::helper::serve().context("--helper"));
+    }
+    if cli.end_reservations {
+        return exit_status(trimtabd::helper::end_reservations().context("--end-reservations"));
+    }
     let config = match read_config(&cli) {
         Ok(config) => config,
         // A broken configuration must not prevent restoring the knobs.

@@ -11,6 +11,7 @@ use crate::control_loop::{ControlLoop, LoopOptions};
 use crate::dbus::{self};
 use crate::figures::Directory;
 use crate::handle::{Handle, View};
+use crate::helper::{Helper, Place};
 use crate::inspection::Inspector;
 use crate::journal;
 use crate::libvirt::knobs::{KNOB_IO, KnobIo, nice};
@@ -41,6 +42,11 @@ const RECENT_DECISIONS: u32 = 100;
 const KEPT_DECISIONS: u32 = 1000;
 /// How long a stopping daemon waits for its disk. With the time for its knobs that is less than `TimeoutStopSec=`.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long the sensors wait for the helper. The loop stands still meanwhile.
+const SENSORS_PATIENCE: Duration = Duration::from_millis(400);
+/// How long a knob waits for the helper, which leaves half of a read's usual time to libvirt.
+const KNOBS_PATIENCE: Duration = Duration::from_secs(1);
 
 /// Directories of this daemon.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -227,6 +233,7 @@ pub(crate) fn libvirt_config(config: &Config) -> anyhow::Result<LibvirtConfig> {
     Ok(LibvirtConfig {
         bus: bus.parse()?,
         pid_dir,
+        helper: Helper::new(Place::find(config.sensors.helper), KNOBS_PATIENCE),
         path: section.path.clone(),
         read_timeout: Duration::from_millis(section.read_timeout_ms),
         bulk_timeout: Duration::from_millis(section.bulk_timeout_ms),
@@ -264,6 +271,7 @@ fn sensors_config(bus: &Bus, config: &Config) -> SensorsConfig {
     SensorsConfig {
         without_groups,
         perf: config.sensors.perf,
+        helper: Helper::new(Place::find(config.sensors.helper), SENSORS_PATIENCE),
         interval_ms: config.sensors.interval_ms,
         ..SensorsConfig::default()
     }

@@ -1,7 +1,7 @@
 //! No parser of /proc files panics on any input.
 
+use trimtabd::helper::perf::CpuModel;
 use trimtabd::sensors::parse;
-use trimtabd::sensors::perf::CpuModel;
 
 pub(crate) fn run(bytes: &[u8]) {
     parse::sched(bytes);

@@ -46,7 +46,7 @@ fi
 if [ "$1" -eq 0 ] && [ -d /run/systemd/system ]; then
     systemctl --no-reload disable --now trimtab-exporter.socket trimtab-link.socket trimtab-probe.socket trimtab-wake.socket trimtabd.service || :
     # A stop that has left a knob has just started it.
-    systemctl stop trimtab-restore.service || :
+    systemctl stop trimtab-restore.service trimtab-helper.socket || :
     TRIMTAB_LOG=error timeout 10 trimtabd --restore ||
         echo "trimtab: some knobs may stay turned until their guests are shut down; virsh metadata GUEST urn:trimtab:held:1 has what they were" >&2
 fi

@@ -87,8 +87,8 @@ fn polkit_knows_every_action_and_lets_the_daemon_ask() {
     }
 }
 
-/// Units to check. The first eight run Trimtab's own programs.
-const UNITS: [&str; 14] = [
+/// Units to check. The first nine run Trimtab's own programs.
+const UNITS: [&str; 16] = [
     "trimtab-vcd.service",
     "trimtab-vc-slurm.service",
     "trimtabd.service",
@@ -97,6 +97,8 @@ const UNITS: [&str; 14] = [
     "trimtab-link@.service",
     "trimtab-wake@.service",
     "trimtab-probe@.service",
+    "trimtab-helper.service",
+    "trimtab-helper.socket",
     "trimtab-probe.socket",
     "trimtab-wake.socket",
     "trimtab-link.socket",
@@ -124,7 +126,7 @@ fn the_services_are_sandboxed() {
     if !can_analyze() {
         return;
     }
-    for unit in &UNITS[..8] {
+    for unit in &UNITS[..9] {
         let mut analyze = Command::new("systemd-analyze");
         analyze.args(["security", "--offline=true", "--no-pager", "--threshold=25"]);
         let said = analyze.arg(root().join("systemd").join(unit)).output().unwrap();
@@ -223,7 +225,7 @@ fn prerm(argument: &str, restore: &str) -> (String, String) {
 #[test]
 fn removal_stops_restores_and_says_what_stays_turned() {
     let calls = "stop trimtab-exporter.socket trimtab-link.socket trimtab-probe.socket trimtab-wake.socket trimtabd.service\n\
-                 stop trimtab-restore.service\n--restore\nstop trimtab-libvirt-dbus.service\n";
+                 stop trimtab-restore.service\n--restore\nstop trimtab-helper.socket trimtab-libvirt-dbus.service\n";
     assert_eq!(prerm("remove", "exit 0"), (calls.to_owned(), String::new()));
     let (called, said) = prerm("remove", "echo 'not back yet: web (does not answer)' >&2; exit 1");
     assert_eq!(called, calls);

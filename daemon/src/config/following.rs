@@ -39,6 +39,10 @@ impl Config {
                 self.health.mode
             ));
         }
+        if !self.sensors.helper {
+            let lost = "no perf events and no reservations for gangs, and qemu's own threads may stay pinned";
+            lines.push(format!("sensors.helper = false means {lost}"));
+        }
         if self.power.mode == Mode::Enforce && self.cluster.mode != ClusterMode::Enforce {
             lines.push(
                 "power.mode = \"enforce\" switches nothing off unless cluster.mode = \"enforce\"".to_owned(),

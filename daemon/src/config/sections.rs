@@ -108,6 +108,9 @@ config_section! {
         interval_ms: u64 = 1_000, range 250..=10_000;
         /// Use perf events if the host has them.
         perf: bool = true;
+        /// Use the privileged helper. Without it there are no perf events and no reservations for gangs, and qemu's own threads may
+        /// stay pinned after a restore.
+        helper: bool = true;
         /// Watch for signs of failing hardware, and run the health checks.
         health: bool = true;
     }

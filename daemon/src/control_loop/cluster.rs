@@ -14,7 +14,7 @@ use crate::handle::OrderRequest;
 use crate::machine::MachineEvent;
 use crate::machine::saved::SavedFile as _;
 use crate::moves::MoveEvent;
-use crate::sensors::{Energy, Hardware};
+use crate::sensors::Hardware;
 use std::path::Path;
 use trimtab_base::units::{MonoNs, UnixMs};
 use trimtab_client::host::random;
@@ -42,7 +42,7 @@ impl ControlLoop {
             power: config.power.clone(),
         };
         Self {
-            energy: Energy::open(Path::new("/sys"), config.sensors.perf),
+            energy: self.sensors.energy(),
             hardware: config.sensors.health.then(|| Hardware::new(Path::new("/proc"), Path::new("/sys"))),
             cluster: self.cluster.with_machine(wall, start),
             ..self

@@ -66,7 +66,8 @@ impl LibvirtDbus {
     /// Returns a function that wraps the guest's proxy in the `Target` on which knobs operate.
     fn target(&self, id: GuestId) -> impl FnOnce(DomainProxy<'static>) -> Target + Send + use<> {
         let (name, pid_dir) = (self.link.names.label(id), self.link.config.pid_dir.clone());
-        move |domain| Target { domain, name, pid_dir, scheduler: OnceCell::new(), xml: OnceCell::new() }
+        let (helper, scheduler, xml) = (self.link.config.helper.clone(), OnceCell::new(), OnceCell::new());
+        move |domain| Target { domain, name, pid_dir, helper, scheduler, xml }
     }
 
     async fn read_knobs(

@@ -1,5 +1,6 @@
 //! Connection settings and timeouts for libvirt.
 
+use crate::helper::Helper;
 use std::path::PathBuf;
 use std::time::Duration;
 use trimtab_client::bus::Bus;
@@ -35,6 +36,8 @@ pub struct LibvirtConfig {
     pub path: String,
     /// Where libvirt keeps qemu's pid files.
     pub pid_dir: PathBuf,
+    /// Sets what libvirt cannot set on qemu's threads.
+    pub helper: Helper,
     /// Timeout of a read. Like the other timeouts, it also applies to waiting for a call slot.
     pub read_timeout: Duration,
     /// Timeout of the bulk statistics, after which they are retried without the groups that need qemu's monitor.
@@ -55,6 +58,7 @@ impl Default for LibvirtConfig {
             bus: Bus::System,
             path: "/org/libvirt/QEMU".to_owned(),
             pid_dir: "/run/libvirt/qemu".into(),
+            helper: Helper::default(),
             read_timeout: READ_TIMEOUT,
             bulk_timeout: BULK_TIMEOUT,
             write_timeout: WRITE_TIMEOUT,

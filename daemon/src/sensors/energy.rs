@@ -3,12 +3,11 @@
 //! Sources in Linux 6.12: arch/x86/events/rapl.c and drivers/hwmon/acpi_power_meter.c.
 
 use super::files::{children, text};
-use perf_event::events::Dynamic;
-use perf_event::{Builder, Counter};
+use crate::helper::{Helper, perf};
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::sync::watch;
-use trimtab_base::topology::CpuSet;
 
 const METER_EVERY: Duration = Duration::from_secs(10);
 /// How often missing sources are looked for again.
@@ -18,29 +17,26 @@ const REOPEN_TICKS: u64 = 30;
 #[derive(Debug, Default)]
 pub struct Energy {
     /// Each with its joules per count.
-    counters: Vec<(Counter, f64)>,
+    counters: Vec<(OwnedFd, f64)>,
     meter: Option<watch::Receiver<Option<f64>>>,
-    /// Where sysfs is, and whether perf may be used.
-    source: Option<(PathBuf, bool)>,
+    /// Where sysfs is, and the helper if perf may be used.
+    source: Option<(PathBuf, Option<Helper>)>,
     reads: u64,
 }
 
 impl Energy {
     /// Opens what is there.
-    pub fn open(sys_root: &Path, use_perf: bool) -> Self {
-        let mut energy = Self { source: Some((sys_root.to_owned(), use_perf)), ..Self::default() };
+    pub(super) fn open(sys_root: &Path, helper: Option<Helper>) -> Self {
+        let mut energy = Self { source: Some((sys_root.to_owned(), helper)), ..Self::default() };
         energy.open_missing();
         energy
     }
 
     /// Both come from modules, which udev may load after the daemon has started.
     fn open_missing(&mut self) {
-        let Some((sys_root, use_perf)) = &self.source else { return };
-        if self.counters.is_empty() && *use_perf {
-            let pmu = sys_root.join("bus/event_source/devices/power");
-            // `energy-cores` is a part of `energy-pkg`.
-            let events = ["energy-pkg", "energy-ram"].into_iter();
-            self.counters = events.filter_map(|event| counters(&pmu, event)).flatten().collect();
+        let Some((sys_root, helper)) = &self.source else { return };
+        if let Some(helper) = helper.as_ref().filter(|_| self.counters.is_empty()) {
+            self.counters = helper.energy().unwrap_or_default();
         }
         self.meter = self.meter.take().or_else(|| meter(sys_root));
     }
@@ -62,7 +58,7 @@ impl Energy {
             self.open_missing();
         }
         let each =
-            self.counters.iter_mut().map(|(counter, scale)| Some(counter.read().ok()? as f64 * *scale));
+            self.counters.iter().map(|(counter, scale)| Some(perf::count(counter).ok()? as f64 * scale));
         each.sum::<Option<f64>>().filter(|joules| *joules > 0.0)
     }
 
@@ -70,19 +66,6 @@ impl Energy {
     pub fn machine_watts(&self) -> Option<f64> {
         *self.meter.as_ref()?.borrow()
     }
-}
-
-/// One counter per socket.
-fn counters(pmu: &Path, name: &str) -> Option<Vec<(Counter, f64)>> {
-    let mut event = Dynamic::builder(pmu).ok()?;
-    let scale = event.event(name).ok()?.scale().ok()??;
-    let open = |cpu: u32| {
-        let mut builder = Builder::new(event.build().ok()?);
-        // The PMU refuses all filters.
-        builder.exclude_kernel(false).exclude_hv(false).any_pid().one_cpu(cpu as usize).enabled(true);
-        Some((builder.build().ok()?, scale))
-    };
-    text(&pmu.join("cpumask"))?.parse::<CpuSet>().ok()?.iter().map(open).collect()
 }
 
 /// Follows the ACPI power meter in a thread, because a read may wait for the BMC.
@@ -108,7 +91,7 @@ mod tests {
     #[test]
     fn a_meter_whose_module_comes_late_is_found() {
         let sys = tempfile::tempdir().unwrap();
-        let mut energy = Energy::open(sys.path(), true);
+        let mut energy = Energy::open(sys.path(), None);
         assert!(energy.status().starts_with("off: "));
         let dir = sys.path().join("class/hwmon/hwmon3");
         std::fs::create_dir_all(&dir).unwrap();

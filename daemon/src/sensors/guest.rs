@@ -135,7 +135,7 @@ impl GuestSensor {
     /// Adds a vhost kernel thread to the guest, unless it is already known.
     pub(super) fn adopt_vhost(&mut self, tid: i32) {
         if let Err(at) = self.position(tid) {
-            let mut thread = Thread::new(tid, ThreadRole::Vhost, true);
+            let mut thread = Thread::new(self.pid, tid, ThreadRole::Vhost, true);
             thread.count_events();
             self.threads.insert(at, thread);
         }
@@ -161,7 +161,7 @@ impl GuestSensor {
                 Ok(at) if self.threads[at].role != ThreadRole::Emulator || tid == self.pid => continue,
                 Ok(at) => (at, self.role(tid)),
                 Err(at) => {
-                    self.threads.insert(at, Thread::new(tid, ThreadRole::Emulator, false));
+                    self.threads.insert(at, Thread::new(self.pid, tid, ThreadRole::Emulator, false));
                     (at, self.role(tid))
                 }
             };

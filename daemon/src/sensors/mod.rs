@@ -14,6 +14,7 @@ mod links;
 mod numa;
 pub mod parse;
 pub mod perf;
+mod ring;
 mod settings;
 pub mod source;
 mod status;
@@ -27,6 +28,7 @@ mod vhost;
 pub use energy::Energy;
 pub use hardware::Hardware;
 
+use crate::helper::Helper;
 use allowed::TopologySensor;
 use cgroup::{GuestGroup, Hierarchies};
 use files::Budget;
@@ -83,6 +85,8 @@ pub struct SensorsConfig {
     pub stat_ticks: u64,
     /// Count perf events of the guests' threads, as far as the host allows it.
     pub perf: bool,
+    /// Opens the perf events.
+    pub helper: Helper,
     /// File descriptors that the sensors may hold; from RLIMIT_NOFILE (whose soft limit is raised) unless given.
     pub descriptors: Option<usize>,
 }
@@ -99,6 +103,7 @@ impl Default for SensorsConfig {
             interval_ms: 1_000,
             stat_ticks: 30,
             perf: true,
+            helper: Helper::default(),
             descriptors: None,
         }
     }
@@ -218,7 +223,7 @@ impl Sensors {
             cpu_groups: guests_groups(&config, &hierarchies, false),
             host: HostSensor::open(&config.proc_root, tick_ns),
             topology: TopologySensor::open(&config, &hierarchies),
-            perf: PerfSensor::probe(&config.proc_root, &config.sys_root, config.perf),
+            perf: PerfSensor::probe(&config.proc_root, &config.sys_root, &config.helper, config.perf),
             vhost: VhostFinder::default(),
             vhost_due: 0,
             links: Links::default(),
@@ -229,11 +234,11 @@ impl Sensors {
             guests: BTreeMap::new(),
             context,
             budget: config.descriptors.map_or_else(Budget::of_process, Budget::new),
+            together: Overlap::new(config.helper.clone()),
             hierarchies,
             config,
             about: status::describe_host(),
             sources: Vec::new(),
-            together: Overlap::default(),
         })
     }
 
@@ -241,6 +246,11 @@ impl Sensors {
     #[must_use]
     pub fn with_sources(self, sources: Vec<Box<dyn Source>>) -> Self {
         Self { sources, ..self }
+    }
+
+    /// Opens the sensor of the machine's power.
+    pub fn energy(&self) -> Energy {
+        Energy::open(&self.config.sys_root, self.config.perf.then(|| self.config.helper.clone()))
     }
 
     /// A hash of the CPU model, for comparing hosts.
@@ -270,6 +280,8 @@ impl Sensors {
         }
         if tick % self.ticks(SETTINGS_MS) == 1 {
             self.look_again();
+        } else if self.perf.lacks_helper {
+            self.perf.refresh(&self.config.proc_root, self.config.perf);
         }
         self.cpu_groups = guests_groups(&self.config, &self.hierarchies, !self.guests.is_empty());
         let memory = self.host.memory();

@@ -3,7 +3,7 @@
 use super::Context;
 use super::files::{self, Budget, RelPath};
 use super::parse;
-use super::perf::{PerfSensor, Progress, Request, ThreadPerf};
+use super::perf::{Level, PerfSensor, Progress, Request, ThreadPerf};
 use rustix::io::Errno;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use trimtab_tuner::sample::{PerfEvents, ThreadRole, ThreadSample};
@@ -32,6 +32,8 @@ enum PerfState {
 /// A thread's open files and the state carried between its samples.
 #[derive(Debug)]
 pub(super) struct Thread {
+    /// The qemu that it works for.
+    pid: i32,
     pub(super) tid: i32,
     pub(super) role: ThreadRole,
     /// A kernel thread outside of the process: its files are at `/proc/TID`.
@@ -55,8 +57,9 @@ pub(super) struct Thread {
 
 impl Thread {
     /// A thread whose files are opened at its first sample.
-    pub(super) fn new(tid: i32, role: ThreadRole, is_kernel_thread: bool) -> Self {
+    pub(super) fn new(pid: i32, tid: i32, role: ThreadRole, is_kernel_thread: bool) -> Self {
         Self {
+            pid,
             tid,
             role,
             is_kernel_thread,
@@ -199,8 +202,12 @@ impl Thread {
             None => self.perf_state = PerfState::Closed,
             Some(wanted) if matches!(self.perf_state, PerfState::Opened(was, _) if was == wanted) => {}
             Some(wanted) => {
-                let opened = perf.open(self.tid, wanted, budget, PERF_SHARE);
-                self.perf_state = PerfState::Opened(wanted, opened.map(Box::new));
+                let opened = perf.open((self.pid, self.tid), wanted, budget, PERF_SHARE);
+                // A refusal is final, but a helper that has gone may come back.
+                self.perf_state = match perf.level(None) {
+                    Level::Off => PerfState::Closed,
+                    _ => PerfState::Opened(wanted, opened.map(Box::new)),
+                };
             }
         }
         let PerfState::Opened(_, Some(events)) = &mut self.perf_state else { return None };

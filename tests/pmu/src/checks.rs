@@ -1,6 +1,7 @@
 //! What the perf module has to count and say on the emulated host. A failed check panics, which ends the host.
 
 use crate::files::Budget;
+use crate::helper::Helper;
 use crate::machine::{Guest, TURN};
 use crate::perf::{PerfSensor, Request, ThreadPerf};
 use crate::sample::PerfEvents;
@@ -14,17 +15,14 @@ const CYCLES_PER_INSTRUCTION: f64 = 4.0;
 const HARDWARE: &str = "hardware: instructions, cycles; missing: LLC misses, L2 misses";
 
 pub(crate) fn all(guest: &Guest) -> io::Result<()> {
-    let mut sensor = PerfSensor::probe(Path::new("/proc"), Path::new("/sys"), true);
-    the_advice_lifts_debians_denial(&mut sensor)?;
+    let mut sensor = PerfSensor::probe(Path::new("/proc"), Path::new("/sys"), &Helper::default(), true);
+    the_helpers_capability_lifts_debians_denial(&mut sensor)?;
     the_counts_are_true(&mut sensor, guest)?;
     a_mediated_pmu_is_left_alone(&mut sensor)
 }
 
-fn the_advice_lifts_debians_denial(sensor: &mut PerfSensor) -> io::Result<()> {
-    let denied = status(sensor);
-    assert!(denied.starts_with("off: perf_event_paranoid=3 (EACCES)"));
-    let (_, value) = denied.split_once("`sysctl kernel.perf_event_paranoid=").expect("a command");
-    fs::write("/proc/sys/kernel/perf_event_paranoid", value.trim_end_matches('`'))?;
+fn the_helpers_capability_lifts_debians_denial(sensor: &mut PerfSensor) -> io::Result<()> {
+    assert_eq!(fs::read_to_string("/proc/sys/kernel/perf_event_paranoid")?, "3\n");
     assert_eq!(status(sensor), HARDWARE);
     Ok(())
 }
@@ -59,7 +57,7 @@ fn a_mediated_pmu_is_left_alone(sensor: &mut PerfSensor) -> io::Result<()> {
     let set = |value| fs::write(parameters.join("enable_mediated_pmu"), value);
     fs::create_dir_all(parameters)?;
     set("Y\n")?;
-    assert!(sensor.open(1, request(sensor, true), &mut Budget::new(usize::MAX), 1.0).is_none());
+    assert!(sensor.open((1, 1), request(sensor, true), &mut Budget::new(usize::MAX), 1.0).is_none());
     set("N\n")?;
     assert_eq!(status(sensor), HARDWARE);
     set("Y\n")?;
@@ -78,7 +76,7 @@ fn request(sensor: &PerfSensor, is_kvm_vcpu: bool) -> Request {
 }
 
 fn open(sensor: &mut PerfSensor, request: Request) -> ThreadPerf {
-    sensor.open(1, request, &mut Budget::new(usize::MAX), 1.0).expect("the events open")
+    sensor.open((1, 1), request, &mut Budget::new(usize::MAX), 1.0).expect("the events open")
 }
 
 /// Counts the same turns with each of `groups` sets of events.

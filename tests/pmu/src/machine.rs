@@ -13,7 +13,7 @@ const KVM_ARM_VCPU_INIT: libc::Ioctl = 0x4020_aeae;
 const KVM_ARM_PREFERRED_TARGET: libc::Ioctl = 0x8020_aeaf;
 const CAPABILITY_VERSION_3: u32 = 0x2008_0522;
 const CAP_SYS_BOOT: u32 = 22;
-const CAP_PERFMON: u32 = 38;
+const CAP_SYS_ADMIN: u32 = 21;
 
 /// The guest counts down, leaves guest mode by writing outside its memory, and begins again.
 const PROGRAM: [u32; 6] = [
@@ -75,10 +75,10 @@ pub(crate) fn mount() -> io::Result<()> {
     Ok(())
 }
 
-/// Keeps only the daemon's capability, and the one to power off.
+/// Keeps only the helper's capability for perf events, and the one to power off.
 pub(crate) fn drop_capabilities() -> io::Result<()> {
     let mut header = [CAPABILITY_VERSION_3, 0];
-    let sets = [1u32 << CAP_SYS_BOOT, 1 << (CAP_PERFMON - 32)].map(|word| [word, word, 0]);
+    let sets = [(1u32 << CAP_SYS_BOOT) | (1 << CAP_SYS_ADMIN), 0].map(|word| [word, word, 0]);
     // SAFETY: this version takes a header of two words, and twice the effective, permitted and inheritable word.
     checked(unsafe { libc::syscall(libc::SYS_capset, header.as_mut_ptr(), sets.as_ptr()) }).map(drop)
 }

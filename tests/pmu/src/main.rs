@@ -6,18 +6,45 @@ extern crate self as trimtab_tuner;
 
 mod checks;
 mod machine;
+#[path = "../../../daemon/src/helper/perf/mod.rs"]
+pub mod opener;
 #[path = "../../../daemon/src/sensors/perf/mod.rs"]
 pub mod perf;
 
 use std::io;
 
-mod sample {
+/// Stands in for the tuner's samples.
+pub mod sample {
+    /// The counts of a thread.
     #[derive(Clone, Copy, Debug, Default)]
-    pub(crate) struct PerfEvents {
+    pub struct PerfEvents {
         pub(crate) instructions: Option<f64>,
         pub(crate) cycles: Option<f64>,
         pub(crate) llc_misses: Option<f64>,
         pub(crate) l2_misses: Option<f64>,
+    }
+}
+
+mod helper {
+    pub(crate) use crate::opener as perf;
+    use std::io;
+
+    /// Opens the events in this process.
+    #[derive(Clone, Debug, Default)]
+    pub(crate) struct Helper(());
+
+    impl Helper {
+        pub(crate) fn probe(&self) -> io::Result<perf::Found> {
+            Ok(perf::probe())
+        }
+        pub(crate) fn counters(&self, _pid: i32, tid: i32, guest_only: bool) -> io::Result<perf::Group> {
+            let events = perf::probe().hardware.map_err(io::Error::from_raw_os_error)?;
+            perf::open_counters(tid, &events, guest_only).map(|files| perf::Group::new(events, files))
+        }
+    }
+
+    pub(crate) fn is_away(_: &io::Error) -> bool {
+        false
     }
 }
 

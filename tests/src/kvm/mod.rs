@@ -46,7 +46,7 @@ pub enum Test {
     Polling,
     /// `status` is the same after a boot and after a restart of the daemon
     Status,
-    /// With perf events, LAMMPS is measured to spin and xz is not
+    /// With no sysctl changed, LAMMPS is measured to spin and xz is not
     Spinning,
     /// `top` shows the guests in a terminal
     Top,

@@ -41,7 +41,7 @@ fn start_applications(host: &Host) -> Result<()> {
     BURNER.work(&host.machine, &[XZ])
 }
 
-/// LAMMPS beside xz, on a host that denies perf events, as Debian does by default.
+/// LAMMPS beside xz, on a host with no sysctl changed.
 pub(super) fn job(host: &Host) -> Result<()> {
     start_applications(host)?;
     compare(
@@ -56,11 +56,9 @@ pub(super) fn job(host: &Host) -> Result<()> {
     )
 }
 
-/// Once perf events are allowed, the samples of KVM guests tell the two apart.
+/// The samples of KVM guests tell the two apart. The helper gets them although Debian denies perf events.
 pub(super) fn spinning(host: &Host) -> Result<()> {
-    let paranoia = |level: u8| {
-        host.run(&format!("sysctl kernel.perf_event_paranoid={level}; systemctl restart trimtabd"))
-    };
+    host.run("test $(cat /proc/sys/kernel/perf_event_paranoid) = 3")?;
     let is = |guest: Guest, verdict: &str| -> Result<bool> {
         let shown: Value = host.ctl(&format!("guest {}", guest.name))?;
         println!("  {}: {}", guest.name, shown["job_state"]);
@@ -68,11 +66,10 @@ pub(super) fn spinning(host: &Host) -> Result<()> {
     };
     start_applications(host)?;
     sleep_s(SETTLE_S);
-    paranoia(2)?;
-    let told = host.wait_for("both are judged rightly", PATIENCE_S, || {
+    host.run("systemctl restart trimtabd")?;
+    host.wait_for("both are judged rightly", PATIENCE_S, || {
         Ok((is(JOB, "measured to spin")? && is(BURNER, "measured not to spin")?).then_some(()))
-    });
-    paranoia(3).and(told)
+    })
 }
 
 /// A writer with twice the weight, as in the README, beside four busy vCPUs. At equal weights it has its fair share untouched.

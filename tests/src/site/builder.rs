@@ -2,14 +2,16 @@
 
 use super::containers::{self, Nodes};
 use super::{STARTUP_GRACE, Site};
-use crate::testbed::util::{mkdir, run};
-use crate::trimtab::{Start, program};
+use crate::testbed::util::{mkdir, run, wait_for};
+use crate::trimtab::{HELPER, Start, program};
 use crate::vcluster::{Vcluster, images};
-use crate::{Error, Host, HostSpec, Init, Result, Testbed};
+use crate::{Error, Host, HostSpec, Init, Process, Result, Testbed};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
-/// Describes a [`Site`]. By default its hosts have Trimtab's users, policies and programs, but run none of them.
+/// Describes a [`Site`]. By default its hosts have Trimtab's users, policies and programs, but run none of them
+/// unless somebody connects to the helper's socket.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Builder {
@@ -36,6 +38,19 @@ impl Site {
             programs: None,
         }
     }
+}
+
+/// Starts `trimtabd --helper` on demand, for as long as the host runs.
+fn listen_for_helper(host: &Host) -> Result<Process> {
+    let mut command = host.command("bash");
+    command.args(["-c", include_str!("helper.sh")]);
+    let process = host.spawn(command, &host.dir().join("log/trimtab-helper.out"))?;
+    let socket = host.dir().join(HELPER.trim_start_matches('/'));
+    wait_for("the socket of the helper", Duration::from_secs(30), || {
+        let owner = socket.metadata().map(|it| std::os::unix::fs::MetadataExt::uid(&it));
+        if owner.is_ok_and(|uid| uid != 0) { Ok(()) } else { Err(process.output()) }
+    })?;
+    Ok(process)
 }
 
 impl Builder {
@@ -105,6 +120,7 @@ impl Builder {
         for host in site.testbed.hosts() {
             if host.spec().init == Init::Plain {
                 self.install(host)?;
+                site.helpers.push(listen_for_helper(host)?);
             }
             if self.is_calm {
                 host.exec(&["sh", "-c", "cp /proc/stat /run/stat && mount --bind /run/stat /proc/stat"])?;

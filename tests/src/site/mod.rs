@@ -87,7 +87,7 @@ impl Site {
 
     /// The last lines that Trimtab's programs have logged on each host.
     pub fn logs(&self) -> String {
-        let names = ["trimtabd", "trimtab-vcd", "trimtab-vc"];
+        let names = ["trimtabd", "trimtab-helper", "trimtab-vcd", "trimtab-vc"];
         let last = |host: &Host, name: &str| {
             let log = std::fs::read_to_string(host.dir().join(format!("log/{name}.out"))).ok()?;
             let lines: Vec<&str> = log.lines().collect();

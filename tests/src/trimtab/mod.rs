@@ -16,8 +16,8 @@ use std::time::Duration;
 
 /// Where a host has Trimtab's programs.
 pub const PROGRAMS: &str = "/run/programs";
-/// CAP_PERFMON, which trimtabd.service grants.
-const PERFMON: &str = "cap_38";
+/// The path of trimtab-helper.socket.
+pub const HELPER: &str = "/run/trimtab/helper";
 
 /// How to start trimtabd.
 #[derive(Clone, Debug)]
@@ -111,12 +111,13 @@ pub fn command(host: &Host, start: &Start) -> Result<Command> {
     mkdir(&config)?;
     write(&config.join("trimtab.toml"), &start.config)?;
     host.give("trimtab", "750", &state)?;
-    let mut command = host.command_as("trimtab", Some(PERFMON), &format!("{PROGRAMS}/trimtabd"));
+    let mut command = host.command_as("trimtab", None, &format!("{PROGRAMS}/trimtabd"));
     command.args(["--bus", &start.bus, "--libvirt-bus", "system", "--config-dir"]).arg(&config);
     command.arg("--state-dir").arg(&state);
     if let Some(mode) = &start.mode {
         command.args(["--mode", mode]);
     }
+    command.env("TRIMTAB_HELPER", HELPER);
     command.env("TRIMTAB_LOG", &start.log).env("NO_COLOR", "1").envs(start.env.iter().cloned());
     Ok(command)
 }

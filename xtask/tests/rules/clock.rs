@@ -16,7 +16,8 @@ const READS: [[&str; 2]; 6] = [
 const READERS: [&str; 3] = ["daemon/src/run.rs", "daemon/src/control_loop.rs", "daemon/src/control_loop/"];
 
 /// Other path prefixes that may read a clock, with the reason. An unused entry is an error.
-const EXCEPTIONS: [(&str, &str); 6] = [
+const EXCEPTIONS: [(&str, &str); 7] = [
+    ("daemon/src/helper/", "another process: it times the reservations' periods and renewals"),
     ("daemon/src/bin/trimtabctl/", "another program: it says how long ago something was"),
     (
         "daemon/src/libvirt/",

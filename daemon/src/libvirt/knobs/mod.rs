@@ -15,6 +15,8 @@ mod vcpus;
 pub(super) use gang::shift_period;
 
 use super::proxies::{AFFECT_LIVE, DomainProxy};
+use super::qemu_pid;
+use crate::helper::Helper;
 use std::collections::HashMap;
 use std::path::PathBuf;
 use std::pin::Pin;
@@ -41,6 +43,7 @@ pub struct Target {
     pub name: String,
     /// Where libvirt keeps `NAME.pid`.
     pub pid_dir: PathBuf,
+    pub(super) helper: Helper,
     pub(super) scheduler: OnceCell<Parameters>,
     pub(super) xml: OnceCell<String>,
 }
@@ -69,6 +72,15 @@ impl Target {
     async fn xml(&self) -> zbus::Result<roxmltree::Document<'_>> {
         let xml = self.xml.get_or_try_init(|| self.domain.get_xml_desc(0)).await?;
         roxmltree::Document::parse(xml).map_err(|error| refused(error.to_string()))
+    }
+
+    /// Asks the helper about the guest's qemu, in a thread that may wait. `None` if there is no qemu.
+    async fn ask_helper<T: Send + 'static>(
+        &self,
+        ask: impl FnOnce(&Helper, i32) -> T + Send + 'static,
+    ) -> Option<T> {
+        let (helper, pid) = (self.helper.clone(), qemu_pid(&self.pid_dir, &self.name)?);
+        tokio::task::spawn_blocking(move || ask(&helper, pid)).await.ok()
     }
 
     /// The domain on D-Bus, for calls of `org.libvirt.Domain`.

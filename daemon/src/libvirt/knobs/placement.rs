@@ -40,12 +40,25 @@ impl KnobIo for PlacementIo {
             let map = map(value.cpus().ok_or_else(|| refused(format!("{knob} takes CPUs, not {value}")))?);
             match role(knob) {
                 Some(ThreadRole::Vcpu(n)) => target.domain.pin_vcpu(n, &map, AFFECT_LIVE).await,
-                Some(ThreadRole::Emulator) => target.domain.pin_emulator(&map, AFFECT_LIVE).await,
+                Some(ThreadRole::Emulator) => pin_emulator(target, &map).await,
                 Some(ThreadRole::Iothread(id)) => target.domain.pin_iothread(id, &map, AFFECT_LIVE).await,
                 Some(ThreadRole::Vhost) | None => Err(refused(format!("{knob} is not an affinity"))),
             }
         })
     }
+}
+
+/// Also moves the threads that began under the previous pin, which libvirt leaves there.
+async fn pin_emulator(target: &Target, map: &[bool]) -> zbus::Result<()> {
+    let pid = qemu_pid(&target.pid_dir, &target.name);
+    let before = pid.and_then(|pid| allowed(&Path::new("/proc").join(pid.to_string())));
+    target.domain.pin_emulator(map, AFFECT_LIVE).await?;
+    let Some(before) = before else { return Ok(()) };
+    if let Some(Err(error)) = target.ask_helper(move |helper, pid| helper.follow_emulator(pid, &before)).await
+    {
+        tracing::warn!(%error, guest = target.name, "some of qemu's threads may keep their previous pin");
+    }
+    Ok(())
 }
 
 /// Corrects libvirt's affinities with the kernel's.

@@ -1,23 +1,18 @@
 //! Hardware counters of the vCPUs' threads, and the probe for which perf events the host allows.
 //!
-//! The level is probed at startup and when the host's settings change, and the reason for any fallback is kept for the status. It needs
-//! CAP_PERFMON or perf_event_paranoid <= 1. Under KVM a vCPU's hardware events count in guest mode only, since exits and halt polling are
+//! The level is probed at startup and when the host's settings change, and the reason for any fallback is kept for the status. The helper
+//! opens the events. Under KVM a vCPU's hardware events count in guest mode only, since exits and halt polling are
 //! not the guest's work. A read interrupts the thread's CPU, so threads that have not run are skipped, and those on isolated CPUs are not
 //! counted at all. An event slows every context switch of its thread, so nothing that /proc has is counted here.
 //!
 //! tests/pmu compiles this module on its own, and needs a stand-in for whatever it uses from the rest of the daemon.
 
-mod events;
-mod pmu;
-mod scale;
 #[cfg(test)]
 mod tests;
 
 use super::files::Budget;
-pub use events::{CpuModel, l2_misses};
-pub use scale::Scaler;
-
-use events::Group;
+use crate::helper::perf::{Event, Group, pmu};
+use crate::helper::{Helper, is_away};
 use std::io;
 use std::path::{Path, PathBuf};
 use trimtab_base::topology::CpuSet;
@@ -50,7 +45,10 @@ pub(super) struct Request {
 pub(super) struct PerfSensor {
     level: Level,
     text: String,
-    hardware: Vec<events::Event>,
+    hardware: Vec<Event>,
+    helper: Helper,
+    /// The helper has not answered, and is asked again at every tick.
+    pub(super) lacks_helper: bool,
     paranoid: Option<i32>,
     sys_root: PathBuf,
     is_mediated: bool,
@@ -62,32 +60,40 @@ pub(super) struct PerfSensor {
 
 impl PerfSensor {
     /// Probes the available events, or leaves perf off unless `wanted`.
-    pub(super) fn probe(proc_root: &Path, sys_root: &Path, wanted: bool) -> Self {
+    pub(super) fn probe(proc_root: &Path, sys_root: &Path, helper: &Helper, wanted: bool) -> Self {
         let mut sensor = Self {
             level: Level::Off,
             text: "off: by configuration".to_owned(),
             hardware: Vec::new(),
+            helper: helper.clone(),
+            lacks_helper: false,
             paranoid: paranoid(proc_root),
             sys_root: sys_root.to_owned(),
             is_mediated: pmu::is_mediated(sys_root),
             isolated: CpuSet::new(),
             refused: (0, String::new()),
         };
-        if wanted {
-            let model = CpuModel::read(proc_root);
-            (sensor.level, sensor.text) = probe_levels(
-                |level| match level {
-                    Level::Hardware => pmu::events(&model, pmu::count).map(|found| sensor.hardware = found),
-                    Level::Software | Level::Off => events::probe_software(),
-                },
-                sensor.paranoid,
-            );
+        match wanted.then(|| helper.probe()) {
+            Some(Ok(found)) => {
+                let mut open = |level| match level {
+                    Level::Hardware => found.hardware.clone().map(|events| sensor.hardware = events),
+                    Level::Software | Level::Off => found.software,
+                };
+                (sensor.level, sensor.text) =
+                    probe_levels(|level| open(level).map_err(io::Error::from_raw_os_error), sensor.paranoid);
+            }
+            Some(Err(error)) => sensor.lose_helper(&error),
+            None => {}
         }
         if sensor.level == Level::Hardware {
             sensor.text = format!("{}: {}", sensor.text, pmu::describe(&sensor.hardware));
         }
         sensor.yield_to_guests();
         sensor
+    }
+
+    fn lose_helper(&mut self, error: &io::Error) {
+        (self.level, self.text, self.lacks_helper) = (Level::Off, format!("off: {error}"), true);
     }
 
     /// Gives up the hardware events if KVM hands the PMU to its guests.
@@ -97,10 +103,14 @@ impl PerfSensor {
         }
     }
 
-    /// Probes again if the admin has changed who may use it.
+    /// Probes again if the admin has changed who may use it, or if the helper has gone or may be back.
     pub(super) fn refresh(&mut self, proc_root: &Path, wanted: bool) {
-        if self.paranoid != paranoid(proc_root) || self.is_mediated != pmu::is_mediated(&self.sys_root) {
-            let probed = Self::probe(proc_root, &self.sys_root, wanted);
+        if self.lacks_helper
+            || (wanted && self.helper.probe().is_err())
+            || self.paranoid != paranoid(proc_root)
+            || self.is_mediated != pmu::is_mediated(&self.sys_root)
+        {
+            let probed = Self::probe(proc_root, &self.sys_root, &self.helper, wanted);
             *self = Self { isolated: std::mem::take(&mut self.isolated), ..probed };
         }
     }
@@ -126,7 +136,7 @@ impl PerfSensor {
     /// Opens a thread's events. `None` if the kernel refuses or more than `share` of the budget would be used.
     pub(super) fn open(
         &mut self,
-        tid: i32,
+        (pid, tid): (i32, i32),
         request: Request,
         budget: &mut Budget,
         share: f64,
@@ -139,7 +149,7 @@ impl PerfSensor {
         if self.level != Level::Hardware || !budget.take(self.hardware.len(), share) {
             return None;
         }
-        let group = self.note(Group::open(tid, &self.hardware, guest_only))?;
+        let group = self.note(self.helper.counters(pid, tid, guest_only))?;
         Some(ThreadPerf { group, counts: PerfEvents::default(), at: (None, None) })
     }
 
@@ -147,7 +157,9 @@ impl PerfSensor {
     fn note(&mut self, opened: io::Result<Group>) -> Option<Group> {
         opened
             .inspect_err(|error| {
-                if error.raw_os_error() != Some(libc::ESRCH) {
+                if is_away(error) {
+                    self.lose_helper(error);
+                } else if error.raw_os_error() != Some(libc::ESRCH) {
                     self.refused = (self.refused.0 + 1, reason(error, self.paranoid));
                 }
             })
@@ -180,7 +192,7 @@ impl ThreadPerf {
 
     /// Number of open file descriptors.
     pub(super) fn descriptors(&self) -> usize {
-        self.group.len()
+        self.group.descriptors()
     }
 }
 
@@ -199,8 +211,7 @@ pub fn probe_levels(mut open: impl FnMut(Level) -> io::Result<()>, paranoid: Opt
 /// What is lost and how to get it, if perf_event_paranoid explains the error; otherwise empty.
 fn advice(error: &io::Error, paranoid: Option<i32>) -> String {
     match paranoid.filter(|_| error.kind() == io::ErrorKind::PermissionDenied) {
-        Some(3..) => format!("; {LOST}; allow it with `sysctl kernel.perf_event_paranoid=2`"),
-        Some(2) => format!("; {LOST}; trimtabd needs CAP_PERFMON, which `systemctl start trimtabd` gives it"),
+        Some(2..) => format!("; {LOST}; the helper of `systemctl start trimtabd` may open them"),
         _ => String::new(),
     }
 }

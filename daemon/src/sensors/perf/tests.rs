@@ -1,7 +1,7 @@
 //! Which events are chosen and what the status says, without a real PMU.
 
-use super::events::{Event, llc_misses};
 use super::*;
+use crate::helper::perf::{CpuModel, llc_misses};
 use std::fs;
 
 fn amd(family: u32, model: u32) -> CpuModel {
@@ -23,7 +23,7 @@ fn found(absent: &[Event], dead: &[Event]) -> io::Result<Vec<Event>> {
 }
 
 fn with_pmu(root: &Path) -> PerfSensor {
-    PerfSensor { level: Level::Hardware, ..PerfSensor::probe(root, root, false) }
+    PerfSensor { level: Level::Hardware, ..PerfSensor::probe(root, root, &Helper::default(), false) }
 }
 
 #[test]
@@ -83,7 +83,7 @@ fn a_mediated_pmu_is_left_to_the_guests_even_if_kvm_is_loaded_late() {
         let parameters = root.path().join(format!("module/{module}/parameters"));
         fs::create_dir_all(&parameters).unwrap();
         fs::write(parameters.join("enable_mediated_pmu"), value).unwrap();
-        sensor.open(0, sensor.request(true, None).unwrap(), &mut Budget::new(0), 1.0);
+        sensor.open((0, 0), sensor.request(true, None).unwrap(), &mut Budget::new(0), 1.0);
         assert_eq!(sensor.level(None), level, "{module}");
         assert_eq!(sensor.text().contains("enable_mediated_pmu"), level == Level::Software);
     }
@@ -102,9 +102,9 @@ fn a_denial_says_what_is_lost_and_what_helps() {
     assert_eq!(
         text(libc::EACCES, 3),
         "off: perf_event_paranoid=3 (EACCES); spinning cannot be told from work, and trials see no instructions or cache misses; \
-         allow it with `sysctl kernel.perf_event_paranoid=2`"
+         the helper of `systemctl start trimtabd` may open them"
     );
-    assert!(text(libc::EACCES, 2).contains("CAP_PERFMON"));
+    assert!(text(libc::EACCES, 2).contains("helper"));
     assert_eq!(text(libc::EPERM, 1), "off: perf_event_paranoid=1 (EPERM)");
-    assert!(!text(libc::ENOSYS, 3).contains("sysctl"));
+    assert!(!text(libc::ENOSYS, 3).contains("helper"));
 }

@@ -1,8 +1,8 @@
 //! Every parser: documented text, and never a panic on any bytes.
 
+use crate::helper::perf::CpuModel;
 use crate::sensors::cgroup::machine_level;
 use crate::sensors::parse::*;
-use crate::sensors::perf::CpuModel;
 use proptest::prelude::*;
 use trimtab_client::host::parse::cpu_list;
 use trimtab_tuner::sample::{CpuTimes, Psi, ThreadRole};

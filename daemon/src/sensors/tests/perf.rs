@@ -2,7 +2,8 @@
 
 use super::skipped;
 use super::stand_in::StandIn;
-use crate::sensors::perf::{CpuModel, Level, Scaler, l2_misses, probe_levels};
+use crate::helper::perf::{CpuModel, Scaler, l2_misses};
+use crate::sensors::perf::{Level, probe_levels};
 use crate::sensors::{Sensors, SensorsConfig};
 use proptest::prelude::*;
 use std::io;

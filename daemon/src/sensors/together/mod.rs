@@ -1,12 +1,13 @@
 //! Measures how often all busy vCPUs of a guest run simultaneously, and whether they spin in between. The kernel has no counter for either.
 //!
-//! Its records of context switches give the first exactly. Where perf events are denied, as Debian does by default, or the records are too
-//! many, run times are sampled, and spinning is not seen.
+//! Its records of context switches give the first exactly. Where perf events are denied or the records are too many,
+//! run times are sampled, and spinning is not seen.
 
 mod code;
 mod sampled;
 mod switches;
 
+use crate::helper::{Helper, is_away};
 use code::Code;
 use sampled::Sampler;
 use std::collections::BTreeMap;
@@ -30,6 +31,8 @@ struct Watch {
     subject: (Vec<i32>, bool),
     /// Their switches, unless their run times are sampled.
     switches: Option<Switches>,
+    /// They could not be asked for, so they are as soon as that is possible.
+    is_unasked: bool,
 }
 
 impl Watch {
@@ -54,9 +57,14 @@ pub(super) struct Overlap {
     /// What has been learned of each vCPU's thread. It outlasts a watch, because the vCPUs of a wide guest seldom run together.
     code: BTreeMap<(i32, i32), Code>,
     sampler: Sampler,
+    helper: Helper,
 }
 
 impl Overlap {
+    pub(super) fn new(helper: Helper) -> Self {
+        Self { helper, ..Self::default() }
+    }
+
     /// Fraction of the time since the last call in which all busy vCPUs ran, and the samples of their code, as far as `wanted`. The first
     /// call starts watching and returns nothing, and so does the first after a vCPU has begun or ended its work. `has_perf` says whether
     /// a thread may have perf events.
@@ -78,13 +86,17 @@ impl Overlap {
         let tids = watch.busy(vcpus());
         let is_same = tids == watch.subject.0;
         let seen = watch.switches.as_mut().filter(|_| has_perf && is_same).and_then(|it| it.read().ok());
-        let is_new = !is_same || wanted.spin != watch.subject.1;
+        let is_new = !is_same || wanted.spin != watch.subject.1 || watch.is_unasked;
         if is_new || seen.is_none() {
             watch.switches = None;
         }
+        watch.is_unasked = !has_perf;
         if is_new && has_perf {
-            watch.switches =
-                Switches::open(&tids, wanted.spin).or_else(|_| Switches::open(&tids, false)).ok();
+            let open = |is_sampling| Switches::open(&self.helper, pid, &tids, is_sampling);
+            let opened =
+                open(wanted.spin).or_else(|error| if is_away(&error) { Err(error) } else { open(false) });
+            watch.is_unasked = opened.as_ref().is_err_and(is_away);
+            watch.switches = opened.ok();
         }
         watch.subject = (tids, wanted.spin);
         let (tids, needs_sampler) = (&watch.subject.0, watch.switches.is_none() && wanted.together);

@@ -5,35 +5,27 @@
 
 use super::MIN_OBSERVED;
 use super::code::Bin;
-use perf_event::events::Software;
-use perf_event::{Builder, Clock, SampleFlag, Sampler};
-use rustix::time::{ClockId, clock_gettime};
+use crate::helper::{Helper, perf};
+use crate::sensors::ring::{PERF_RECORD_SAMPLE, Ring, now, records};
 use std::io;
 use std::ops::Range;
 use std::time::Duration;
 
 /// Size of a thread's buffer. It is locked memory, of which an unprivileged user has 516 KiB for each CPU.
 const BUFFER: usize = 32 * 1024;
-/// Size of a record's header.
-const HEADER: usize = 8;
-/// With this many bytes a buffer may have been full, and the kernel drops the newest records.
-const FULL: usize = BUFFER - 128;
-/// The run time between two samples. It is no divisor of any scheduler tick.
-const SAMPLE_NS: u64 = 1_130_000;
 /// Samples are left out for this long after a thread has come onto a CPU: cold caches slow some code more than other.
 const WARM_UP: Duration = Duration::from_micros(200);
 /// From <linux/perf_event.h>.
 const PERF_RECORD_MISC_CPUMODE_MASK: u16 = 7;
 const PERF_RECORD_MISC_KERNEL: u16 = 1;
 const PERF_RECORD_MISC_USER: u16 = 2;
-const PERF_RECORD_SAMPLE: u32 = 9;
 const PERF_RECORD_SWITCH: u32 = 14;
 const PERF_RECORD_MISC_SWITCH_OUT: u16 = 1 << 13;
 
 /// The threads of one guest.
 pub(super) struct Switches {
     /// Each thread's buffer, and its run time in ns at the last reading.
-    threads: Vec<(Sampler, u64)>,
+    threads: Vec<(Ring, u64)>,
     at: Duration,
     is_sampling: bool,
 }
@@ -66,22 +58,9 @@ pub(super) struct Seen {
 }
 
 impl Switches {
-    /// The timer of a sample interrupts a KVM guest in the host's kernel, which then supplies the guest's address
-    /// (`perf_instruction_pointer`). So samples need the right to observe the kernel, which CAP_PERFMON gives.
-    pub(super) fn open(tids: &[i32], is_sampling: bool) -> io::Result<Self> {
-        let open = |tid: &i32| {
-            let mut builder = Builder::new(Software::TASK_CLOCK);
-            builder.observe_pid(*tid).any_cpu().enabled(true).context_switch(true);
-            builder.sample(SampleFlag::TIME).sample_id_all(true).clockid(Clock::MONOTONIC);
-            if is_sampling {
-                builder
-                    .sample(SampleFlag::IP)
-                    .sample_period(SAMPLE_NS)
-                    .exclude_kernel(false)
-                    .exclude_guest(false);
-            }
-            Ok((builder.build()?.sampled(BUFFER)?, 0))
-        };
+    /// Starts to record these threads of the qemu `pid`.
+    pub(super) fn open(helper: &Helper, pid: i32, tids: &[i32], is_sampling: bool) -> io::Result<Self> {
+        let open = |tid: &i32| Ok((Ring::map(helper.switches(pid, *tid, is_sampling)?, BUFFER)?, 0));
         Ok(Self { threads: tids.iter().map(open).collect::<io::Result<_>>()?, at: now(), is_sampling })
     }
 
@@ -99,21 +78,18 @@ impl Switches {
     }
 }
 
-fn now() -> Duration {
-    clock_gettime(ClockId::Monotonic).try_into().unwrap_or_default()
-}
-
-fn read(buffer: &mut Sampler, ran_ns: &mut u64) -> io::Result<Course> {
-    let (mut course, mut bytes) = (Course::default(), 0);
-    while let Some(record) = buffer.next_record() {
-        let body = record.to_contiguous();
+fn read(buffer: &mut Ring, ran_ns: &mut u64) -> io::Result<Course> {
+    let (mut course, mut bytes) = (Course::default(), Vec::new());
+    let is_full = buffer.drain(&mut bytes);
+    for record in records(&bytes) {
+        let body = record.body;
         // The time is the last word of both kinds of record, and a sample's address the first.
         let (Some(first), Some(last)) = (body.first_chunk(), body.last_chunk()) else { continue };
         let (address, at) = (u64::from_ne_bytes(*first), Duration::from_nanos(u64::from_ne_bytes(*last)));
-        let mode = record.misc() & PERF_RECORD_MISC_CPUMODE_MASK;
-        match record.ty() {
+        let mode = record.misc & PERF_RECORD_MISC_CPUMODE_MASK;
+        match record.kind {
             PERF_RECORD_SWITCH => {
-                course.switches.push((at, record.misc() & PERF_RECORD_MISC_SWITCH_OUT == 0));
+                course.switches.push((at, record.misc & PERF_RECORD_MISC_SWITCH_OUT == 0));
             }
             PERF_RECORD_SAMPLE => {
                 // KVM does not know the address of an encrypted guest.
@@ -122,10 +98,9 @@ fn read(buffer: &mut Sampler, ran_ns: &mut u64) -> io::Result<Course> {
             }
             _ => {}
         }
-        bytes += HEADER + body.len();
-        course.filled = course.filled.or((bytes >= FULL).then_some(at));
+        course.filled = is_full.then_some(at);
     }
-    let before = std::mem::replace(ran_ns, buffer.read()?);
+    let before = std::mem::replace(ran_ns, perf::count(&*buffer)?);
     // Without a switch it has run all the time, or not at all.
     let has_run = Duration::from_nanos(ran_ns.saturating_sub(before)) > MIN_OBSERVED / 2;
     Ok(Course { runs_at_first: course.switches.first().map_or(has_run, |(_, arrives)| !arrives), ..course })
@@ -249,7 +224,9 @@ mod tests {
                 });
             }
             let tids: Vec<i32> = tids.iter().take(2).collect();
-            let opened = [&tids[..], &tids[..1], &tids[1..]].map(|tids| Switches::open(tids, false));
+            let pid = rustix::process::getpid().as_raw_pid();
+            let opened = [&tids[..], &tids[..1], &tids[1..]]
+                .map(|tids| Switches::open(&Helper::default(), pid, tids, false));
             std::thread::sleep(3 * MIN_OBSERVED);
             let found = opened.map(|it| it.and_then(|mut it| Ok(it.read()?.map(|seen| seen.together))));
             is_over.store(true, Ordering::Relaxed);

@@ -7,6 +7,7 @@ WORK=$1; H=$2; D=$WORK/$H
 hostname "$H"
 mount -t proc proc /proc
 mount -t sysfs sysfs /sys
+mount -t tracefs tracefs /sys/kernel/tracing || :
 mount_cgroups /sys/fs/cgroup
 mount --bind "$D/run" /run
 mount --bind "$D/lib" /var/lib/libvirt

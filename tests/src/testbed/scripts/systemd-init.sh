@@ -17,6 +17,7 @@ while read -r dev mp _; do case $dev:$mp in     # further disks of the machine (
     /dev/*) [ ! -d "$mp" ] || [ ! -d "$R$mp" ] || over "$mp" || :;;
   esac; done < /proc/self/mounts
 mount -t proc proc "$R/proc"; mount -t sysfs sysfs "$R/sys"
+mount -t tracefs tracefs "$R/sys/kernel/tracing" || :
 mount --bind "$D/run" "$R/run"                   # the bus is reachable from outside: D/run/dbus/system_bus_socket
 mount -t tmpfs -o mode=1777 tmp "$R/tmp"
 while read -r dir; do mkdir -p "$R$dir"; mount --bind "$dir" "$R$dir"; done < "$D/binds"

@@ -320,9 +320,14 @@ fn is_confined(machine: &Machine<'_>) {
     };
     let uid = machine.ok(&["id", "-u", "trimtab"]);
     assert_eq!(field("Uid:"), uid.trim());
-    const PERFMON: u64 = 1 << 38;
-    assert_eq!(u64::from_str_radix(&field("CapEff:"), 16).unwrap() & !PERFMON, 0);
+    assert_eq!(u64::from_str_radix(&field("CapEff:"), 16).unwrap(), 0);
     assert_eq!(field("NoNewPrivs:"), "1");
+    wait_for("perf events from the helper", SOON, || {
+        let sensors = machine.status()["sensors"].clone();
+        let has_perf = sensors["perf"].as_str().is_some_and(|it| !it.starts_with("off"));
+        (has_perf && sensors["helper"] == "on").then_some(()).ok_or(sensors.to_string())
+    })
+    .unwrap();
     // It has no network, but reads the counters of the host's.
     machine.ok(&["test", "-r", &format!("/proc/{pid}/root/sys/class/net/br0/statistics/tx_bytes")]);
 

@@ -1,9 +1,10 @@
 //! The hardware events that are opened for each vCPU, in groups.
 
 use super::scale::Scaler;
-use perf_event::events::{Cache, CacheId, CacheOp, CacheResult, Hardware, Raw, Software};
-use perf_event::{Builder, Counter, ReadFormat};
-use std::io;
+use perf_event::Builder;
+use perf_event::events::{Cache, CacheId, CacheOp, CacheResult, Hardware, Raw};
+use serde::{Deserialize, Serialize};
+use std::os::fd::OwnedFd;
 use std::path::Path;
 use trimtab_tuner::sample::PerfEvents;
 
@@ -14,10 +15,13 @@ const MAX_EVENTS: usize = 4;
 const LLC_MISSES: Cache = Cache { which: CacheId::LL, operation: CacheOp::READ, result: CacheResult::MISS };
 
 /// A hardware event that Trimtab counts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Event {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Event {
+    /// Retired instructions.
     Instructions,
+    /// The core's cycles.
     Cycles,
+    /// Reads that miss the last cache.
     LlcMisses,
     /// With the raw event code of a CPU model that lacks the generic event.
     RawLlcMisses(u64),
@@ -37,7 +41,7 @@ impl Event {
 
     /// A disabled counter of this event in user and kernel mode. It counts in guest mode if `guest_only`, and otherwise outside it,
     /// where it cannot get in the way of a mediated PMU.
-    pub(super) fn builder(self, tid: i32, guest_only: bool) -> Builder<'static> {
+    pub(crate) fn builder(self, tid: i32, guest_only: bool) -> Builder<'static> {
         let mut builder = match self {
             Self::Instructions => Builder::new(Hardware::INSTRUCTIONS),
             Self::Cycles => Builder::new(Hardware::CPU_CYCLES),
@@ -49,7 +53,7 @@ impl Event {
         builder
     }
 
-    pub(super) fn slot(self, counts: &mut PerfEvents) -> &mut Option<f64> {
+    pub(crate) fn slot(self, counts: &mut PerfEvents) -> &mut Option<f64> {
         match self {
             Self::Instructions => &mut counts.instructions,
             Self::Cycles => &mut counts.cycles,
@@ -59,52 +63,38 @@ impl Event {
     }
 }
 
-/// Tries a software event, in user and kernel mode, on the calling thread.
-pub(super) fn probe_software() -> io::Result<()> {
-    Builder::new(Software::DUMMY).exclude_kernel(false).exclude_hv(false).build().map(drop)
-}
-
 /// Counters that are scheduled and read together.
 #[derive(Debug)]
-pub(super) struct Group {
-    leader: Counter,
-    /// Held because an event leaves its group when it is closed.
-    _members: Vec<Counter>,
+pub struct Group {
+    /// The leader first. The others are held because an event leaves its group when it is closed.
+    files: Vec<OwnedFd>,
     events: Vec<Event>,
     scaler: Scaler<MAX_EVENTS>,
 }
 
 impl Group {
-    /// Opens the events on thread `tid` (0 for the caller) and starts them together.
-    pub(super) fn open(tid: i32, events: &[Event], guest_only: bool) -> io::Result<Self> {
-        let (first, rest) = events.split_first().ok_or(io::ErrorKind::InvalidInput)?;
-        let times = ReadFormat::TOTAL_TIME_ENABLED | ReadFormat::TOTAL_TIME_RUNNING;
-        let mut leader =
-            first.builder(tid, guest_only).read_format(ReadFormat::GROUP | ReadFormat::ID | times).build()?;
-        let members = rest
-            .iter()
-            .map(|event| event.builder(tid, guest_only).enabled(true).build_with_group(&mut leader));
-        let members = members.collect::<io::Result<Vec<_>>>()?;
-        leader.enable_group()?;
-        Ok(Self { leader, _members: members, events: events.to_vec(), scaler: Scaler::default() })
+    /// `files` are what `open_counters` has made of the events.
+    pub fn new(events: Vec<Event>, files: Vec<OwnedFd>) -> Self {
+        Self { files, events, scaler: Scaler::default() }
     }
 
     /// Number of open file descriptors.
-    pub(super) fn len(&self) -> usize {
-        self.events.len()
+    pub fn descriptors(&self) -> usize {
+        self.files.len()
     }
 
     /// Reads the group into `counts`, which is left unchanged on failure.
-    pub(super) fn read_into(&mut self, counts: &mut PerfEvents) {
-        let Ok(data) = self.leader.read_group() else { return };
-        let (Some(enabled), Some(running)) = (data.time_enabled(), data.time_running()) else { return };
-        let mut raw = [0; MAX_EVENTS];
-        // The values come in the order in which the events were opened, leader first.
-        for (slot, entry) in raw.iter_mut().zip(data.iter()) {
-            *slot = entry.value();
-        }
-        let ns = |time: std::time::Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
-        let Some(scaled) = self.scaler.update(ns(enabled), ns(running), raw) else { return };
+    pub fn read_into(&mut self, counts: &mut PerfEvents) {
+        // The number of events, the times enabled and running, and a value and an id for each event in the order of their opening.
+        let mut words = [[0; 8]; 3 + 2 * MAX_EVENTS];
+        let Some(Ok(1..)) =
+            self.files.first().map(|leader| rustix::io::read(leader, words.as_flattened_mut()))
+        else {
+            return;
+        };
+        let words = words.map(u64::from_ne_bytes);
+        let raw = std::array::from_fn(|n| words[3 + 2 * n]);
+        let Some(scaled) = self.scaler.update(words[1], words[2], raw) else { return };
         for (event, value) in self.events.iter().zip(scaled) {
             *event.slot(counts) = Some(value);
         }
@@ -152,7 +142,7 @@ impl CpuModel {
 /// Event 0x43 counts the data cache's demand fills, and its mask selects the sources beyond the core's own L3. It is `ls_refills_from_sys`
 /// in amdzen2 and `ls_dmnd_fills_from_sys` in amdzen3 to amdzen6, all in Linux's tools/perf/pmu-events/arch/x86, where mapfile.csv assigns
 /// the models. Linux lists no such event for Zen 1.
-pub(super) fn llc_misses(model: &CpuModel) -> Option<u64> {
+pub fn llc_misses(model: &CpuModel) -> Option<u64> {
     let sources = match (model.vendor.as_str(), model.family, model.model) {
         // Zen 2 has near memory (0x08), far caches (0x10) and far memory (0x40). It cannot tell other near caches from its own.
         ("AuthenticAMD", 0x17, 0x30..) => 0x58,

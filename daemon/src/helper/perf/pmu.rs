@@ -17,7 +17,7 @@ const ROUNDS: usize = 1000;
 ///
 /// Creating such a guest fails with EBUSY while any event of the CPU's PMU lacks `exclude_guest` (`perf_create_mediated_pmu` and
 /// `is_include_guest_event` in Linux's kernel/events/core.c). Software events, such as the clock that samples spinning, do not matter.
-pub(super) fn is_mediated(sys_root: &Path) -> bool {
+pub(crate) fn is_mediated(sys_root: &Path) -> bool {
     ["kvm_intel", "kvm_amd"].iter().any(|module| {
         let parameter = sys_root.join(format!("module/{module}/parameters/enable_mediated_pmu"));
         std::fs::read_to_string(parameter).is_ok_and(|value| value.trim() == "Y")
@@ -28,7 +28,7 @@ pub(super) fn is_mediated(sys_root: &Path) -> bool {
 ///
 /// # Errors
 /// Instructions or cycles cannot be opened, or the instruction count stays at zero, as with the dummy PMU of some hypervisors.
-pub(super) fn events(
+pub(crate) fn events(
     model: &CpuModel,
     mut count: impl FnMut(&[Event]) -> io::Result<PerfEvents>,
 ) -> io::Result<Vec<Event>> {
@@ -58,7 +58,7 @@ pub(super) fn events(
 }
 
 /// Names these events for the status, and then those that are missing.
-pub(super) fn describe(events: &[Event]) -> String {
+pub(crate) fn describe(events: &[Event]) -> String {
     let all = [Event::Instructions, Event::Cycles, Event::LlcMisses, Event::L2Misses(0)].map(Event::name);
     let (found, missing): (Vec<_>, Vec<_>) =
         all.into_iter().partition(|name| events.iter().any(|event| event.name() == *name));
@@ -69,7 +69,7 @@ pub(super) fn describe(events: &[Event]) -> String {
 /// Counts the events on this thread while it does work that causes each of them.
 pub(super) fn count(events: &[Event]) -> io::Result<PerfEvents> {
     let memory = black_box(vec![1u8; PAGES * PAGE]);
-    let mut group = Group::open(0, events, false)?;
+    let mut group = Group::new(events.to_vec(), super::open_counters(0, events, false)?);
     let mut counts = PerfEvents::default();
     for _ in 0..ROUNDS {
         for byte in memory.iter().step_by(PAGE) {

@@ -1,0 +1,169 @@
+//! The processes and threads that the helper may touch.
+//!
+//! An open directory of /proc stays bound to its process or thread, even if the number is used again. So a thread is always found through
+//! the directory of its guest, and that was opened before the process was checked.
+
+use rustix::fs::{Access, AtFlags, CWD, Dir, Mode, OFlags, accessat, openat};
+use rustix::process::Pid;
+use rustix::thread::{sched_getaffinity, sched_setaffinity};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::os::fd::{AsFd, OwnedFd};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use trimtab_base::topology::CpuSet;
+
+fn open_dir(parent: impl AsFd, path: &str) -> io::Result<OwnedFd> {
+    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    openat(parent, path, flags, Mode::empty()).map_err(|errno| match errno {
+        rustix::io::Errno::NOENT => io::Error::from_raw_os_error(libc::ESRCH),
+        other => other.into(),
+    })
+}
+
+/// The text of a file; empty once its process or thread has ended.
+fn read(dir: &OwnedFd, name: &str) -> String {
+    let mut bytes = Vec::new();
+    if let Ok(file) = openat(dir, name, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty()) {
+        drop(File::from(file).read_to_end(&mut bytes));
+    }
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
+fn exists(dir: &OwnedFd) -> bool {
+    accessat(dir, "stat", Access::EXISTS, AtFlags::empty()).is_ok()
+}
+
+/// The guests that have been found. By default, every process is one.
+#[derive(Debug, Default)]
+pub(super) struct Guests {
+    pid_dir: Option<PathBuf>,
+    known: BTreeMap<i32, Arc<Guest>>,
+}
+
+impl Guests {
+    /// Those that libvirt's pid files name.
+    pub(super) fn of_libvirt(pid_dir: &Path) -> Self {
+        Self { pid_dir: Some(pid_dir.to_owned()), known: Self::find(pid_dir) }
+    }
+
+    /// A pid file may be stale, and libvirt keeps its own among them. So the process must also have been started as a guest.
+    fn find(pid_dir: &Path) -> BTreeMap<i32, Arc<Guest>> {
+        let files = std::fs::read_dir(pid_dir).into_iter().flatten().flatten().map(|file| file.path());
+        let guest = |file: PathBuf| {
+            let guest = Guest::open(std::fs::read_to_string(file).ok()?.trim().parse().ok()?).ok()?;
+            read(&guest.dir, "cmdline").contains("\0-name\0guest=").then(|| (guest.pid, Arc::new(guest)))
+        };
+        files.filter(|file| file.extension().is_some_and(|it| it == "pid")).filter_map(guest).collect()
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = &Arc<Guest>> {
+        self.known.values()
+    }
+
+    pub(super) fn get(&mut self, pid: i32) -> io::Result<Arc<Guest>> {
+        let Some(pid_dir) = &self.pid_dir else { return Guest::open(pid).map(Arc::new) };
+        if !self.known.get(&pid).is_some_and(|guest| exists(&guest.dir)) {
+            self.known = Self::find(pid_dir);
+        }
+        self.known.get(&pid).cloned().ok_or_else(|| io::Error::other(format!("process {pid} is no guest")))
+    }
+}
+
+/// A qemu process.
+#[derive(Debug)]
+pub(super) struct Guest {
+    pub(super) pid: i32,
+    dir: OwnedFd,
+}
+
+impl Guest {
+    fn open(pid: i32) -> io::Result<Self> {
+        Ok(Self { pid, dir: open_dir(CWD, &format!("/proc/{pid}"))? })
+    }
+
+    pub(super) fn thread(&self, tid: i32) -> io::Result<Thread> {
+        Ok(Thread { tid, dir: open_dir(&self.dir, &format!("task/{tid}"))? })
+    }
+
+    /// Its threads, the oldest first.
+    pub(super) fn threads(&self) -> impl Iterator<Item = Thread> {
+        let entries = open_dir(&self.dir, "task").ok().and_then(|dir| Dir::new(dir).ok());
+        let entries = entries.into_iter().flatten().map_while(Result::ok);
+        entries.filter_map(|entry| self.thread(entry.file_name().to_str().ok()?.parse().ok()?).ok())
+    }
+
+    /// The threads of its vCPUs. A thread that a vCPU has just started still has the name of that vCPU.
+    pub(super) fn vcpus(&self) -> Vec<Thread> {
+        let mut names = BTreeSet::new();
+        let is_vcpu = |thread: &Thread| {
+            let name = read(&thread.dir, "comm");
+            name.starts_with("CPU ") && names.insert(name)
+        };
+        self.threads().filter(is_vcpu).collect()
+    }
+
+    /// libvirt sets the affinity of only the main thread, and leaves the other threads of its cgroup to the cpuset. But since Linux 6.2 a
+    /// thread that began under a pin keeps that when the cpuset widens (`dup_user_cpus_ptr` in kernel/sched/core.c).
+    pub(super) fn follow_main_thread(&self, before: &CpuSet) -> io::Result<()> {
+        let main = self.thread(self.pid)?;
+        let (group, now) = (read(&main.dir, "cgroup"), main.cpus()?);
+        let mask = sched_getaffinity(Pid::from_raw(self.pid))?;
+        let stuck = before.and(&now);
+        for thread in self.threads() {
+            let name = read(&thread.dir, "comm");
+            // Any other affinity is the admin's.
+            let is_stuck = thread.cpus().is_ok_and(|cpus| cpus != now && (cpus == stuck || cpus == *before));
+            let has_own_pin = name.starts_with("CPU ") || name.starts_with("IO iothread");
+            if is_stuck && !has_own_pin && read(&thread.dir, "cgroup") == group {
+                thread.change(|tid| Ok(sched_setaffinity(Pid::from_raw(tid), &mask)?))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A thread of a guest.
+#[derive(Debug)]
+pub(super) struct Thread {
+    pub(super) tid: i32,
+    dir: OwnedFd,
+}
+
+impl Thread {
+    pub(super) fn exists(&self) -> bool {
+        exists(&self.dir)
+    }
+
+    /// Opens something by the thread's number, and keeps it only if the number has been this thread's all the time.
+    pub(super) fn open<T>(&self, open: impl FnOnce(i32) -> io::Result<T>) -> io::Result<T> {
+        let opened = open(self.tid)?;
+        if self.exists() { Ok(opened) } else { Err(io::Error::from_raw_os_error(libc::ESRCH)) }
+    }
+
+    /// Changes the thread, unless it has ended. The scheduler's calls take only numbers, so the check can only come just before.
+    pub(super) fn change(&self, change: impl FnOnce(i32) -> io::Result<()>) -> io::Result<()> {
+        match self.exists().then(|| change(self.tid)) {
+            Some(Err(error)) if error.raw_os_error() != Some(libc::ESRCH) => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    /// The CPUs that it may run on.
+    pub(super) fn cpus(&self) -> io::Result<CpuSet> {
+        let mask = sched_getaffinity(Pid::from_raw(self.tid))?;
+        let all = (0..rustix::thread::CpuSet::MAX_CPU).filter(|cpu| mask.is_set(*cpu));
+        Ok(all.filter_map(|cpu| u32::try_from(cpu).ok()).collect())
+    }
+
+    /// Whether it runs or waits for a CPU.
+    pub(super) fn is_runnable(&self) -> bool {
+        read(&self.dir, "stat").rsplit_once(") ").is_some_and(|(_, rest)| rest.starts_with('R'))
+    }
+
+    /// Its run time, where the kernel counts that.
+    pub(super) fn run_ns(&self) -> Option<u64> {
+        read(&self.dir, "schedstat").split(' ').next()?.parse().ok().filter(|ns| *ns > 0)
+    }
+}

@@ -1,0 +1,76 @@
+//! What the daemon and the helper say to each other: one packet of JSON for a request, and one with descriptors for its answer.
+
+use super::perf::{Event, Found};
+use rustix::net::{
+    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage,
+    SendFlags, recvmsg, sendmsg,
+};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::io::{self, ErrorKind, IoSlice, IoSliceMut};
+use std::mem::MaybeUninit;
+use std::os::fd::{AsFd, OwnedFd};
+
+/// The longest packet, and the most descriptors in one.
+const MAX_BYTES: usize = 16 << 10;
+const MAX_FILES: usize = 64;
+
+/// All that the helper can be asked for. `pid` is a qemu, and `tid` one of its threads. The methods of `Helper` say what each does.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Request {
+    Probe,
+    Counters { pid: i32, tid: i32, guest_only: bool },
+    Switches { pid: i32, tid: i32, is_sampling: bool },
+    Energy,
+    Follow { pid: i32, before: String },
+    Reservation { pid: i32 },
+    Reserve { pid: i32, runtime_us: u64 },
+    Release { pid: i32 },
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Answer {
+    Done,
+    Found(Found),
+    Counters(Vec<Event>),
+    Scales(Vec<f64>),
+    Reserved(u64),
+    Reservable,
+    Unreservable,
+    /// With the kernel's error number, if the kernel has refused.
+    Failed(Option<i32>, String),
+}
+
+pub(super) type Reply = (Answer, Vec<OwnedFd>);
+
+/// Sends a packet without waiting.
+pub(super) fn send(socket: impl AsFd, message: &impl Serialize, files: &[OwnedFd]) -> io::Result<()> {
+    let files: Vec<_> = files.iter().map(AsFd::as_fd).collect();
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MAX_FILES))];
+    let mut control = SendAncillaryBuffer::new(&mut space);
+    if !files.is_empty() && !control.push(SendAncillaryMessage::ScmRights(&files)) {
+        return Err(io::Error::other("too many descriptors"));
+    }
+    let bytes = serde_json::to_vec(message)?;
+    sendmsg(socket, &[IoSlice::new(&bytes)], &mut control, SendFlags::DONTWAIT | SendFlags::NOSIGNAL)?;
+    Ok(())
+}
+
+/// Receives a packet without waiting.
+pub(super) fn receive<T: DeserializeOwned>(socket: impl AsFd) -> io::Result<(T, Vec<OwnedFd>)> {
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MAX_FILES))];
+    let (mut bytes, mut control) = (vec![0; MAX_BYTES], RecvAncillaryBuffer::new(&mut space));
+    let flags = RecvFlags::DONTWAIT | RecvFlags::CMSG_CLOEXEC;
+    let length = recvmsg(socket, &mut [IoSliceMut::new(&mut bytes)], &mut control, flags)?.bytes;
+    let mut files = Vec::new();
+    for message in control.drain() {
+        if let RecvAncillaryMessage::ScmRights(some) = message {
+            files.extend(some);
+        }
+    }
+    if length == 0 {
+        return Err(io::Error::new(ErrorKind::UnexpectedEof, "the connection was closed"));
+    }
+    bytes.truncate(length);
+    Ok((serde_json::from_slice(&bytes)?, files))
+}

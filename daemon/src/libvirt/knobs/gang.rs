@@ -1,12 +1,14 @@
-//! The guest-wide CPU quota, normalised to microseconds per 100 ms regardless of the guest's own period.
+//! The guest-wide CPU quota, normalised to microseconds per 100 ms regardless of the guest's own period, and the vCPUs'
+//! reservation, which the helper keeps.
 
 use super::super::proxies::AFFECT_LIVE;
 use super::super::stats::number;
 use super::{Answer, KnobIo, Parameters, Target, refused};
 use crate::absent::cpu_quota;
+use crate::helper::Helper;
 use std::collections::HashMap;
 use trimtab_tuner::control::Family;
-use trimtab_tuner::control::gang::{FAMILY, NO_LIMIT, PERIOD_US, QUOTA};
+use trimtab_tuner::control::gang::{FAMILY, NO_LIMIT, PERIOD_US, QUOTA, RESERVATION};
 use trimtab_tuner::knob::cpu::PERIOD;
 use trimtab_tuner::knob::{Knob, KnobValue};
 use zbus::Variant;
@@ -20,7 +22,7 @@ const THREAD_QUOTAS: [&str; 3] = ["vcpu_quota", "emulator_quota", "iothread_quot
 /// The microseconds in which a period ends while it is being shifted. By them any later daemon knows it from the admin's, and puts it back.
 const SHIFTING_US: i64 = 137;
 
-/// Reads and writes the gang family's knob.
+/// Reads and writes the gang family's knobs.
 pub(super) struct GangIo;
 
 impl KnobIo for GangIo {
@@ -32,6 +34,9 @@ impl KnobIo for GangIo {
         Box::pin(async move {
             let values = |parameters| Some([(QUOTA, quota(parameters)?), (PERIOD, period(parameters))]);
             let values = target.cpu_controller().await?.and_then(values).into_iter().flatten();
+            let reserved = target.ask_helper(Helper::reservation).await.flatten();
+            let values =
+                values.chain(reserved.map(|us| (RESERVATION, us.map_or(NO_LIMIT, u64::cast_signed))));
             Ok(values.map(|(knob, us)| (knob, KnobValue::Number(us))).collect())
         })
     }
@@ -41,6 +46,9 @@ impl KnobIo for GangIo {
             let wanted = value.number().filter(|&quota| quota == NO_LIMIT || quota > 0);
             let wanted =
                 wanted.ok_or_else(|| refused(format!("{knob} takes a time or {NO_LIMIT}, not {value}")))?;
+            if knob == RESERVATION {
+                return reserve(target, u64::try_from(wanted).ok()).await;
+            }
             let quota = if wanted == NO_LIMIT {
                 NO_LIMIT
             } else {
@@ -53,6 +61,14 @@ impl KnobIo for GangIo {
             target.domain.set_scheduler_parameters(parameters, AFFECT_LIVE).await
         })
     }
+}
+
+async fn reserve(target: &Target, runtime_us: Option<u64>) -> zbus::Result<()> {
+    let done = match runtime_us {
+        Some(us) => target.ask_helper(move |helper, pid| helper.reserve(pid, us)).await,
+        None => target.ask_helper(Helper::release).await.or(Some(Ok(()))),
+    };
+    done.ok_or_else(|| refused("it has no qemu process here"))?.map_err(|error| refused(error.to_string()))
 }
 
 /// Makes the periods of the guest's quota longer by `ms`, or with 0 ends that. A period of the admin's choice is left alone.

@@ -12,6 +12,7 @@ mod counters;
 mod cpus;
 mod ends;
 mod guests;
+mod helper;
 mod journal;
 mod limits;
 mod memory;

@@ -111,7 +111,7 @@ fn measure(args: &Args, pids: &Path) -> anyhow::Result<Vec<Row>> {
     });
     let sensors = Sensors::new(SensorsConfig { perf: !args.no_perf, ..SensorsConfig::default() })?;
     let around = LoopOptions {
-        running: |_| Vec::new(),
+        running: |_| Some(Vec::new()),
         pid_dir: pids.to_owned(),
         interval_ms: 1_000,
         journal_every_ticks: 5,
@@ -239,6 +239,9 @@ impl World {
         let (now, wall) = self.now();
         while let Some(item) = work.pop() {
             let more = match item {
+                Work::ReadGuest(id, name) => [GuestQuery::Metadata, GuestQuery::Knobs]
+                    .map(|query| Work::QueryGuest(id, name.clone(), query))
+                    .into(),
                 Work::QueryGuest(id, _, GuestQuery::Knobs) => {
                     let knobs = self.knobs(id);
                     self.counted(|control| control.on_knobs(id, Ok(knobs)))

@@ -4,6 +4,7 @@
 //! also restarts a loop that is running but no longer sampling.
 
 mod history;
+mod queries;
 mod saving;
 
 pub use saving::{SaveRequest, save_files};
@@ -12,7 +13,7 @@ use crate::actuators::{Actuator, Written};
 use crate::cli::RestoreScope;
 use crate::cluster::link::{Link, LinkEvent};
 use crate::config::Config;
-use crate::control_loop::guests::{GuestMetadata, GuestQuery};
+use crate::control_loop::guests::GuestMetadata;
 use crate::control_loop::{ControlLoop, Work};
 use crate::handle::{Reply, Request, RequestError};
 use crate::journal;
@@ -23,6 +24,7 @@ use crate::sweep::finish_stop;
 use crate::{systemd, turns};
 use anyhow::Context as _;
 use futures_util::FutureExt as _;
+use queries::Reader;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -52,7 +54,8 @@ enum Event {
     Deadline(u64),
     Stats(Result<Vec<GuestStats>, LibvirtError>),
     Guests(Result<Vec<GuestRef>, LibvirtError>),
-    Knobs(GuestId, Duration, Result<BTreeMap<Knob, KnobValue>, LibvirtError>),
+    /// With the time at which they were asked for.
+    Knobs(GuestId, Instant, Result<BTreeMap<Knob, KnobValue>, LibvirtError>),
     Metadata(GuestId, Box<Result<GuestMetadata, LibvirtError>>),
     Job(GuestId, Result<bool, LibvirtError>),
     Polling(GuestId, Result<Option<u64>, LibvirtError>),
@@ -168,8 +171,8 @@ pub async fn run<H: Hypervisor>(mut control: ControlLoop, mut parts: Parts<H>) -
                 }
                 control.on_guests(answer)
             }
-            Event::Knobs(id, took, answer) => {
-                control.note_readback_time(took);
+            Event::Knobs(id, asked, answer) => {
+                control.note_readback_time(asked.elapsed());
                 control.on_knobs(id, answer)
             }
             Event::Metadata(id, answer) => control.on_metadata(now, wall, id, *answer),
@@ -309,20 +312,13 @@ fn start<H: Hypervisor>(
     match work {
         Work::ListGuests => spawn(events, async move { Event::Guests(h.guests().await) }),
         Work::BulkStats => spawn(events, async move { Event::Stats(h.bulk_stats().await) }),
-        Work::QueryGuest(id, _, GuestQuery::Knobs) => spawn(events, async move {
-            let begin = Instant::now();
-            let answer = h.knobs(id).await;
-            Event::Knobs(id, begin.elapsed(), answer)
-        }),
-        Work::QueryGuest(id, name, GuestQuery::Metadata) => {
-            let answer = metadata(parts.actuator.clone(), id, name, control.has_adopted(id));
-            spawn(events, answer.map(move |answer| Event::Metadata(id, Box::new(answer))));
+        Work::QueryGuest(id, name, query) => {
+            let reader = Reader::new(&parts.actuator, control, id, name);
+            spawn(events, reader.query(query, Instant::now()));
         }
-        Work::QueryGuest(id, _, GuestQuery::Job) => {
-            spawn(events, async move { Event::Job(id, h.job_active(id).await) });
-        }
-        Work::QueryGuest(id, _, GuestQuery::Polling) => {
-            spawn(events, async move { Event::Polling(id, h.polled_ns(id).await) });
+        Work::ReadGuest(id, name) => {
+            let reader = Reader::new(&parts.actuator, control, id, name);
+            tokio::spawn(reader.read_whole(Instant::now(), events.clone()));
         }
         Work::Perform(wall, effects) => {
             for effect in effects {
@@ -365,20 +361,6 @@ fn start<H: Hypervisor>(
         // Handled in `run`, which has the loop's state.
         Work::Heartbeat | Work::Reload(_) => {}
     }
-}
-
-/// Reads a guest's metadata.
-async fn metadata<H: Hypervisor>(
-    actuator: Actuator<H>,
-    id: GuestId,
-    name: String,
-    is_adopted: bool,
-) -> Result<GuestMetadata, LibvirtError> {
-    let (metadata, mut saved) = actuator.carried(id, &name).await?;
-    if !is_adopted {
-        remains::expire_inherited(actuator.hypervisor(), id, &name, &mut saved).await;
-    }
-    Ok((metadata, saved))
 }
 
 /// Has systemd's watchdog wait for at least [`WATCHDOG_TICKS`], if its unit says less (`WATCHDOG_USEC=` in sd_notify(3)).

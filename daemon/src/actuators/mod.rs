@@ -1,15 +1,14 @@
 //! Writes the knobs of one guest in a way that can safely be repeated and undone.
 //!
-//! A batch first checks that the guest responds and has no job. It saves the original values in the guest's metadata and
-//! reads them back, because only knobs recorded there may be changed. It skips knobs that someone else has changed
-//! since the step was planned and those that need a knob whose write has failed, writes the others (live only) and reads them back.
+//! A batch first checks that the guest responds and has no job. It saves the original values in the guest's metadata, because only knobs
+//! recorded there may be changed. It skips knobs that someone else has changed since the step was planned and those that need a knob whose
+//! write has failed, and writes the others (live only). It reads back whatever libvirt's answers leave in doubt.
 //!
 //! `Refused` means that the knob is unchanged, and `Unknown` that this could not be determined. Retrying is up to the
 //! reconciler.
 
 use crate::libvirt::held::{self, Saved};
-use crate::libvirt::{Hypervisor, LibvirtError, Metadata, online_cpus};
-use std::collections::BTreeMap;
+use crate::libvirt::{Found, Hypervisor, KnobValues, LibvirtError, Metadata, online_cpus};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +16,7 @@ use trimtab_base::topology::CpuSet;
 use trimtab_base::units::GuestId;
 use trimtab_tuner::control::Families;
 use trimtab_tuner::decision::{Batch, Outcome, Step};
+use trimtab_tuner::knob::cpu::{PERIOD, PERIOD_US, QUOTA};
 use trimtab_tuner::knob::{Knob, KnobValue};
 use trimtab_tuner::sample::CpuGroups;
 
@@ -64,6 +64,12 @@ fn may_have_succeeded(error: &LibvirtError) -> bool {
     matches!(error, LibvirtError::Timeout { .. } | LibvirtError::Away(_))
 }
 
+/// Whether the knob is sure to have the very value whose write libvirt has confirmed. The kernel takes a quota as it is or refuses it, but
+/// one for another period is rounded. A pin may be narrowed, and a balloon may not follow.
+fn is_exact(knob: Knob, found: &KnobValues) -> bool {
+    knob == QUOTA && found.get(&PERIOD).is_none_or(|period| period.number() == Some(PERIOD_US))
+}
+
 impl<H: Hypervisor> Actuator<H> {
     /// Creates an actuator. `sys_root` is `/sys`, or a test fixture.
     pub fn new(hypervisor: Arc<H>, sys_root: PathBuf) -> Self {
@@ -91,9 +97,22 @@ impl<H: Hypervisor> Actuator<H> {
     /// # Errors
     /// The libvirt call failed.
     pub async fn carried(&self, id: GuestId, name: &str) -> Result<(Metadata, Saved), LibvirtError> {
-        let metadata = self.hypervisor.metadata(id).await?;
+        Ok(self.with_record(id, name, self.hypervisor.metadata(id).await?))
+    }
+
+    /// Reads the same, and the values of the guest's knobs.
+    pub async fn carried_and_knobs(
+        &self,
+        id: GuestId,
+        name: &str,
+    ) -> (Result<(Metadata, Saved), LibvirtError>, Result<KnobValues, LibvirtError>) {
+        let (metadata, knobs) = self.hypervisor.metadata_and_knobs(id).await;
+        (metadata.map(|metadata| self.with_record(id, name, metadata)), knobs)
+    }
+
+    fn with_record(&self, id: GuestId, name: &str, metadata: Metadata) -> (Metadata, Saved) {
         let saved = held::read(id, name, metadata.held.as_deref(), &self.online(), self.groups);
-        Ok((metadata, saved))
+        (metadata, saved)
     }
 
     /// Saves the record, then applies the steps. Idempotent, and bounded by the libvirt timeouts.
@@ -121,12 +140,10 @@ impl<H: Hypervisor> Actuator<H> {
             Ok(true) => return refused("a libvirt job (migration, backup, ...) is active".to_owned()),
             Err(error) => return refused(error.to_string()),
         }
-        let saved = match &batch.save {
+        let record = batch.save.as_ref().map(|record| held::to_xml(record, &self.online(), self.groups));
+        let saved = match &record {
             None => Ok(()),
-            Some(record) => {
-                let xml = held::to_xml(record, &self.online(), self.groups);
-                self.hypervisor.set_held(batch.guest, &xml).await
-            }
+            Some(xml) => self.hypervisor.set_held(batch.guest, xml).await,
         };
         if let Err(error) = &saved {
             tracing::warn!(%error, guest = batch.guest_name, "what its knobs were cannot be written into its metadata");
@@ -134,19 +151,23 @@ impl<H: Hypervisor> Actuator<H> {
         if batch.steps.is_empty() {
             return Written { saved: saved.is_ok(), outcomes: Vec::new() };
         }
-        let carried = self.carried(batch.guest, &batch.guest_name).await;
+        let (id, name) = (batch.guest, &batch.guest_name);
+        let carried = match record.filter(|_| saved.is_ok()) {
+            Some(xml) => Ok(held::read(id, name, Some(&xml), &self.online(), self.groups)),
+            None => self.carried(id, name).await.map(|(_, carried)| carried),
+        };
         let found = self.read(batch).await;
         match (carried, found) {
-            (Ok((_, carried)), Ok(found)) => {
+            (Ok(carried), Ok(found)) => {
                 let written = self.write_steps(batch, &carried, &found).await;
-                Written { saved: saved.is_ok(), outcomes: self.verify(batch, &found, written).await }
+                Written { saved: saved.is_ok(), outcomes: self.verify(batch, &found.values, written).await }
             }
             (Err(error), _) | (_, Err(error)) => refused(error.to_string()),
         }
     }
 
     /// Reads only the knobs of the batch: a trial switches every few seconds, and libvirt's work is taken from the guests.
-    async fn read(&self, batch: &Batch) -> Result<BTreeMap<Knob, KnobValue>, LibvirtError> {
+    async fn read(&self, batch: &Batch) -> Result<Found, LibvirtError> {
         let wanted: Vec<Knob> = batch.steps.iter().map(|step| step.knob).collect();
         self.hypervisor.some_knobs(batch.guest, &wanted).await
     }
@@ -159,17 +180,12 @@ impl<H: Hypervisor> Actuator<H> {
     }
 
     /// Writes the knobs in order, except those that need one whose write libvirt has not confirmed.
-    async fn write_steps(
-        &self,
-        batch: &Batch,
-        saved: &Saved,
-        found: &BTreeMap<Knob, KnobValue>,
-    ) -> Vec<Attempt> {
+    async fn write_steps(&self, batch: &Batch, saved: &Saved, found: &Found) -> Vec<Attempt> {
         let (mut attempts, mut failed) = (Vec::new(), Vec::new());
         for step in &batch.steps {
             let attempt = match batch.needs.get(&step.knob).filter(|first| failed.contains(*first)) {
                 Some(first) => Err(Outcome::Refused(format!("{first} has to be set first"))),
-                None => self.write_step(step, saved, found.get(&step.knob)).await,
+                None => self.write_step(step, saved, found).await,
             };
             failed.extend((!matches!(attempt, Ok(None) | Err(Outcome::AlreadySo))).then_some(step.knob));
             attempts.push(attempt);
@@ -177,9 +193,11 @@ impl<H: Hypervisor> Actuator<H> {
         attempts
     }
 
-    async fn write_step(&self, step: &Step, saved: &Saved, current: Option<&KnobValue>) -> Attempt {
+    async fn write_step(&self, step: &Step, saved: &Saved, found: &Found) -> Attempt {
         let refused = |why: String| Err(Outcome::Refused(why));
-        let Some(current) = current else { return refused("the guest has no such knob".to_owned()) };
+        let Some(current) = found.values.get(&step.knob) else {
+            return refused("the guest has no such knob".to_owned());
+        };
         let unanswered = saved.holdings().knobs.get(&step.knob).into_iter().flat_map(|held| &held.or);
         if ![&step.from, &step.to]
             .into_iter()
@@ -195,7 +213,7 @@ impl<H: Hypervisor> Actuator<H> {
         }
         let change = saved.permit(step).map_err(Outcome::Refused)?;
         // Write even if the value seems to be set already: for some threads only the effective value can be read.
-        match self.hypervisor.set_knob(&change).await {
+        match self.hypervisor.set_knob(&change, found).await {
             Ok(()) => Ok(None),
             Err(error) if may_have_succeeded(&error) => Ok(Some(error)),
             Err(_) if step.to.number().is_some() && *current == step.to => Err(Outcome::AlreadySo),
@@ -203,17 +221,16 @@ impl<H: Hypervisor> Actuator<H> {
         }
     }
 
-    /// Reads the knobs back to determine the outcome of each write.
-    async fn verify(
-        &self,
-        batch: &Batch,
-        before: &BTreeMap<Knob, KnobValue>,
-        written: Vec<Attempt>,
-    ) -> Vec<Outcome> {
-        if written.iter().all(Result::is_err) {
-            return written.into_iter().filter_map(Result::err).collect();
-        }
-        let after = self.read(batch).await;
+    /// Determines the outcome of each write, by reading the knobs back if one is in doubt.
+    async fn verify(&self, batch: &Batch, before: &KnobValues, written: Vec<Attempt>) -> Vec<Outcome> {
+        let is_in_doubt = |(step, written): (&Step, &Attempt)| {
+            written.as_ref().is_ok_and(|unconfirmed| unconfirmed.is_some() || !is_exact(step.knob, before))
+        };
+        let after = if batch.steps.iter().zip(&written).any(is_in_doubt) {
+            self.read(batch).await.map(|found| found.values)
+        } else {
+            Ok(batch.steps.iter().map(|step| (step.knob, step.to.clone())).collect())
+        };
         let judge = |(step, written): (&Step, Attempt)| {
             let unconfirmed = match written {
                 Ok(unconfirmed) => unconfirmed,

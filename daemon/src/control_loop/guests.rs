@@ -50,8 +50,6 @@ pub struct TrackedGuest {
     pub wanted: BTreeSet<GuestQuery>,
     /// Queries that timed out or found no slot, to be retried at the next tick.
     pub retry: BTreeSet<GuestQuery>,
-    /// Whether the guest is in the `QueryQueue`.
-    pub queued: bool,
     /// Whether the guest is being migrated to or from this host.
     pub migrating: bool,
     /// Whether this host has promised room to it, and waits for its migration to end.
@@ -77,7 +75,7 @@ impl TrackedGuest {
     /// Resets the state for a new qemu process, whose knobs and metadata may all differ.
     pub fn restarted(&mut self, pid: i32) {
         let name = std::mem::take(&mut self.next.name);
-        *self = Self { queued: self.queued, ..Self::new(name) };
+        *self = Self::new(name);
         self.next.pid = Some(pid);
     }
 

@@ -30,9 +30,9 @@ pub use work::{JournalQuery, Work};
 use crate::actuators::Written;
 use crate::figures::Directory;
 use crate::handle::View;
-use crate::libvirt::LibvirtEvent;
+use crate::libvirt::{LibvirtEvent, Processes};
 use crate::local_time::utc_offset_s;
-use crate::sensors::{Energy, Hardware, Sensors};
+use crate::sensors::{Energy, Hardware, Sensors, StallsFor};
 use cluster::{Clients, Cluster};
 use gains::Gains;
 use guests::{GuestQuery, TrackedGuest};
@@ -73,8 +73,9 @@ struct PendingSample {
 pub struct LoopOptions {
     /// Directory of qemu's pid files.
     pub pid_dir: PathBuf,
-    /// Finds the name and the PID of each qemu by those files, for the times when libvirt does not list the guests.
-    pub running: fn(&Path) -> Vec<(String, i32)>,
+    /// Finds the name and the PID of each qemu by those files, for the times when libvirt does not list the guests. `None` if
+    /// they cannot be known.
+    pub running: fn(&Path) -> Option<Processes>,
     /// The time between two ticks.
     pub interval_ms: u64,
     /// Ticks between two samples written to the journal.
@@ -227,11 +228,16 @@ impl ControlLoop {
             machine_watts: self.energy.machine_watts(),
             ..self.sensors.host()
         };
-        let mut threads = BTreeMap::new();
+        let (mut threads, mut demand) = (BTreeMap::new(), StallsFor::Nobody);
         for (&id, guest) in &mut self.guests {
             let Some(pid) = guest.next.pid else { continue };
             let mut wanted = self.engine.wanted(id, at);
             wanted.limits |= std::mem::take(&mut guest.is_retuned);
+            if wanted.stalls {
+                demand = StallsFor::Tuner;
+            } else if self.engine.host().guests.get(&id).is_some_and(|it| it.finding.role.is_active()) {
+                demand = demand.max(StallsFor::Display);
+            }
             match self.sensors.read(pid, wanted) {
                 Some(reading) => {
                     threads.insert(id, guest.apply_reading(reading));
@@ -243,11 +249,14 @@ impl ControlLoop {
                 }
             }
         }
+        let all: Vec<_> = threads.iter().map(|(id, (threads, _))| (*id, &threads[..])).collect();
+        let mut stalls = self.sensors.stalls(&all, demand);
+        self.guests.iter_mut().for_each(|(id, guest)| guest.next.stalls = stalls.remove(id));
         self.pending = Some(PendingSample { at, wall, host, threads });
         self.schedule_queries(&mut work);
         self.align(at, &mut work);
         if self.is_listed {
-            if !self.stats_in_flight && (at < self.stats_due || self.writes_have_priority()) {
+            if !self.stats_in_flight && (at < self.stats_due || self.stats_must_wait()) {
                 self.finish_sample(&mut work);
             } else if !self.stats_in_flight {
                 (self.stats_in_flight, self.stats_requested) = (true, at);

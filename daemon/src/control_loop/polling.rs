@@ -12,6 +12,7 @@ use trimtab_cluster::controller::Event;
 use trimtab_cluster::state::LibvirtState;
 use trimtab_tuner::knob::{Knob, KnobValue};
 use trimtab_tuner::rates::{GuestRates, RoleRates};
+use trimtab_tuner::sample::GuestState;
 
 /// Time between refreshes of the guest list, in case a lifecycle event was lost.
 const RESYNC_MS: u64 = 30_000;
@@ -197,18 +198,24 @@ impl ControlLoop {
         self.send_queries(work);
     }
 
-    /// Sends as many queued queries as there are free slots.
+    /// Sends as many queued queries as there are free slots. Writes hold back all but a guest's first reading, so what their own events
+    /// call for is read once, at the end.
     pub(super) fn send_queries(&mut self, work: &mut Vec<Work>) {
-        if !self.writes_have_priority() {
-            self.query_queue.send_queries(&mut self.guests, self.options.max_queries, work);
-        }
+        let (is_writing, known) = (self.writes_have_priority(), &self.engine.host().guests);
+        let must_wait = |id| is_writing && known.get(&id).is_some_and(|guest| guest.knobs.is_known());
+        self.query_queue.send_queries(&mut self.guests, self.options.max_queries, must_wait, work);
+    }
+
+    /// Whether the bulk statistics are held back for writes. A guest whose state they have not told yet could not be tuned.
+    pub(super) fn stats_must_wait(&self) -> bool {
+        self.writes_have_priority()
+            && self.guests.values().all(|guest| guest.next.state != GuestState::Unknown)
     }
 
     /// Whether queries are held back while knobs are being changed. With two calls in flight, libvirt-dbus often stalls one until it is
     /// nudged (see `libvirt::calls`), and 160 changes would take half a minute.
-    pub(super) fn writes_have_priority(&self) -> bool {
-        let all_known = || self.engine.host().guests.values().all(|guest| guest.knobs.is_known());
-        self.engine.is_busy() && self.busy_ticks < self.options.ticks(WRITE_PRIORITY_MS) && all_known()
+    fn writes_have_priority(&self) -> bool {
+        self.engine.is_busy() && self.busy_ticks < self.options.ticks(WRITE_PRIORITY_MS)
     }
 
     /// Requeues the guest if it has more queries, and fills the slot that its reply has freed.

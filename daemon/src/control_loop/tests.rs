@@ -38,7 +38,7 @@ impl Rig {
         let (sender, view) = watch::channel(Arc::new(View::default()));
         let sensors = Sensors::new(SensorsConfig { perf: false, ..SensorsConfig::default() }).unwrap();
         let around = LoopOptions {
-            running: |_| Vec::new(),
+            running: |_| Some(Vec::new()),
             pid_dir: "/nonexistent".into(),
             interval_ms: 1_000,
             journal_every_ticks: 2,
@@ -74,13 +74,7 @@ impl Rig {
             Work::ListGuests
         )));
         let found = Ok(vec![GuestRef { id: A, name: "a".to_owned() }]);
-        let asked = self.control.on_guests(found);
-        for wanted in [GuestQuery::Metadata, GuestQuery::Knobs, GuestQuery::Job] {
-            assert!(
-                has(&asked, |w| matches!(w, Work::QueryGuest(A, _, query) if *query == wanted)),
-                "{wanted:?}"
-            );
-        }
+        assert_eq!(asked(&self.control.on_guests(found)), GuestQuery::ALL.map(|query| (A, query)));
     }
 }
 
@@ -91,6 +85,16 @@ fn nothing() -> GuestMetadata {
 
 fn has(work: &[Work], wanted: impl Fn(&Work) -> bool) -> bool {
     work.iter().any(wanted)
+}
+
+/// The queries that the work makes.
+fn asked(work: &[Work]) -> Vec<(GuestId, GuestQuery)> {
+    let queries = |work: &Work| match *work {
+        Work::QueryGuest(id, _, query) => vec![(id, query)],
+        Work::ReadGuest(id, _) => vec![(id, GuestQuery::Knobs), (id, GuestQuery::Metadata)],
+        _ => Vec::new(),
+    };
+    work.iter().flat_map(queries).collect()
 }
 
 fn alive(work: &[Work]) -> bool {
@@ -315,32 +319,29 @@ fn requests_are_answered() {
 }
 
 #[test]
-fn a_crowd_is_asked_one_after_the_other() {
+fn a_crowd_is_read_guest_by_guest() {
     let mut rig = Rig::new();
     rig.control.on_libvirt(MonoNs(0), LibvirtEvent::Connected);
     let crowd = (0..50).map(|n| GuestRef { id: GuestId([n; 16]), name: format!("g{n}") }).collect();
-    let mut out: Vec<(GuestId, GuestQuery)> = Vec::new();
-    let mut asked = 0;
-    let mut work = rig.control.on_guests(Ok(crowd));
-    loop {
-        out.extend(work.into_iter().filter_map(|w| match w {
-            Work::QueryGuest(id, _, query) => Some((id, query)),
-            _ => None,
-        }));
+    let (mut out, mut order) = (rig.control.on_guests(Ok(crowd)), Vec::new());
+    while !out.is_empty() {
         assert!(out.len() <= 3, "{out:?}");
-        let Some((id, query)) = out.pop() else { break };
-        asked += 1;
-        work = match query {
-            GuestQuery::Knobs => rig.control.on_knobs(id, Ok(BTreeMap::new())),
-            GuestQuery::Metadata => rig.metadata(id, Ok(nothing())),
+        match out.remove(0) {
+            Work::ReadGuest(id, _) => {
+                order.push(id.0[0]);
+                out.extend(rig.metadata(id, Ok(nothing())));
+                out.extend(rig.control.on_knobs(id, Ok(BTreeMap::new())));
+            }
             // Not answered: asked again at the next tick, and not before.
-            GuestQuery::Job => rig
-                .control
-                .on_job(id, &Err(LibvirtError::BackedOff { subject: "g".to_owned(), retry_in_ms: 1 })),
-            GuestQuery::Polling => panic!("nothing is known of its vCPUs"),
-        };
+            Work::QueryGuest(id, _, GuestQuery::Job) => {
+                order.push(id.0[0]);
+                let error = LibvirtError::BackedOff { subject: "g".to_owned(), retry_in_ms: 1 };
+                out.extend(rig.control.on_job(id, &Err(error)));
+            }
+            other => panic!("{other:?}"),
+        }
     }
-    assert_eq!(asked, 150);
+    assert_eq!(order, Vec::from_iter((0..50).flat_map(|n| [n, n])));
     assert!(has(&rig.tick(), |w| matches!(w, Work::QueryGuest(_, _, GuestQuery::Job))));
 }
 
@@ -353,9 +354,10 @@ fn who_wants_much_stands_in_line_and_who_is_gone_keeps_a_place() {
     assert!(rig.control.on_guests(Ok(vec![named(A, "a"), named(b, "b")])).is_empty(), "three are out");
     assert!(rig.control.on_libvirt(MonoNs(0), LibvirtEvent::Tunable(A)).is_empty());
     let next = rig.control.on_knobs(A, Ok(BTreeMap::new()));
-    assert!(matches!(next[..], [Work::QueryGuest(id, _, _)] if id == b), "{next:?}");
+    assert!(matches!(next[..], [Work::ReadGuest(id, _)] if id == b), "{next:?}");
     // Two questions about A are out whether or not it is there.
     assert!(rig.control.on_guests(Ok(vec![named(b, "b")])).is_empty());
+    assert!(rig.metadata(A, Err(LibvirtError::Gone("a".to_owned()))).is_empty());
     let next = rig.control.on_job(A, &Err(LibvirtError::Gone("a".to_owned())));
     assert!(matches!(next[..], [Work::QueryGuest(id, _, _)] if id == b), "{next:?}");
 }

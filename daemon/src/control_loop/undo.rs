@@ -141,7 +141,12 @@ impl ControlLoop {
 
     /// The names of the guests that run although libvirt does not list them, and that the engine has not read before.
     fn unlisted(&self) -> Vec<String> {
-        let running = if self.is_listed { Vec::new() } else { (self.options.running)(&self.options.pid_dir) };
+        if self.is_listed {
+            return Vec::new();
+        }
+        let Some(running) = (self.options.running)(&self.options.pid_dir) else {
+            return vec!["any guest".to_owned()];
+        };
         let is_read = |pid| {
             self.engine.host().guests.values().any(|guest| guest.pid == Some(pid) && guest.knobs.is_known())
         };
@@ -159,7 +164,7 @@ impl ControlLoop {
         left.names.extend(self.unlisted());
         for (&id, tracked) in &self.guests {
             let guest = self.engine.host().guests.get(&id).filter(|_| self.has_adopted(id));
-            if guest.is_some_and(|guest| guest.knobs.is_settled()) {
+            if guest.is_some_and(|guest| guest.knobs.is_settled() && !self.misses_knob(guest)) {
                 left.settled.insert(id);
             } else {
                 left.names.insert(tracked.next.name.clone());
@@ -167,6 +172,14 @@ impl ControlLoop {
             }
         }
         left
+    }
+
+    /// Whether a knob that has to go back was missing at the last reading. Its vCPU may have been plugged in again since.
+    fn misses_knob(&self, guest: &Guest) -> bool {
+        guest.knobs.all_held().any(|(knob, held)| {
+            let is_missing = self.families().of(*knob).is_some() && !guest.knobs.values.contains_key(knob);
+            is_missing && held.set != *held.lasting()
+        })
     }
 
     /// `2 of 5 knobs are not back yet ...: cpu.shares, vcpu0.affinity of db1 (does not answer)`.

@@ -25,6 +25,8 @@ pub enum Work {
     BulkStats,
     /// Query the guest with this UUID and name; the result goes to `on_knobs`, `on_metadata`, `on_job` or `on_polling`.
     QueryGuest(GuestId, String, GuestQuery),
+    /// Make the queries for the guest's metadata and its knobs as one; the results go to `on_metadata` and `on_knobs`.
+    ReadGuest(GuestId, String),
     /// Perform the engine's effects. The result of each knob change goes to `on_written`; other effects are written to the journal.
     Perform(UnixMs, Vec<Effect>),
     /// Call `turns::align`; the result goes to `on_aligned`.

@@ -20,13 +20,16 @@ use super::link::{Link, connect_proxy, domain_proxy, guest_of};
 use super::moving::{self, Act, DomainStatus, Migration};
 use super::proxies::{AFFECT_LIVE, BACKUP, ConnectProxy, DomainProxy, LIST_ACTIVE, METADATA_ELEMENT};
 use super::stats::Coverage;
-use super::{GuestRef, GuestStats, Hypervisor, LibvirtError, LibvirtEvent, Metadata, metadata, stats};
+use super::{
+    Found, GuestRef, GuestStats, Hypervisor, KnobValues, LibvirtError, LibvirtEvent, Metadata, metadata,
+    stats,
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OnceCell;
 use trimtab_base::units::GuestId;
-use trimtab_tuner::knob::{Knob, KnobValue};
+use trimtab_tuner::knob::Knob;
 
 /// XML prefix of the element that Trimtab writes.
 const HELD_PREFIX: &str = "trimtab-held";
@@ -70,22 +73,37 @@ impl LibvirtDbus {
         move |domain| Target { domain, name, pid_dir, helper, scheduler, xml }
     }
 
+    /// Reads the knobs of these families. `xml` is the guest's live XML, if that has just been read.
     async fn read_knobs(
         &self,
         id: GuestId,
         families: Vec<&'static dyn KnobIo>,
-    ) -> Result<BTreeMap<Knob, KnobValue>, LibvirtError> {
+        xml: Option<String>,
+    ) -> Result<Found, LibvirtError> {
         let limit = self.link.config.read_timeout;
         let target = self.target(id);
-        self.domain("GetVcpuPinInfo", id, limit, move |domain| async move {
-            let target = target(domain);
-            let mut knobs = BTreeMap::new();
+        self.domain("read", id, limit, move |domain| async move {
+            let target = Target { xml: OnceCell::new_with(xml), ..target(domain) };
+            let mut values = BTreeMap::new();
             for io in families {
-                knobs.extend(io.read(&target).await?);
+                values.extend(io.read(&target).await?);
             }
-            Ok(knobs)
+            Ok(Found { values, target: Some(Arc::new(target)) })
         })
         .await
+    }
+
+    async fn xml(&self, id: GuestId) -> Result<String, LibvirtError> {
+        let limit = self.link.config.read_timeout;
+        self.domain("GetXMLDesc", id, limit, |domain| async move { domain.get_xml_desc(0).await }).await
+    }
+
+    fn parse_metadata(&self, id: GuestId, xml: &str) -> Result<Metadata, LibvirtError> {
+        metadata::of_domain(xml).map_err(|error| LibvirtError::Refused {
+            call: "GetXMLDesc",
+            subject: self.link.names.label(id),
+            text: error.to_string(),
+        })
     }
 
     /// Makes a call on a guest's domain object, first probing the guest if it may be hung.
@@ -249,28 +267,35 @@ impl Hypervisor for LibvirtDbus {
         Ok(records.into_iter().map(|(name, record)| GuestStats { name, ..record.stats }).collect())
     }
 
-    async fn knobs(&self, id: GuestId) -> Result<BTreeMap<Knob, KnobValue>, LibvirtError> {
-        self.read_knobs(id, self.knobs.to_vec()).await
+    async fn knobs(&self, id: GuestId) -> Result<KnobValues, LibvirtError> {
+        Ok(self.read_knobs(id, self.knobs.to_vec(), None).await?.values)
     }
 
-    async fn some_knobs(
+    async fn metadata_and_knobs(
         &self,
         id: GuestId,
-        wanted: &[Knob],
-    ) -> Result<BTreeMap<Knob, KnobValue>, LibvirtError> {
-        let families = self.knobs.iter().filter(|io| wanted.iter().any(|&knob| (io.family().owns)(knob)));
-        self.read_knobs(id, families.copied().collect()).await
+    ) -> (Result<Metadata, LibvirtError>, Result<KnobValues, LibvirtError>) {
+        let xml = self.xml(id).await;
+        let found = self.read_knobs(id, self.knobs.to_vec(), xml.as_ref().ok().cloned()).await;
+        (xml.and_then(|xml| self.parse_metadata(id, &xml)), found.map(|found| found.values))
     }
 
-    async fn set_knob(&self, change: &Change) -> Result<(), LibvirtError> {
+    async fn some_knobs(&self, id: GuestId, wanted: &[Knob]) -> Result<Found, LibvirtError> {
+        let families = self.knobs.iter().filter(|io| wanted.iter().any(|&knob| (io.family().owns)(knob)));
+        self.read_knobs(id, families.copied().collect(), None).await
+    }
+
+    async fn set_knob(&self, change: &Change, found: &Found) -> Result<(), LibvirtError> {
         let step = change.step().clone();
         let refused =
             |text: String| LibvirtError::Refused { call: "set", subject: step.guest_name.clone(), text };
         let io = self.knobs.iter().copied().find(|io| (io.family().owns)(step.knob));
         let io = io.ok_or_else(|| refused(format!("there is no knob {}", step.knob)))?;
         let (target, limit) = (self.target(step.guest), self.link.config.write_timeout);
+        let read = found.target.clone();
         self.domain("set", change.step().guest, limit, move |domain| async move {
-            io.write(&target(domain), step.knob, &step.to).await
+            let target = read.unwrap_or_else(|| Arc::new(target(domain)));
+            io.write(&target, step.knob, &step.to).await
         })
         .await
     }
@@ -284,15 +309,7 @@ impl Hypervisor for LibvirtDbus {
     }
 
     async fn metadata(&self, id: GuestId) -> Result<Metadata, LibvirtError> {
-        let limit = self.link.config.read_timeout;
-        let xml = self
-            .domain("GetXMLDesc", id, limit, |domain| async move { domain.get_xml_desc(0).await })
-            .await?;
-        metadata::of_domain(&xml).map_err(|error| LibvirtError::Refused {
-            call: "GetXMLDesc",
-            subject: self.link.names.label(id),
-            text: error.to_string(),
-        })
+        self.parse_metadata(id, &self.xml(id).await?)
     }
 
     async fn set_held(&self, id: GuestId, xml: &str) -> Result<(), LibvirtError> {

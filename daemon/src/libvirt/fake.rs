@@ -5,7 +5,7 @@ use super::events::EventSet;
 use super::held::Change;
 use super::lookups::{Listed, Network};
 use super::moving::{Act, Activity, DomainStatus, Migration};
-use super::{GuestRef, GuestStats, Hypervisor, LibvirtError, LibvirtEvent, Metadata};
+use super::{Found, GuestRef, GuestStats, Hypervisor, LibvirtError, LibvirtEvent, Metadata};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -252,7 +252,7 @@ impl Hypervisor for FakeHypervisor {
         self.about("GetVcpuPinInfo", id, |world, id| world.read(id, |guest| guest.knobs.clone())).await
     }
 
-    async fn set_knob(&self, change: &Change) -> Result<(), LibvirtError> {
+    async fn set_knob(&self, change: &Change, _found: &Found) -> Result<(), LibvirtError> {
         let (id, knob, value) = (change.step().guest, change.step().knob, change.step().to.clone());
         let written = |world: &mut World| {
             if let Some(guest) = world.guests.get_mut(&id) {

@@ -27,7 +27,7 @@ const ALL: &str = "all";
 /// Values of the `cpu-groups` attribute.
 const GROUPS: [(CpuGroups, &str); 2] = [(CpuGroups::V1, "v1"), (CpuGroups::V2, "v2")];
 
-/// Holdings read back from a guest's metadata. Having one proves that the knobs' original values have been saved.
+/// Holdings that a guest's metadata has been seen to have, or that libvirt has just put there. Having one proves that the knobs' original values have been saved.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Saved {
     guest: GuestId,

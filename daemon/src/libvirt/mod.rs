@@ -34,7 +34,7 @@ pub(crate) use definition::child;
 pub(crate) use disks::trace_volumes;
 pub use managers::by_agent as manager_by_agent;
 pub(crate) use pids::qemu_pid_in;
-pub use pids::{qemu_pid, running_guests};
+pub use pids::{Processes, qemu_pid, running_guests};
 pub use stats::decode as decode_stats;
 
 use held::Change;
@@ -42,6 +42,7 @@ use moving::{Act, DomainStatus, Migration};
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::path::Path;
+use std::sync::Arc;
 use trimtab_base::topology::CpuSet;
 use trimtab_base::units::GuestId;
 use trimtab_cluster::settle::Mark;
@@ -159,6 +160,18 @@ pub struct Metadata {
     pub definition: Definition,
 }
 
+/// The values of a guest's knobs.
+pub type KnobValues = BTreeMap<Knob, KnobValue>;
+
+/// What a writer has found before it writes.
+#[derive(Default)]
+pub struct Found {
+    /// The values of at least the knobs that it has asked for.
+    pub values: KnobValues,
+    /// Keeps libvirt's answers, so that the write need not ask again.
+    target: Option<Arc<knobs::Target>>,
+}
+
 /// A notification from libvirt. Pending events are delivered in the order of these variants, so a stopped guest is not queried first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LibvirtEvent {
@@ -181,20 +194,28 @@ pub trait Hypervisor: lookups::Lookups {
     /// Statistics of all active domains in one call, never waiting for a busy one.
     fn bulk_stats(&self) -> impl Future<Output = Result<Vec<GuestStats>, LibvirtError>> + Send;
     /// The current values of all of a guest's knobs.
-    fn knobs(
+    fn knobs(&self, id: GuestId) -> impl Future<Output = Result<KnobValues, LibvirtError>> + Send;
+    /// Both [`Self::metadata`] and [`Self::knobs`], which can share the XML.
+    fn metadata_and_knobs(
         &self,
         id: GuestId,
-    ) -> impl Future<Output = Result<BTreeMap<Knob, KnobValue>, LibvirtError>> + Send;
+    ) -> impl Future<Output = (Result<Metadata, LibvirtError>, Result<KnobValues, LibvirtError>)> + Send {
+        async move { (self.metadata(id).await, self.knobs(id).await) }
+    }
     /// The current values of at least the `wanted` knobs that the guest has. This takes fewer calls than reading all.
     fn some_knobs(
         &self,
         id: GuestId,
         _wanted: &[Knob],
-    ) -> impl Future<Output = Result<BTreeMap<Knob, KnobValue>, LibvirtError>> + Send {
-        self.knobs(id)
+    ) -> impl Future<Output = Result<Found, LibvirtError>> + Send {
+        async move { Ok(Found { values: self.knobs(id).await?, target: None }) }
     }
-    /// Changes one knob of the running guest, never its persistent definition.
-    fn set_knob(&self, change: &Change) -> impl Future<Output = Result<(), LibvirtError>> + Send;
+    /// Changes one knob of the running guest, never its persistent definition. `found` is what has just been read of that guest.
+    fn set_knob(
+        &self,
+        change: &Change,
+        found: &Found,
+    ) -> impl Future<Output = Result<(), LibvirtError>> + Send;
     /// Makes the periods of the guest's CPU quota longer by `ms`, until this is called with 0 or the quota is written.
     fn shift_period(&self, id: GuestId, ms: i64) -> impl Future<Output = Result<(), LibvirtError>> + Send;
     /// Reads and parses the guest's live XML.

@@ -236,7 +236,7 @@ impl Domain {
 /// Guests of the stand-in.
 pub(crate) const GUESTS: u8 = 6;
 
-fn path(number: u8) -> String {
+pub(crate) fn path(number: u8) -> String {
     format!("{ROOT}/domain/_{}", id(number).to_string().replace('-', "_"))
 }
 
@@ -255,7 +255,7 @@ pub(crate) async fn stand_in(bus: &PrivateBus, hung: u8) -> (Connection, Arc<Des
     (builder.name("org.libvirt").build().await.unwrap(), desk)
 }
 
-async fn client(bus: &PrivateBus, max_in_flight: usize) -> Arc<LibvirtDbus> {
+pub(crate) async fn client(bus: &PrivateBus, max_in_flight: usize) -> Arc<LibvirtDbus> {
     let config = LibvirtConfig {
         bus: bus.bus(),
         read_timeout: Duration::from_secs(1),

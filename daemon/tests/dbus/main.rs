@@ -6,6 +6,7 @@
 mod api;
 mod auth;
 mod bus;
+mod calls;
 mod ctl;
 mod daemon;
 mod fake;

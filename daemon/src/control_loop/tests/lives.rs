@@ -40,7 +40,7 @@ fn shares(shares: i64) -> Result<BTreeMap<Knob, KnobValue>, LibvirtError> {
 }
 
 fn queries(work: &[Work], wanted: GuestQuery) -> bool {
-    has(work, |w| matches!(w, Work::QueryGuest(A, _, query) if *query == wanted))
+    asked(work).contains(&(A, wanted))
 }
 
 impl Rig {

@@ -127,6 +127,9 @@ impl Running {
                     };
                     control.on_stats(now, Ok(GUESTS.map(of).into()))
                 }
+                Work::ReadGuest(id, name) => [GuestQuery::Metadata, GuestQuery::Knobs]
+                    .map(|query| Work::QueryGuest(id, name.clone(), query))
+                    .into(),
                 Work::QueryGuest(id, _, GuestQuery::Job) => control.on_job(id, &Ok(false)),
                 Work::QueryGuest(id, _, GuestQuery::Knobs) => {
                     control.on_knobs(id, Ok([(SHARES, KnobValue::Number(self.guests[&id].2))].into()))

@@ -152,3 +152,42 @@ fn a_slow_libvirt_is_asked_less_often_for_the_knobs_that_are_held() {
     };
     assert_eq!([20, 500, 20].map(&mut reads_in_a_minute), [12, 2, 12]);
 }
+
+#[test]
+fn without_libvirt_guests_that_cannot_be_known_fail_a_restore_and_a_stop() {
+    let mut host = Pinned { rig: Rig::in_mode(Mode::Enforce), out: Vec::new() };
+    host.rig.control.options.running = |_| None;
+    let mut answer = host.restore(None);
+    (0..11).for_each(|_| drop(host.rig.tick()));
+    assert!(unfinished(&mut answer).ends_with("whatever any guest may carry (libvirt is away)"));
+    assert_eq!(Vec::from_iter(host.rig.control.leftovers().names), ["any guest"]);
+}
+
+#[test]
+fn while_knobs_are_written_only_guests_that_are_unknown_are_read() {
+    let mut two = Pinned::new(1);
+    let (control, new) = (&mut two.rig.control, GuestId([3; 16]));
+    control.options.max_queries = 100;
+    let named = [(A, "a"), (B, "b"), (new, "c")].map(|(id, name)| GuestRef { id, name: name.to_owned() });
+    control.on_guests(Ok(named.into()));
+    two.tick();
+    let _answer = two.restore(None);
+    let (control, batch) = (&mut two.rig.control, two.out.remove(0));
+    let written = Written { saved: true, outcomes: vec![Outcome::Done] };
+    let mut work = control.on_written(MonoNs(two.rig.now), UnixMs(1), &batch, &written);
+    work.extend(control.on_libvirt(MonoNs(0), LibvirtEvent::Tunable(batch.guest)));
+    work.extend(control.on_libvirt(MonoNs(0), LibvirtEvent::Metadata(new)));
+    work.extend(two.rig.metadata(new, Ok(nothing())));
+    assert_eq!(asked(&work), [(new, GuestQuery::Metadata)]);
+    two.take(work);
+    let mut later = Vec::new();
+    while let Some(next) = two.out.pop() {
+        let written = Written { saved: true, outcomes: vec![Outcome::Done; next.steps.len()] };
+        let work = two.rig.control.on_written(MonoNs(two.rig.now), UnixMs(1), &next, &written);
+        later.extend(asked(&work));
+        two.take(work);
+    }
+    later.retain(|(_, query)| *query == GuestQuery::Knobs);
+    later.sort();
+    assert_eq!(later, [A, B].map(|id| (id, GuestQuery::Knobs)), "each once");
+}

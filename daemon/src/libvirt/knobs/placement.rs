@@ -2,6 +2,9 @@
 //!
 //! The kernel's view takes precedence, because taskset, numad and a slice's cpuset bypass libvirt.
 
+mod pins;
+
+use super::super::definition::child;
 use super::super::proxies::AFFECT_LIVE;
 use super::{Answer, KnobIo, Target, refused};
 use crate::libvirt::{online_cpus, qemu_pid};
@@ -24,14 +27,28 @@ impl KnobIo for PlacementIo {
     fn read<'a>(&'a self, target: &'a Target) -> Answer<'a, Vec<(Knob, KnobValue)>> {
         Box::pin(async move {
             let domain = &target.domain;
-            let vcpus = domain.get_vcpu_pin_info(AFFECT_LIVE).await?;
-            let mut knobs: Vec<_> = (0..).zip(&vcpus).map(|(n, map)| (vcpu(n), cpus(map))).collect();
-            knobs.push((EMULATOR, cpus(&domain.get_emulator_pin_info(AFFECT_LIVE).await?)));
-            let threads = domain.get_iothread_info(AFFECT_LIVE).await?;
-            knobs.extend(threads.iter().map(|(id, map)| (iothread(*id), cpus(map))));
+            let online = online_cpus(Path::new("/sys"));
+            let (defined, has_iothreads) = {
+                let xml = target.xml().await?;
+                let root = xml.root_element();
+                (
+                    online.as_ref().and_then(|online| pins::defined(root, online)),
+                    child(root, "iothreads").is_some(),
+                )
+            };
+            let mut knobs = defined.unwrap_or_default();
+            if knobs.is_empty() {
+                let vcpus = domain.get_vcpu_pin_info(AFFECT_LIVE).await?;
+                knobs.extend((0..).zip(&vcpus).map(|(n, map)| (vcpu(n), cpus(map))));
+                knobs.push((EMULATOR, cpus(&domain.get_emulator_pin_info(AFFECT_LIVE).await?)));
+            }
+            if has_iothreads {
+                let threads = domain.get_iothread_info(AFFECT_LIVE).await?;
+                knobs.extend(threads.iter().map(|(id, map)| (iothread(*id), cpus(map))));
+            }
             let pid = qemu_pid(&target.pid_dir, &target.name);
             let real = pid.map(|pid| affinities(Path::new("/proc"), pid)).unwrap_or_default();
-            Ok(corrected(knobs, &real, online_cpus(Path::new("/sys")).as_ref()))
+            Ok(corrected(knobs, &real, online.as_ref()))
         })
     }
 

@@ -9,7 +9,7 @@ use crate::control_loop::guests::{GuestMetadata, GuestQuery};
 use crate::control_loop::legacy::Legacy;
 use crate::control_loop::{ControlLoop, LoopOptions, Work};
 use crate::handle::{Request, View};
-use crate::libvirt::{GuestRef, GuestStats, Hypervisor, LibvirtError, LibvirtEvent};
+use crate::libvirt::{GuestRef, GuestStats, Hypervisor, KnobValues, LibvirtError, LibvirtEvent};
 use crate::run::STOP_TIMEOUTS;
 use crate::sensors::Sensors;
 use crate::setup::loop_options;
@@ -43,6 +43,7 @@ enum Event {
     Guests(Result<Vec<GuestRef>, LibvirtError>),
     Knobs(GuestId, Result<BTreeMap<Knob, KnobValue>, LibvirtError>),
     Metadata(GuestId, Box<Result<GuestMetadata, LibvirtError>>),
+    Read(GuestId, Box<Result<GuestMetadata, LibvirtError>>, Result<KnobValues, LibvirtError>),
     Job(GuestId, Result<bool, LibvirtError>),
     Polling(GuestId, Result<Option<u64>, LibvirtError>),
     Libvirt(LibvirtEvent),
@@ -113,9 +114,8 @@ impl Daemon {
             ..Start::default()
         });
         let (sender, view) = watch::channel(Arc::default());
-        let running = |_: &Path| {
-            super::HOST.with_borrow(|host| host.iter().flat_map(|host| host.lock().running()).collect())
-        };
+        let running =
+            |_: &Path| super::HOST.with_borrow(|host| host.as_ref().map(|host| host.lock().running()));
         let options = LoopOptions { running, ..loop_options(config, sys.join("pids")) };
         let control =
             ControlLoop::new(engine, sensors, options, newest, String::new(), Legacy::default(), sender);
@@ -231,6 +231,11 @@ impl Daemon {
             }
             Event::Knobs(id, answer) => control.on_knobs(id, answer),
             Event::Metadata(id, answer) => control.on_metadata(now, wall, id, *answer),
+            Event::Read(id, metadata, knobs) => {
+                let mut work = control.on_metadata(now, wall, id, *metadata);
+                work.extend(control.on_knobs(id, knobs));
+                work
+            }
             Event::Job(id, answer) => control.on_job(id, &answer),
             Event::Polling(id, answer) => control.on_polling(now, id, &answer),
             Event::Libvirt(event) => control.on_libvirt(now, event),
@@ -255,6 +260,10 @@ impl Daemon {
                     }
                 }
                 .boxed_local(),
+                Work::ReadGuest(id, name) => Box::pin(async move {
+                    let (metadata, knobs) = reader.carried_and_knobs(id, &name).await;
+                    Event::Read(id, Box::new(metadata), knobs)
+                }),
                 Work::Perform(_, effects) => {
                     effects.into_iter().for_each(|effect| self.perform(effect));
                     continue;

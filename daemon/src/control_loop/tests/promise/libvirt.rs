@@ -5,7 +5,7 @@ use crate::libvirt::fake::FakeHypervisor;
 use crate::libvirt::held::Change;
 use crate::libvirt::lookups::{Definitions, DiskSize, Listed, Lookups, Network, Volume};
 use crate::libvirt::moving::{Act, DomainStatus, Migration};
-use crate::libvirt::{GuestRef, GuestStats, Hypervisor, LibvirtError, LibvirtEvent, Metadata};
+use crate::libvirt::{Found, GuestRef, GuestStats, Hypervisor, LibvirtError, LibvirtEvent, Metadata};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -171,7 +171,7 @@ impl Hypervisor for Connection {
         .await
     }
 
-    async fn set_knob(&self, change: &Change) -> Result<()> {
+    async fn set_knob(&self, change: &Change, _found: &Found) -> Result<()> {
         let step = change.step();
         self.about("Set", step.guest, |host, n| {
             write(host, n, Target::Knob(step.knob), &|| format!("{} = {}", step.knob, step.to), |host| {

@@ -14,6 +14,7 @@ mod findings;
 mod gang;
 mod hosts;
 mod hours;
+mod interruptions;
 mod large;
 mod layout;
 mod memory;

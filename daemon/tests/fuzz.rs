@@ -19,6 +19,8 @@ mod kernel_text;
 mod recording;
 #[path = "../../fuzz/bodies/rules.rs"]
 mod rules;
+#[path = "../../fuzz/bodies/scheduler_trace.rs"]
+mod scheduler_trace;
 
 use proptest::prelude::*;
 use std::collections::BTreeMap;
@@ -102,6 +104,15 @@ fn frames() -> Vec<Vec<u8>> {
     messages.map(|message| frame(message).encode()).into()
 }
 
+/// A format, and a switch and a wake-up in it.
+fn traces() -> Vec<Vec<u8>> {
+    let record = |tracepoint: u16| {
+        let header = [&9u32.to_ne_bytes()[..], &[0; 2], &96u16.to_ne_bytes()].concat();
+        [&header[..], &[1; 20], &tracepoint.to_ne_bytes(), &[0; 66]].concat()
+    };
+    vec![[vec![7, 24, 32, 56, 8, 24, 32], record(7), record(8)].concat()]
+}
+
 /// The first ticks of a recording, uncompressed: gzip would notice all damage.
 fn recordings() -> Vec<Vec<u8>> {
     use trimtabd::recording::{Reader, frame, preamble};
@@ -145,6 +156,11 @@ proptest! {
     #[test]
     fn frames_between_hosts(bytes in damaged(frames())) {
         cluster_frame::run(&bytes);
+    }
+
+    #[test]
+    fn scheduler_traces(bytes in damaged(traces())) {
+        scheduler_trace::run(&bytes);
     }
 
     #[test]

@@ -17,7 +17,7 @@ mod wire;
 pub use server::{end_reservations, serve};
 
 use link::Link;
-use perf::{Found, Group};
+use perf::{Found, Group, TraceFormat};
 use service::Service;
 use std::io::{self, ErrorKind};
 use std::os::fd::OwnedFd;
@@ -128,6 +128,14 @@ impl Helper {
     /// Opens the event that records a thread's context switches, and if `is_sampling` where it runs.
     pub fn switches(&self, pid: i32, tid: i32, is_sampling: bool) -> io::Result<OwnedFd> {
         self.ask(&Request::Switches { pid, tid, is_sampling })?.1.pop().ok_or_else(unexpected)
+    }
+
+    /// Opens the tracepoints of a CPU's context switches and of its wake-ups, for all threads of the host.
+    pub fn scheduler(&self, cpu: u32) -> io::Result<(TraceFormat, [OwnedFd; 2])> {
+        match self.ask(&Request::Scheduler { cpu })? {
+            (Answer::Format(format), files) => Ok((format, files.try_into().map_err(|_| unexpected())?)),
+            _ => Err(unexpected()),
+        }
     }
 
     /// Opens the energy counters of the CPUs and the memory. Each comes with its joules per count.

@@ -37,6 +37,9 @@ impl Service {
                 let thread = self.guests.get(pid)?.thread(tid)?;
                 return Ok((Answer::Done, vec![thread.open(|tid| perf::open_switches(tid, is_sampling))?]));
             }
+            Request::Scheduler { cpu } => {
+                return perf::open_scheduler(cpu).map(|(format, files)| (Answer::Format(format), files));
+            }
             Request::Energy => {
                 let (files, scales) = perf::open_energy().into_iter().unzip();
                 return Ok((Answer::Scales(scales), files));

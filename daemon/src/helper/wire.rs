@@ -1,6 +1,6 @@
 //! What the daemon and the helper say to each other: one packet of JSON for a request, and one with descriptors for its answer.
 
-use super::perf::{Event, Found};
+use super::perf::{Event, Found, TraceFormat};
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage,
     SendFlags, recvmsg, sendmsg,
@@ -21,6 +21,7 @@ pub(super) enum Request {
     Probe,
     Counters { pid: i32, tid: i32, guest_only: bool },
     Switches { pid: i32, tid: i32, is_sampling: bool },
+    Scheduler { cpu: u32 },
     Energy,
     Follow { pid: i32, before: String },
     Reservation { pid: i32 },
@@ -33,6 +34,7 @@ pub(super) enum Answer {
     Done,
     Found(Found),
     Counters(Vec<Event>),
+    Format(TraceFormat),
     Scales(Vec<f64>),
     Reserved(u64),
     Reservable,

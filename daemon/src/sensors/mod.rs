@@ -17,6 +17,7 @@ pub mod perf;
 mod ring;
 mod settings;
 pub mod source;
+mod stalls;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -27,6 +28,7 @@ mod vhost;
 
 pub use energy::Energy;
 pub use hardware::Hardware;
+pub use stalls::{StallsFor, count_events};
 
 use crate::helper::Helper;
 use allowed::TopologySensor;
@@ -193,6 +195,7 @@ pub struct Sensors {
     about: String,
     sources: Vec<Box<dyn Source>>,
     together: Overlap,
+    stalls: stalls::StallSensor,
 }
 
 /// Which cgroup version has the CPU controller on this host, and so gives shares their scale. Process 1 settles that at boot.
@@ -239,6 +242,7 @@ impl Sensors {
             config,
             about: status::describe_host(),
             sources: Vec::new(),
+            stalls: stalls::StallSensor::default(),
         })
     }
 

@@ -43,6 +43,7 @@ impl Sensors {
         report("psi", on(self.host.has_psi(), "off: no /proc/pressure (old kernel, or booted with psi=0)"));
         report("links", self.links.status());
         report("perf", self.perf.text());
+        report("stalls", self.stalls_status());
         report("helper", self.config.helper.status());
         report(
             "priority",

@@ -5,9 +5,11 @@
 mod events;
 pub(crate) mod pmu;
 mod scale;
+mod scheduler;
 
 pub use events::{CpuModel, Event, Group, l2_misses, llc_misses};
 pub use scale::Scaler;
+pub use scheduler::{TraceFormat, open_scheduler};
 
 use perf_event::events::{Dynamic, Software};
 use perf_event::{Builder, Clock, Counter, ReadFormat, SampleFlag};

@@ -10,7 +10,7 @@ mod stand_in;
 mod topology;
 
 /// Says that this machine cannot show what a test is for; a failure where nothing may be skipped.
-fn skipped(test: &str, why: &str) {
+pub(super) fn skipped(test: &str, why: &str) {
     let required = std::env::var_os("TRIMTAB_REQUIRE_LIVE").is_some_and(|value| value == "1");
     assert!(!required, "{test} cannot run and TRIMTAB_REQUIRE_LIVE=1: {why}");
     // Not eprintln!: the harness would swallow it.

@@ -72,6 +72,23 @@ fn live_the_daemon_outlives_its_helper_and_says_what_is_missing_without_one() {
     assert_eq!(sensor(&trimtab, "perf"), "off: sensors.helper is false");
 }
 
+/// The hosts have PID namespaces, of which the tracepoints know nothing.
+#[test]
+fn live_the_stalls_of_real_guests_reach_the_display() {
+    let site = live!(Site::of(1));
+    let host = site.host(0);
+    let metadata =
+        "<guest xmlns='urn:trimtab:guest:1'><latency-target-ms>5</latency-target-ms></guest>".to_owned();
+    let _guest = host.guest(&GuestSpec { metadata, ..spec("idle") }).unwrap();
+    let trimtab = Trimtab::start(host, &quick("observe")).unwrap();
+    wait_for("a p99 of its waiting", SOON, || {
+        let shown: Value = trimtab.json(&["guest", "idle"]).map_err(|error| error.to_string())?;
+        let has_waited = shown["wait_p99_ms"].as_f64().is_some_and(|p99| p99 > 0.0);
+        has_waited.then_some(()).ok_or_else(|| format!("{}: {shown}", sensor(&trimtab, "stalls")))
+    })
+    .unwrap();
+}
+
 /// Holds a reservation for the guest as a daemon would, and asks for it again whenever the file /run/asked/again appears.
 const HOLDER: &str = r#"use IO::Socket::UNIX; $| = 1; $pid = `cat /run/libvirt/qemu/job.pid` + 0;
     for (1..2400) {

@@ -55,7 +55,7 @@ fn a_limit_does_not_follow_bursts_of_other_processes() {
     let (mut w, job, _) = beside(Load::Burner, 2, job());
     let process = w.guest("process", Load::Idle, 1, 1024);
     w.sensing = |_, sample| sample.guests.retain(|_, guest| guest.name != "process");
-    w.seconds(45);
+    w.seconds(150);
     let mut quotas = Vec::new();
     for second in 0..120 {
         w.host.set_load(process, if second % 12 < 4 { Load::Burner } else { Load::Idle });
@@ -146,7 +146,8 @@ fn a_gang_pays_its_part_of_a_trial_and_nothing_afterwards() {
         assert_eq!(w.count(Verdict::Kept), 1, "{story}");
         let (quota, cpus) = *in_trial.iter().min_by_key(|(quota, _)| *quota).unwrap();
         assert!(cpus >= quota as f64 / PERIOD_US as f64, "the burner gets no less than the job: {story}");
-        assert!(afterwards[2..].iter().all(|(it, _)| *it == afterwards[2].0 && *it >= 90_000), "{story}");
+        let quotas = afterwards[2..].iter().map(|(quota, _)| *quota);
+        assert!(quotas.is_sorted() && afterwards[2].0 >= 90_000, "{story}");
     }
 }
 

@@ -41,14 +41,14 @@ impl Shape {
         w.host.topology =
             Arc::new(Topology { cpus: (0..self.cpus).map(cpu).collect(), ..Topology::default() });
         w.large = Some(Large::with(constants));
-        w.is_long = true;
+        (w.is_long, w.host.has_helper, w.host.jobs_log) = (true, true, true);
         w
     }
 }
 
-/// Takes all perf events away, as Debian's default does.
+/// Turns the helper off, and so all perf events. A job that sends packets then gets no turns, so the host's jobs are silent.
 pub(crate) fn deny_perf(w: &mut World) {
-    w.has_perf = false;
+    (w.has_perf, w.host.has_helper, w.host.jobs_log) = (false, false, false);
     w.sensing =
         |_, sample| sample.guests.values_mut().flat_map(|it| &mut it.threads).for_each(|it| it.perf = None);
 }
@@ -77,6 +77,14 @@ pub(crate) fn start_service(w: &mut World, clients_per_s: f64) -> GuestId {
     let it = guest(w, id);
     (it.cost, it.program.clients_per_s) = (4.0, Some(clients_per_s));
     (it.program.traits.sends, it.program.traits.request_bytes) = (true, 200);
+    id
+}
+
+/// Starts a guest that answers packets, and fills the time between them with other work.
+pub(crate) fn start_busy_service(w: &mut World, vcpus: u32) -> GuestId {
+    let id = start(w, Load::Burner, vcpus);
+    let program = &mut guest(w, id).program;
+    (program.packets_per_s, program.is_asked) = (50, true);
     id
 }
 

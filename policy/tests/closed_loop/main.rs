@@ -32,6 +32,7 @@ mod services;
 mod sixty;
 mod small;
 mod soft_scaling;
+mod tails;
 mod unmarked;
 mod vcpus;
 mod verdicts;

@@ -3,7 +3,7 @@
 //! docs/internals/algorithms/simulator.md has the command.
 
 use super::world::World;
-use super::world::host::{Changes, Draw, Load};
+use super::world::host::{Changes, Draw, Guest, Load};
 use super::{hosts, hours, large, layout, sixty, small};
 
 /// Runs a host of the kind that the seed selects.
@@ -46,6 +46,12 @@ fn decisions_of_many_hosts() {
         let harmed = truths.iter().filter(|truth| truth.is_harmed()).count();
         let (gain, guests, writes) = (hosts::host_gain(&world, &truths), truths.len(), world.writes);
         println!("{seed} = {kind}: gain {gain:.5}, {harmed} of {guests} harmed, {writes} writes");
+        let serves = |guest: &&Guest| guest.program.is_asked || guest.program.clients_per_s.is_some();
+        for guest in
+            world.host.guests.values().filter(serves).filter(|guest| guest.program.truth.has_longer_tail())
+        {
+            println!("{seed} ! {} has a longer tail: {:?}", guest.name, guest.program.truth.tails);
+        }
         world.lint.violations.iter().for_each(|violation| println!("{seed} ! {violation}"));
         assert!(world.at_originals(), "host {seed}: {}", world.differences());
     }

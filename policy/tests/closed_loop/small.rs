@@ -1,4 +1,4 @@
-//! The random hosts without their marks and with a service on every other: the gain against static settings, and who is harmed.
+//! The random hosts without their marks and with a light or a busy service on most: the gain against static settings, and who is harmed.
 
 use super::hosts;
 use super::hours::random_host;
@@ -17,6 +17,8 @@ pub(crate) fn unmarked(seed: u64, has_perf: bool) -> World {
     }
     if seed % 2 == 1 {
         hosts::start_service(&mut w, Draw(seed).log_between(5.0, 300.0));
+    } else if seed % 4 == 2 {
+        hosts::start_busy_service(&mut w, 1);
     }
     if !has_perf {
         hosts::deny_perf(&mut w);

@@ -13,6 +13,7 @@ use crate::identify::memory::MemoryUse;
 use crate::identify::network::{Link, PROGRESS_PER_S, Traffic};
 use crate::identify::service::Clients;
 use crate::identify::{Bottleneck, Finding, GuestRole};
+use crate::knob::cpu::{PLACEMENT, RESERVATION};
 use crate::knob::{FamilyName, Knob, KnobValue, Name};
 use crate::objective::{Score, Term};
 use crate::reconcile::{HasKnobs, Knobs};
@@ -118,6 +119,8 @@ pub struct Guest {
     pub is_owed: bool,
     /// What the kept changes that help it have been measured to bring: 0.5 is half as much again.
     pub granted: f64,
+    /// The same for the tail of its waits.
+    pub granted_tail: f64,
     /// What is known about the spinning of its vCPUs.
     pub spin: Spin,
     /// The mean of its latest stalls, and when the last was measured.
@@ -452,6 +455,9 @@ impl Host {
         if guest.is_transient {
             return reason("it has just come, and others here were soon gone again");
         }
+        if family == PLACEMENT && guest.knobs.number(RESERVATION).is_some_and(|us| us > 0) {
+            return reason("its vCPUs are reserved, and so cannot be pinned");
+        }
         if !guest.knobs.is_known() {
             return reason("its knobs have not been read yet");
         }
@@ -463,11 +469,7 @@ impl Host {
 
     /// The guest's manager, if this family's knobs would get in the way of its migrations.
     fn manager_against(&self, guest: &Guest, family: FamilyName) -> Option<&'static str> {
-        guest
-            .meta
-            .rules
-            .manager
-            .filter(|_| family.as_str() == "placement" && !self.config.placement.pin_managed)
+        guest.meta.rules.manager.filter(|_| family == PLACEMENT && !self.config.placement.pin_managed)
     }
 
     /// The reasons of [`Self::why_blocked`] that do not pass by themselves: the admin or another tuner has the last word.

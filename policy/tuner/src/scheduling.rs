@@ -1,7 +1,7 @@
 //! What a guest's knobs mean to the kernel's scheduler.
 
 use crate::host::{Guest, Host};
-use crate::knob::cpu::{NICE, NICE_STEP, PERIOD_US, QUOTA, SHARES};
+use crate::knob::cpu::{NICE, NICE_STEP, PERIOD_US, QUOTA, RESERVATION, RESERVATION_PERIOD_US, SHARES};
 use crate::knob::{Knob, KnobValue};
 use crate::reach::role;
 use crate::sample::ThreadRole;
@@ -9,6 +9,9 @@ use trimtab_base::topology::{CpuGroups, CpuSet};
 
 /// The measured fraction of a gang's CPU time in which its vCPUs overlap when it takes turns (docs/internals/algorithms/gang.md).
 pub(crate) const OVERLAP_IN_TURNS: f64 = 0.8;
+
+/// The weight that stands for a reservation, which goes before all shares.
+const RESERVED_WEIGHT: f64 = 1e3;
 
 /// The default and the limits of `cpu.shares`.
 pub(crate) struct SharesRange {
@@ -39,6 +42,8 @@ pub(crate) struct Scheduling {
     cpus: Vec<(ThreadRole, CpuSet)>,
     /// CPU time that the whole guest may use, in CPUs, if it is limited.
     pub(crate) limit: Option<f64>,
+    /// The part of the time that is reserved for each vCPU.
+    pub(crate) reserved: Option<f64>,
 }
 
 impl Scheduling {
@@ -65,10 +70,15 @@ impl Scheduling {
             // vhost workers live in the emulator's group.
             cpus.extend((role == ThreadRole::Emulator).then(|| (ThreadRole::Vhost, pin.clone())));
         }
+        let part = |knob, period| number(knob).filter(|us| *us > 0).map(|us| us as f64 / period as f64);
+        let reserved = part(RESERVATION, RESERVATION_PERIOD_US);
+        let busy = || f64::from(guest.finding.features.busy_vcpus().max(1));
+        let weight = shares.map_or_else(by_nice, |(shares, range)| shares as f64 / range.default as f64);
         Self {
-            weight: shares.map_or_else(by_nice, |(shares, range)| shares as f64 / range.default as f64),
+            weight: reserved.map_or(weight, |_| RESERVED_WEIGHT),
             cpus,
-            limit: number(QUOTA).filter(|quota| *quota > 0).map(|quota| quota as f64 / PERIOD_US as f64),
+            limit: reserved.map(|part| part * busy()).or(part(QUOTA, PERIOD_US)),
+            reserved,
         }
     }
 

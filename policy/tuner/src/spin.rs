@@ -16,14 +16,16 @@ const TIGHT: f64 = 0.8;
 /// The weight of evidence that a verdict needs, and the most that is remembered, in samples.
 const WEIGHT_MIN: f64 = 200.0;
 const WEIGHT_MAX: f64 = 2_000.0;
-/// With this much more of its samples in code that was never seen while all vCPUs ran, a guest runs another program.
-const OTHER_PROGRAM: f64 = 0.3;
-/// How long a probe lasts at most, and once it has confirmed a verdict.
+/// How long a probe lasts at most, and once the program has a firm verdict.
 const PROBE_MS: u64 = 12_000;
 const CONFIRM_MS: u64 = 4_000;
-/// The pause between two probes, and that for a guest whose vCPUs have slept meanwhile.
+/// The pause between two probes is this part of the time for which the guest has run its program, so a stage is noticed within that part
+/// of the one before. It is at most the first of these times, or the second if the vCPUs have slept meanwhile.
+const PAUSE_PART: u64 = 8;
 const PAUSE_MS: u64 = 300_000;
-const PAUSE_MIN_MS: u64 = 30_000;
+const PAUSE_SLEPT_MS: u64 = 30_000;
+/// The programs of one guest that are told apart and remembered.
+pub const PROGRAMS: usize = 4;
 
 /// Samples of the vCPUs' instruction pointers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,6 +49,9 @@ pub struct SpinSample {
     pub together: Hits,
     /// While one of them had none.
     pub apart: Hits,
+    /// A number for the program that the guest runs: 0 for the first, and the same again when its code returns.
+    #[serde(default)]
+    pub program: u32,
 }
 
 /// How a guest's busy vCPUs depend on each other.
@@ -74,12 +79,26 @@ impl Coupling {
     }
 }
 
-/// What the samples of one guest have shown, and when it is probed.
+/// What the samples have shown of a program that the guest does not run now.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+struct Earlier {
+    program: u32,
+    verdict: Coupling,
+    /// The weight, and the mean shares together and apart.
+    evidence: (f64, f64, f64),
+}
+
+/// What the samples of one guest have shown, and when it is probed.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Spin {
-    /// The latest verdict.
+    /// The latest verdict on the present program.
     pub verdict: Coupling,
+    /// That program, and since when it is known to run.
+    pub(crate) program: u32,
+    since: Option<MonoNs>,
+    /// The programs before it, the latest first.
+    earlier: Vec<Earlier>,
     /// Whether the sensor has ever answered for this guest, which takes perf events.
     pub is_sampled: bool,
     /// The weight of the evidence, and the mean shares of waiting code.
@@ -89,16 +108,34 @@ pub struct Spin {
     /// The samples of the tick before, which stand in if a tick has hardly any of one kind.
     previous: SpinSample,
     /// When the last probe began.
-    probed: Option<MonoNs>,
+    pub(crate) probed: Option<MonoNs>,
     has_slept: bool,
-    /// How often a verdict was lost to another program. Each may cost a trial, so the probes get rarer.
-    doubts: u32,
 }
 
 impl Spin {
-    /// Adds a tick. The sensor keeps learning which code waits, so only shares of the same or of neighbouring ticks are compared (Mantel
-    /// and Haenszel's weights).
-    pub(crate) fn add(&mut self, sample: Option<SpinSample>) {
+    /// Adds a tick, and returns whether the guest has gone over to another program.
+    pub(crate) fn add(&mut self, sample: Option<SpinSample>, now: MonoNs) -> bool {
+        let next = sample.map(|sample| sample.program).filter(|next| *next != self.program);
+        if let Some(next) = next {
+            self.turn_to(next, now);
+        }
+        self.weigh(sample);
+        next.is_some()
+    }
+
+    fn turn_to(&mut self, program: u32, now: MonoNs) {
+        let known = self.earlier.extract_if(.., |it| it.program == program).next().unwrap_or_default();
+        let evidence = (self.weight, self.together, self.apart);
+        self.earlier.insert(0, Earlier { program: self.program, verdict: self.verdict, evidence });
+        self.earlier.truncate(PROGRAMS - 1);
+        (self.program, self.verdict, (self.weight, self.together, self.apart)) =
+            (program, known.verdict, known.evidence);
+        (self.since, self.probed, self.previous) = (Some(now), Some(now), SpinSample::default());
+    }
+
+    /// The sensor keeps learning which code waits, so only shares of the same or of neighbouring ticks are compared (Mantel and
+    /// Haenszel's weights).
+    fn weigh(&mut self, sample: Option<SpinSample>) {
         let previous = std::mem::replace(&mut self.previous, sample.unwrap_or_default());
         let Some(sample) = sample else { return };
         self.is_sampled = true;
@@ -106,13 +143,6 @@ impl Spin {
         let (together, apart) =
             (fuller(sample.together, previous.together), fuller(sample.apart, previous.apart));
         let (one, other) = (f64::from(together.samples), f64::from(apart.samples));
-        if self.verdict == Coupling::Independent
-            && other >= WEIGHT_MIN
-            && apart.share() > self.apart + OTHER_PROGRAM
-        {
-            (self.verdict, self.weight, self.doubts) =
-                (Coupling::Unknown, 0.0, self.doubts.saturating_add(1));
-        }
         if one * other <= 0.0 {
             return;
         }
@@ -140,21 +170,38 @@ impl Spin {
         self.has_slept = true;
     }
 
+    /// Whether any of the guest's recent programs spins.
+    pub(crate) fn has_spun(&self) -> bool {
+        let mut verdicts = self.earlier.iter().map(|it| it.verdict).chain([self.verdict]);
+        verdicts.any(|verdict| matches!(verdict, Coupling::Spinning(_)))
+    }
+
     pub(crate) fn is_probe_due(&self, now: MonoNs) -> bool {
-        self.probed.is_none_or(|at| {
-            now.ms_since(at) >= if self.has_slept { PAUSE_MIN_MS << self.doubts.min(3) } else { PAUSE_MS }
-        })
+        let part_ms =
+            self.since.filter(|_| self.is_sampled).map_or(PAUSE_MS, |at| now.ms_since(at) / PAUSE_PART);
+        let pause_ms = part_ms.min(if self.has_slept { PAUSE_SLEPT_MS } else { PAUSE_MS });
+        self.probed.is_none_or(|at| now.ms_since(at) >= self.probe_ms() + pause_ms)
     }
 
-    /// Begins a probe, whose samples will outweigh the earlier ones.
     pub(crate) fn begin_probe(&mut self, now: MonoNs) {
-        (self.probed, self.has_slept, self.weight) = (Some(now), false, self.weight.min(WEIGHT_MIN / 2.0));
+        (self.probed, self.has_slept) = (Some(now), false);
+        self.since.get_or_insert(now);
     }
 
-    /// Whether a probe is under way. Without perf events it ends early, too.
+    /// Whether the first probe of this program is under way, which may give a verdict without any change.
+    pub(crate) fn may_yet_tell(&self, now: MonoNs) -> bool {
+        self.is_probed(now) && self.probed == self.since
+    }
+
+    /// Whether a probe is under way.
     pub(crate) fn is_probed(&self, now: MonoNs) -> bool {
-        let is_settled = !self.is_sampled || self.weight >= 4.0 * WEIGHT_MIN;
-        self.probed.is_some_and(|at| now.ms_since(at) < if is_settled { CONFIRM_MS } else { PROBE_MS })
+        self.probed.is_some_and(|at| now.ms_since(at) < self.probe_ms())
+    }
+
+    /// A probe only has to name the program, once there are enough samples of that.
+    fn probe_ms(&self) -> u64 {
+        let is_open = self.is_sampled && self.weight < 4.0 * WEIGHT_MIN;
+        if is_open { PROBE_MS } else { CONFIRM_MS }
     }
 }
 
@@ -167,7 +214,7 @@ mod tests {
         let mut spin = Spin::default();
         for tick in ticks {
             let [together, apart] = tick.map(|(samples, waiting)| Hits { samples, waiting });
-            spin.add(Some(SpinSample { together, apart }));
+            spin.add(Some(SpinSample { together, apart, program: 0 }), MonoNs(0));
         }
         spin.verdict
     }
@@ -199,10 +246,21 @@ mod tests {
     }
 
     #[test]
-    fn another_program_ends_the_verdict() {
-        assert_eq!(
-            after(&[[(900, 180), (900, 180)], [(0, 0), (900, 180)], [(0, 0), (900, 800)]]),
-            Coupling::Unknown
-        );
+    fn a_program_that_returns_has_its_verdict_at_once() {
+        let mut spin = Spin::default();
+        let mut run = |program, waiting, ticks| {
+            let [together, apart] = [180, waiting].map(|waiting| Hits { samples: 900, waiting });
+            let sample = SpinSample { together, apart, program };
+            let samples = std::iter::once(SpinSample { program, ..SpinSample::default() });
+            samples.chain(vec![sample; ticks]).for_each(|it| _ = spin.add(Some(it), MonoNs(0)));
+            (spin.verdict.loss_apart() > 0.0, spin.verdict == Coupling::Independent, spin.has_spun())
+        };
+        assert_eq!(run(0, 600, 3), (true, false, true));
+        assert_eq!(run(1, 180, 0), (false, false, true));
+        assert_eq!(run(1, 180, 3), (false, true, true));
+        assert_eq!(run(0, 600, 0), (true, false, true));
+        assert_eq!(run(1, 180, 0), (false, true, true));
+        let later: Vec<bool> = (2..5).map(|program| run(program, 180, 3).2).collect();
+        assert_eq!(later, [true, true, false]);
     }
 }

@@ -6,9 +6,10 @@ use trimtab_tuner::spin::SpinSample;
 
 /// The number of bins is 2 to this power.
 const BIN_BITS: u32 = 11;
+pub(super) const BINS: usize = 1 << BIN_BITS;
 /// Code waits if its share of the samples is this many times as large while the vCPUs run apart.
 const WAITING_TIMES: f32 = 1.3;
-/// The samples of each kind that have to be learned first, and the number at which all are halved, so that old programs fade.
+/// The samples of each kind that have to be learned first, and the number at which all are halved, so that old samples fade.
 const SAMPLES_MIN: u16 = 60;
 const SAMPLES_MAX: u16 = 4_000;
 
@@ -22,6 +23,11 @@ impl Bin {
         let line = address >> if is_translated { 9 } else { 6 };
         Self((line.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (u64::BITS - BIN_BITS)) as usize)
     }
+
+    /// Its number, below [`BINS`].
+    pub(super) fn number(self) -> usize {
+        self.0
+    }
 }
 
 struct Histogram {
@@ -31,7 +37,7 @@ struct Histogram {
 
 impl Default for Histogram {
     fn default() -> Self {
-        Self { bins: vec![0; 1 << BIN_BITS], samples: 0 }
+        Self { bins: vec![0; BINS], samples: 0 }
     }
 }
 
@@ -55,12 +61,6 @@ impl Histogram {
 pub(super) struct Code {
     together: Histogram,
     apart: Histogram,
-}
-
-impl std::fmt::Debug for Code {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Code").finish_non_exhaustive()
-    }
 }
 
 impl Code {

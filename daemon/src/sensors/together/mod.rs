@@ -4,11 +4,12 @@
 //! run times are sampled, and spinning is not seen.
 
 mod code;
+mod programs;
 mod sampled;
 mod switches;
 
 use crate::helper::{Helper, is_away};
-use code::Code;
+use programs::Programs;
 use sampled::Sampler;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -54,8 +55,8 @@ impl Watch {
 #[derive(Debug, Default)]
 pub(super) struct Overlap {
     guests: BTreeMap<i32, Watch>,
-    /// What has been learned of each vCPU's thread. It outlasts a watch, because the vCPUs of a wide guest seldom run together.
-    code: BTreeMap<(i32, i32), Code>,
+    /// What has been learned of each guest's code. It outlasts a watch, because the vCPUs of a wide guest seldom run together.
+    programs: BTreeMap<i32, Programs>,
     sampler: Sampler,
     helper: Helper,
 }
@@ -106,19 +107,13 @@ impl Overlap {
         let Some(seen) = seen.flatten() else {
             return (needs_sampler.then(|| self.sampler.of(proc_root, pid, tids)).flatten(), None);
         };
-        let count = |samples: Vec<Vec<_>>| {
-            let mut sum = SpinSample::default();
-            for (tid, samples) in tids.iter().zip(samples) {
-                self.code.entry((pid, *tid)).or_default().count(&samples, &mut sum);
-            }
-            sum
-        };
+        let count = |samples: Vec<_>| self.programs.entry(pid).or_default().count(tids, &samples);
         (Some(seen.together), seen.samples.map(count))
     }
 
     /// Forgets the processes that no longer exist.
     pub(super) fn retain(&mut self, exists: impl Fn(i32) -> bool) {
-        self.code.retain(|(pid, _), _| exists(*pid));
+        self.programs.retain(|pid, _| exists(*pid));
         for (pid, _) in self.guests.extract_if(.., |pid, _| !exists(*pid)) {
             self.sampler.forget(pid);
         }

@@ -5,6 +5,7 @@ mod draw;
 mod large;
 mod sample;
 mod scheduler;
+mod writers;
 
 pub(crate) use draw::Draw;
 pub(crate) use large::{Changes, Constants, Large, Phases, Program, Traits, Truth, numa};
@@ -15,7 +16,7 @@ use std::sync::Arc;
 use trimtab_base::topology::{CpuSet, Topology};
 use trimtab_base::units::GuestId;
 use trimtab_tuner::control::disk;
-use trimtab_tuner::control::gang::{NO_LIMIT, PERIOD_US, QUOTA};
+use trimtab_tuner::control::gang::{NO_LIMIT, PERIOD_US, QUOTA, RESERVATION, RESERVATION_PERIOD_US};
 use trimtab_tuner::control::placement::{self, EMULATOR, iothread, vcpu};
 use trimtab_tuner::control::priority::{NICE, SHARES};
 use trimtab_tuner::control::{memory, vcpus};
@@ -23,12 +24,7 @@ use trimtab_tuner::decision::Holdings;
 use trimtab_tuner::knob::{Knob, KnobValue, Name};
 use trimtab_tuner::sample::{GuestMeta, GuestState, Numa, PerfEvents, ThreadRole};
 use trimtab_tuner::tuners::Tuner;
-
-/// Stages of one request of the writer and its device time, in nanoseconds; some 590 KiB, so 146 MB/s alone.
-const STAGES: [(ThreadRole, u64); 3] =
-    [(ThreadRole::Vcpu(0), 1_500_000), (ThreadRole::Iothread(1), 500_000), (ThreadRole::Emulator, 1_500_000)];
-const DEVICE_NS: u64 = 600_000;
-const REQUEST_BYTES: u64 = 600_000;
+use writers::STAGES;
 
 /// The limit of each guest's disk.
 pub(crate) const DISK: Knob = Name::new("vda.bytes_per_s");
@@ -145,12 +141,23 @@ pub(crate) struct Guest {
 
 impl Guest {
     /// The knob values as libvirt would report them, with the balloon's actual size.
-    fn read_knobs(&self) -> BTreeMap<Knob, KnobValue> {
+    fn read_knobs(&self, may_reserve: bool) -> BTreeMap<Knob, KnobValue> {
         let mut knobs = self.knobs.clone();
+        knobs.retain(|knob, _| may_reserve || *knob != RESERVATION);
         if let (Some(ram), Some(kib)) = (&self.ram, knobs.get_mut(&memory::KNOB)) {
             *kib = KnobValue::Number(ram.left().try_into().unwrap());
         }
         knobs
+    }
+
+    /// The part of the time that is reserved for each vCPU.
+    pub(crate) fn reserved(&self) -> Option<f64> {
+        let us = self.knobs.get(&RESERVATION)?.number().filter(|us| *us > 0)?;
+        Some(us as f64 / RESERVATION_PERIOD_US as f64)
+    }
+
+    pub(crate) fn is_pinned(&self, all: &CpuSet) -> bool {
+        (0..self.vcpus).filter_map(|n| self.knobs.get(&vcpu(n))?.cpus()).any(|pin| !all.is_subset(pin))
     }
 
     fn is_throttled(&self) -> bool {
@@ -196,11 +203,9 @@ pub(crate) struct Host {
     /// The other tuners on the host.
     pub(crate) tuners: Vec<Tuner>,
     pub(crate) numa: Arc<Numa>,
-}
-
-/// The duration of one request in ns, at `speed` bytes per second.
-fn seconds(speed: f64) -> u64 {
-    (REQUEST_BYTES as f64 / speed * 1e9) as u64
+    /// Whether vCPUs can be reserved, and whether jobs send log lines.
+    pub(crate) has_helper: bool,
+    pub(crate) jobs_log: bool,
 }
 
 pub(crate) fn guest_id(name: &str) -> GuestId {
@@ -232,6 +237,8 @@ impl Host {
             mem_total_kib: None,
             tuners: Vec::new(),
             numa: Arc::default(),
+            has_helper: false,
+            jobs_log: false,
         }
     }
 
@@ -256,6 +263,7 @@ impl Host {
         if self.domain != Priorities::Nice {
             knobs.insert(QUOTA, KnobValue::Number(NO_LIMIT));
         }
+        knobs.extend(self.has_helper.then_some((RESERVATION, KnobValue::Number(NO_LIMIT))));
         let threads = roles
             .into_iter()
             .map(|role| {
@@ -381,6 +389,10 @@ impl Host {
             };
             guest.limit =
                 guest.quota.or(number(QUOTA).filter(|&us| us > 0).map(|us| us as f64 / PERIOD_US as f64));
+            if let Some(part) = guest.reserved() {
+                (guest.weight, guest.limit) =
+                    (1e4, Some(part * f64::from(guest.vcpus - guest.program.idle_vcpus)));
+            }
             let pins: BTreeMap<ThreadRole, &CpuSet> = guest
                 .knobs
                 .iter()
@@ -415,58 +427,5 @@ impl Host {
     fn skip_second(&mut self) {
         self.now_ns += 1_000_000_000;
         self.wall_ms += 1000;
-    }
-
-    /// Stalls the shared disk.
-    pub(crate) fn hang_disk(&mut self, seconds: u64) {
-        self.disk_busy_until = self.now_ns + seconds * 1_000_000_000;
-    }
-
-    /// Starts the longest-eligible request if the shared disk is free.
-    fn feed_disk(&mut self) {
-        let Some(speed) = self.shared_disk.filter(|_| self.disk_busy_until <= self.now_ns) else { return };
-        let waiting =
-            self.guests.values_mut().filter(|g| g.queued.is_some_and(|(due, _)| due <= self.now_ns));
-        let Some(guest) = waiting.min_by_key(|guest| guest.queued) else { return };
-        let (_, since) = guest.queued.take().unwrap_or_default();
-        self.disk_busy_until = self.now_ns + seconds(speed);
-        guest.latency_ns += self.disk_busy_until - since;
-        guest.device_until = Some(self.disk_busy_until);
-    }
-
-    fn finish_devices(&mut self) {
-        self.feed_disk();
-        let due: Vec<GuestId> = self
-            .guests
-            .iter()
-            .filter(|(_, g)| g.device_until.is_some_and(|t| t <= self.now_ns))
-            .map(|(id, _)| *id)
-            .collect();
-        for id in due {
-            let guest = self.guests.get_mut(&id).unwrap();
-            guest.device_until = None;
-            guest.bytes += REQUEST_BYTES;
-            guest.requests += 1;
-            self.wake(id, STAGES[0].0, STAGES[0].1);
-        }
-    }
-
-    fn stage_done(&mut self, id: GuestId, role: ThreadRole) {
-        match STAGES.iter().position(|(r, _)| *r == role) {
-            Some(n) if n + 1 < STAGES.len() => self.wake(id, STAGES[n + 1].0, STAGES[n + 1].1),
-            _ => {
-                let noise = 1.0 + self.noise * (2.0 * self.random() - 1.0);
-                let guest = self.guests.get_mut(&id).unwrap();
-                let takes = DEVICE_NS as f64 * guest.device * noise;
-                if self.shared_disk.is_none() {
-                    guest.device_until = Some(self.now_ns + takes as u64);
-                    return;
-                }
-                let limit = guest.knobs.get(&DISK).and_then(KnobValue::number);
-                let due = self.now_ns.max(guest.next_allowed);
-                guest.next_allowed = due + limit.filter(|&bps| bps > 0).map_or(0, |bps| seconds(bps as f64));
-                guest.queued = Some((due, self.now_ns));
-            }
-        }
     }
 }

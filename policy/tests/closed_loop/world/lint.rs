@@ -165,7 +165,10 @@ impl Lint {
             // A quota on trial shrinks with the capacity, and never grows.
             let shrinks = |planned: &Step| {
                 let is_same = (planned.guest, planned.knob, &planned.from) == (c.guest, c.knob, &c.from);
-                is_same && c.knob == gang::QUOTA && c.to.number() > Some(0) && c.to < planned.to
+                is_same
+                    && [gang::QUOTA, gang::RESERVATION].contains(&c.knob)
+                    && c.to.number() > Some(0)
+                    && c.to < planned.to
             };
             let planned = open.flat_map(|d| &d.changes).any(|planned| planned == c || shrinks(planned));
             // A limit that was kept is fitted to the load.
@@ -200,6 +203,7 @@ impl Lint {
             let is = g.knobs.get(&c.knob).cloned();
             self.check(is.as_ref() == Some(&c.from), || format!("{c:?} starts from {is:?}"));
         }
+        self.check(c.to.cpus().is_none() || g.reserved().is_none(), || format!("{c:?} beside a reservation"));
         let valid = match (&c.to, host.domain) {
             // An original may include offline CPUs; the kernel uses the rest.
             (KnobValue::Cpus(_), _) if self.truth.get(&(c.guest, c.knob)) == Some(&c.to) => true,
@@ -208,6 +212,10 @@ impl Lint {
             (KnobValue::Number(n), _) if c.knob == vcpus::KNOB => (1..=64).contains(n),
             (KnobValue::Number(n), _) if c.knob == memory::KNOB => *n >= 64 << 10,
             (KnobValue::Number(n), _) if c.knob == gang::QUOTA => *n == gang::NO_LIMIT || *n >= 1_000,
+            (KnobValue::Number(gang::NO_LIMIT), _) if c.knob == gang::RESERVATION => true,
+            (KnobValue::Number(n), _) if c.knob == gang::RESERVATION => {
+                (1..gang::RESERVATION_PERIOD_US).contains(n) && !g.is_pinned(&host.topology.cpu_set())
+            }
             (KnobValue::Number(n), _) if c.knob == NICE => (0..=19).contains(n),
             (KnobValue::Number(s), Priorities::CgroupV1) => (2..=262_144).contains(s),
             (KnobValue::Number(s), Priorities::CgroupV2) => (2..=10_000).contains(s),

@@ -231,6 +231,7 @@ impl World {
             guest.spin =
                 real.and_then(|(it, together)| sensor.read(it, together, wanted.spin && self.has_perf));
             guest.together = guest.together.filter(|_| wanted.together || guest.spin.is_some());
+            guest.stalls.take_if(|_| !self.has_perf || !(wanted.stalls || self.ticks.is_multiple_of(10)));
         }
         // Every scenario checks replays on the way, unless it is long or large.
         if self.ticks == 4 && self.tape.is_none() && !self.is_long && self.host.guests.len() <= 16 {

@@ -16,8 +16,8 @@ const BIAS: f64 = 0.04;
 pub(crate) struct Sensor {
     cpu_ns: u64,
     was_wanted: bool,
-    /// The samples of each vCPU so far, together and apart.
-    learned: [f64; 2],
+    /// Each load that has been seen, with the samples of each vCPU so far, together and apart.
+    programs: Vec<(Load, [f64; 2])>,
 }
 
 impl Sensor {
@@ -28,10 +28,18 @@ impl Sensor {
         if !(std::mem::replace(&mut self.was_wanted, is_wanted) && is_wanted) {
             return None;
         }
+        if guest.load == Load::Idle {
+            return None;
+        }
         let vcpus = f64::from(guest.vcpus - guest.program.idle_vcpus);
         let each = [together, (run / vcpus - together).max(0.0)].map(|time| time * PER_S);
-        let has_learned = self.learned.iter().all(|samples| *samples >= LEARNED);
-        self.learned = [0, 1].map(|n| self.learned[n] + each[n]);
+        let program = self.programs.iter().position(|(load, _)| *load == guest.load).unwrap_or_else(|| {
+            self.programs.push((guest.load, [0.0; 2]));
+            self.programs.len() - 1
+        });
+        let learned = &mut self.programs[program].1;
+        let has_learned = learned.iter().all(|samples| *samples >= LEARNED);
+        *learned = [0, 1].map(|n| learned[n] + each[n]);
         let mut draw = Draw(self.cpu_ns);
         let mut hits = |each: f64, share: f64| {
             let samples = if has_learned { (each * vcpus).round() } else { 0.0 };
@@ -40,6 +48,10 @@ impl Sensor {
         };
         let apart =
             if guest.load == Load::Ranks { 1.0 } else { BY_CHANCE + BIAS * Draw(guest.pid as u64).share() };
-        Some(SpinSample { together: hits(each[0], BY_CHANCE), apart: hits(each[1], apart) })
+        Some(SpinSample {
+            together: hits(each[0], BY_CHANCE),
+            apart: hits(each[1], apart),
+            program: program as u32,
+        })
     }
 }

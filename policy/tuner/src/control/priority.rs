@@ -6,7 +6,7 @@
 //! | `shares-x2`, `-x4`, `-x8` | guests that wait on I/O get so many times the shares of their weight, one step at a time |
 //! | `io-first` | those whose vCPUs sleep meanwhile get 8 times the shares of their weight at once |
 //! | `io-first-by-weight` | the same, and all others get shares by their weights |
-//! | `services-first` | services that use less than they are entitled to get 8 times the shares of their weight; all of the above include this |
+//! | `services-first` | services that use less than they are entitled to get 64 times the shares of their weight; all of the above include this |
 //! | `nice-by-weight` | without cgroups: the lighter an active guest is than the heaviest one, the nicer it is made |
 //! | `nice-x2`, `-x4`, `-x8` | the same, guests that wait on I/O counting as so many times their weight, one step at a time |
 //! | `nice-io-first` | whatever the weights, the others are made so nice that sleeping I/O guests and light services count 8 times |
@@ -24,7 +24,7 @@ use super::{
 use crate::decision::Step;
 use crate::host::{Guest, Host};
 use crate::identify::{Bottleneck, GuestRole};
-use crate::knob::cpu::{GANG, NICE_STEP, QUOTA};
+use crate::knob::cpu::{GANG, NICE_STEP, QUOTA, RESERVATION};
 use crate::knob::{Knob, KnobValue};
 use crate::rates::Rates;
 use crate::rules::Rule;
@@ -51,8 +51,10 @@ pub static FAMILY: Family = Family {
 
 /// The shares of a guest that mostly sleeps, as a multiple of its weight. They make it run sooner.
 const SLEEPER_TIMES: u32 = 8;
+/// The same for a service. Its tail goes on shrinking up to here: memcached's p99 was a quarter shorter than with 8 times.
+const SERVICE_TIMES: u32 = 64;
 /// Raised shares end when their guest uses this many times its entitlement.
-const OVERDRAWN: f64 = 1.05;
+pub(super) const OVERDRAWN: f64 = 1.05;
 
 /// The factors by which I/O guests may be boosted.
 const BOOSTS: [u32; 3] = [2, 4, 8];
@@ -101,7 +103,7 @@ impl Controller for Priority {
         let (services, raised): (Vec<&Guest>, Vec<Step>) =
             services.into_iter().filter_map(|it| Some((it, raise(host, it)?))).take(limit).unzip();
         let what = format!(
-            "the services get CPU shares for up to {SLEEPER_TIMES} times their weight ({})",
+            "the services get CPU shares for up to {SERVICE_TIMES} times their weight ({})",
             names(services.iter().copied())
         );
         // If nothing else remained of a plan, it would raise the services in another guest's name.
@@ -149,7 +151,7 @@ impl Controller for Priority {
 
 /// Whether the guest's shares follow a gang's turns.
 fn is_set_by_gang(guest: &Guest) -> bool {
-    [QUOTA, SHARES].into_iter().any(|knob| guest.knobs.is_owned_by(knob, GANG))
+    [QUOTA, RESERVATION, SHARES].into_iter().any(|knob| guest.knobs.is_owned_by(knob, GANG))
 }
 
 /// Whether Trimtab's nice values favour one guest over the other far more than a higher weight would explain.
@@ -329,7 +331,8 @@ fn waits_for_io(guest: &Guest) -> bool {
 
 /// The step that gives a guest the shares of one that mostly sleeps, unless it has them.
 fn raise(host: &Host, guest: &Guest) -> Option<Step> {
-    step(guest, SHARES, shares(host, guest, SLEEPER_TIMES)?).filter(|it| it.to > it.from)
+    let times = if guest.serves() { SERVICE_TIMES } else { SLEEPER_TIMES };
+    step(guest, SHARES, shares(host, guest, times)?).filter(|it| it.to > it.from)
 }
 
 /// The largest boost at once, without and with the weights. Single steps may each be too small to measure, and weights alone can make a

@@ -271,7 +271,10 @@ impl Engine {
             thread_io: guest.finding.role.does_io(),
             spin: tried || guest.spin.is_probed(at),
             together: tried || gang::needs_overlap(host, guest),
-            stalls: guest.latency_target_ms().is_some(),
+            stalls: guest.finding.features.has_tail
+                && (guest.stalls.is_none()
+                    || guest.latency_target_ms().is_some()
+                    || self.supervisor.measured_with(guest.id).is_some()),
             limits: at <= guest.stable_since.after_ms(REREAD_LIMITS_MS.max(2 * host.tick_ms())),
         }
     }

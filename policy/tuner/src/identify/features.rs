@@ -173,6 +173,10 @@ pub struct Features {
     pub figure: Option<Figure>,
     /// Whether it keeps answering clients.
     pub answers: bool,
+    /// Whether the tail of its waits is guarded: it keeps answering packets and is not marked to take turns, or has a latency target.
+    pub has_tail: bool,
+    /// Whether the p99 of its waits is above its latency target.
+    pub misses_target: bool,
     /// The part of its CPU time that it is known to lose to spinning.
     pub spinning: f64,
 }

@@ -224,7 +224,7 @@ impl Finding {
         let speed = speed(&features, role, cpus);
         let lost = Lost { cpu: 1.0 - speed.unwrap_or(1.0) * (1.0 - features.spinning), ..Lost::default() };
         let is_prompt = features.serves() && features.wait_per_slice_s < Some(service::WAIT_MIN_S);
-        let waits = lost.cpu * 100.0 >= config.contention_pct && !is_prompt;
+        let waits = (lost.cpu * 100.0 >= config.contention_pct && !is_prompt) || features.misses_target;
         let idle_elsewhere = if waits { idle_elsewhere(&features, role, idle_outside) } else { 0.0 };
         let bottleneck = match speed {
             None if role == GuestRole::Idle => Bottleneck::None,

@@ -4,6 +4,8 @@ use super::{FamilyName, Knob, Name};
 
 /// The family that owns the quota, and sets shares along with it.
 pub(crate) const GANG: FamilyName = Name::new("gang");
+/// The family that owns the affinities, which rule out a reservation.
+pub(crate) const PLACEMENT: FamilyName = Name::new("placement");
 
 /// CPU shares (cgroup v1: 2..=262144, default 1024) or weight (v2: 1..=10000, default 100), in libvirt's unit.
 pub const SHARES: Knob = Name::new("cpu.shares");
@@ -26,3 +28,8 @@ pub const PERIOD: Knob = Name::new("cpu.period");
 pub const RESERVATION: Knob = Name::new("cpu.reservation");
 /// The period of [`RESERVATION`]: a few of the kernel's own time slices, and a whole number of its ticks.
 pub const RESERVATION_PERIOD_US: i64 = 12_000;
+
+/// Whether it is one of the two knobs that can hold a gang to its turns.
+pub(crate) fn is_turn_limit(knob: Knob) -> bool {
+    knob == QUOTA || knob == RESERVATION
+}

@@ -95,6 +95,8 @@ struct Limit {
     cpus: f64,
     /// If the guest takes turns with its neighbours, the fraction of its CPU time in which its vCPUs overlap.
     together: Option<f64>,
+    /// The part of the time that is reserved for each of its vCPUs.
+    reserved: Option<f64>,
 }
 
 /// The model's result for one guest, before calibration.
@@ -287,7 +289,11 @@ fn classes(host: &Host, guests: &[&Guest], changed: &Changed<'_>) -> (Vec<Class>
         weights.push(scheduling.weight);
         // The model shares out all CPUs, including the part that other processes use, so scale the quota to match.
         let cpus = scheduling.limit.map_or(f64::INFINITY, |limit| limit * scale);
-        limits.push(Limit { cpus, together: scheduling.limit.map(|_| OVERLAP_IN_TURNS) });
+        limits.push(Limit {
+            cpus,
+            together: scheduling.limit.map(|_| OVERLAP_IN_TURNS),
+            reserved: scheduling.reserved,
+        });
         if subject.finding.role == GuestRole::Idle {
             continue;
         }
@@ -321,7 +327,22 @@ fn classes(host: &Host, guests: &[&Guest], changed: &Changed<'_>) -> (Vec<Class>
             add(load.role, load.run, load.run + load.wait);
         }
     }
+    yield_to_reservations(guests, usable.len() as f64, &mut limits);
     (classes, weights, limits)
+}
+
+/// Limits each guest to what the turns of reserved gangs leave its vCPUs, whatever its weight.
+fn yield_to_reservations(guests: &[&Guest], cpus: f64, limits: &mut [Limit]) {
+    let busy = |guest: &Guest| f64::from(guest.finding.features.busy_vcpus()).min(cpus);
+    let reserved = guests.iter().zip(&*limits).filter_map(|(gang, it)| Some((busy(gang), it.reserved?)));
+    let turns: Vec<(f64, f64)> = reserved.collect();
+    for (guest, limit) in guests.iter().zip(limits).filter(|(_, limit)| limit.reserved.is_none()) {
+        let own = busy(guest);
+        let lost: f64 = turns.iter().map(|(width, part)| part * (width + own - cpus).clamp(0.0, own)).sum();
+        if lost > 0.0 {
+            limit.cpus = limit.cpus.min((own - lost).max(0.0));
+        }
+    }
 }
 
 /// Runnable competitors that each guest's threads meet, weighted by how much each thread runs.

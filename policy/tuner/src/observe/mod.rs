@@ -100,7 +100,9 @@ impl Observer {
         for (id, of_guest) in &rates.guests {
             let Some(guest) = host.guests.get_mut(id) else { continue };
             guest.clients.update(of_guest, rates.at);
-            guest.spin.add(of_guest.spin);
+            if guest.spin.add(of_guest.spin, rates.at) {
+                guest.stable_since = guest.stable_since.max(rates.at.before_ms(1));
+            }
             stalls::remember(&mut guest.stalls, of_guest.stalls.as_ref(), rates.at);
         }
         let idle = ByAffinity::new(host);
@@ -144,7 +146,12 @@ impl Observer {
             guest.current_habit.habit.and_then(|habit| guest.usual_pace.get(&habit)).copied();
         features.stalls = guest.stalls.as_ref().map(|(stalls, _)| stalls.clone());
         features.is_queued = guest.traffic.is_queued;
-        features.answers = guest.clients.are_answered(host.now) && !guest.is_mpi();
+        let (target_ms, sends) = (guest.latency_target_ms(), guest.clients.are_answered(host.now));
+        features.answers = (sends || target_ms.is_some()) && !guest.is_mpi();
+        let is_asked = sends && !guest.clients.are_silent(host.now);
+        features.has_tail = (is_asked && !guest.is_node && !guest.meta.gang) || target_ms.is_some();
+        features.misses_target =
+            features.stalls.as_ref().zip(target_ms).is_some_and(|(stalls, ms)| 1e3 * stalls.p99_s() > ms);
         features.spinning = features.overlap().map_or(0.0, |it| guest.coupling().loss_apart() * (1.0 - it));
         Some(if guest.limited { features.throttling_as_wait() } else { features })
     }
@@ -212,7 +219,10 @@ fn is_limited(families: Families, guest: &Guest) -> bool {
 fn begin_probes(host: &mut Host) {
     let now = host.now;
     let mut vcpus: u32 = host.present().filter(|it| it.spin.is_probed(now)).map(Guest::known_vcpus).sum();
-    for guest in host.guests.values_mut().filter(|it| !it.is_marked_independent()) {
+    let mut guests: Vec<&mut Guest> =
+        host.guests.values_mut().filter(|it| !it.is_marked_independent()).collect();
+    guests.sort_by_key(|guest| guest.spin.probed);
+    for guest in guests {
         let features = &guest.finding.features;
         if features.busy_vcpus() < 2 {
             guest.spin.sleeps();

@@ -13,6 +13,9 @@ pub struct CardRates {
     pub bps: [f64; 2],
     /// Packets sent per second; 0 if they are not counted.
     pub packets: f64,
+    /// The same for the packets received.
+    #[serde(default)]
+    pub received_packets: f64,
 }
 
 /// One link of the host.
@@ -33,10 +36,9 @@ pub(super) fn cards(begin: &[NetSample], end: &[NetSample], dt_s: f64) -> BTreeM
     let card = |e: &NetSample| {
         let b = begin.iter().find(|b| b.name == e.name)?;
         let bps = [per_s(b.rx_bytes, e.rx_bytes, dt_s)?, per_s(b.tx_bytes, e.tx_bytes, dt_s)?];
-        Some((
-            e.name.clone(),
-            CardRates { bps, packets: per_s(b.tx_pkts, e.tx_pkts, dt_s).unwrap_or_default() },
-        ))
+        let [received_packets, packets] = [(b.rx_pkts, e.rx_pkts), (b.tx_pkts, e.tx_pkts)]
+            .map(|(b, e)| per_s(b, e, dt_s).unwrap_or_default());
+        Some((e.name.clone(), CardRates { bps, packets, received_packets }))
     };
     end.iter().filter_map(card).collect()
 }

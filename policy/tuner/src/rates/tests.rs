@@ -181,7 +181,7 @@ fn interfaces_without_names_are_not_mixed_up() {
         ..NetSample::default()
     };
     let nets = |bytes| [net("", None), net("", None), net("vnet0", Some(bytes))];
-    let card = CardRates { bps: [10.0; 2], packets: 0.0 };
+    let card = CardRates { bps: [10.0; 2], ..CardRates::default() };
     assert_eq!(network::cards(&nets(10), &nets(30), 2.0), [("vnet0".to_owned(), card)].into());
     assert!(network::cards(&nets(10)[..2], &nets(30)[..2], 2.0).is_empty());
 }

@@ -296,6 +296,15 @@ impl Blocks {
         Some(self.compare(&off, &on))
     }
 
+    /// A guest that the change is for, and that has gone over to another program. Blocks of two programs cannot be compared.
+    pub(super) fn changed_program(&self, host: &Host) -> Option<&str> {
+        let mut gainers =
+            self.subjects.iter().filter(|(_, it)| it.side == Side::Gains && !self.is_by_clock());
+        let (_, subject) = gainers
+            .find(|(id, it)| host.guests.get(id).is_some_and(|guest| guest.spin.program != it.program))?;
+        Some(&subject.name)
+    }
+
     /// Describes a guest that the change has starved in the last ticks, which cannot wait for statistics.
     pub(super) fn starving(&self, host: &Host, observer: &Observer) -> Option<String> {
         if self.arm == Arm::Off || self.measured.0 < MIN_TICKS {

@@ -1,6 +1,7 @@
 //! The decisions that the supervisor tracks, the wishes that they stand for, and how they are kept and withdrawn.
 
 use super::gains::Outcomes;
+use super::memory::{Memory, Shown};
 use super::trial::{End, Trial};
 use super::work::gainers;
 use super::{Blame, Core, Key};
@@ -66,6 +67,7 @@ pub(super) struct Decisions {
     pub(super) loose: BTreeMap<Key, Wish>,
     closing: Vec<Closing>,
     pub(super) ranks: Ranks,
+    pub(super) memory: Memory,
     /// The decisions that probation has yet to admit, with the tallies of their trials.
     pub(super) newly_kept: Vec<(DecisionId, Outcomes)>,
     /// The withdrawn decisions that the jobs have yet to learn of, with the reasons.
@@ -132,6 +134,9 @@ impl Decisions {
             match end {
                 End::Keep(summary) => self.keep_proved(core, trial, summary),
                 End::Revert { why, blame } => {
+                    if let Some(pairs) = trial.unfinished(&core.host) {
+                        self.memory.note(trial.setting.clone(), pairs);
+                    }
                     self.offset_vcpus(core, &trial.decision, |step| core.host.held(step).is_some());
                     let decision = Decision { outcome: format!("reverted: {why}"), ..trial.decision };
                     self.close(core, Closing { decision, blame: *blame, worth: trial.worth }, why);
@@ -147,6 +152,9 @@ impl Decisions {
         core.chooser.closed(now.0, config.cool_down_ms);
         core.log.effects.push(Effect::Learn(lesson));
         self.newly_kept.push((*id, trial.tallies.continued()));
+        if trial.may_be_recalled() {
+            self.memory.note(trial.setting, Shown::Proven(*id, trial.tallies.continued()));
+        }
         let verdict = if trial.accepted { Verdict::Accepted } else { Verdict::Kept };
         self.keep(core, trial.decision, trial.kind, verdict, summary);
     }

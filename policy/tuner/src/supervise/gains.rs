@@ -7,20 +7,23 @@ use crate::spin::Coupling;
 use std::collections::BTreeMap;
 use trimtab_base::units::{GuestId, UnixMs};
 
-/// What one change does to each guest that it is measured on.
+/// What one change does to the work of each guest that it is measured on, and to the tail of its waits.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Outcomes(BTreeMap<GuestId, Tallies>);
+pub(super) struct Outcomes(BTreeMap<GuestId, Tallies>, BTreeMap<GuestId, Tally>);
 
 impl Outcomes {
     /// Empty tallies for these guests.
     pub(super) fn of(subjects: &Subjects) -> Self {
         let works = subjects.iter().filter(|(_, it)| it.measures[0].unit != Unit::Promptness);
-        Self(works.map(|(id, _)| (*id, Tallies::default())).collect())
+        Self(works.map(|(id, _)| (*id, Tallies::default())).collect(), BTreeMap::new())
     }
 
     /// Adds a pair of blocks.
     pub(super) fn add(&mut self, compared: &Compared) {
         for (id, guest) in &compared.guests {
+            if let Some((_, tail)) = guest.guards.iter().find(|(measure, _)| measure.unit.is_tail()) {
+                self.1.entry(*id).or_default().add(*tail);
+            }
             let Some(pairs) = guest.bounds() else { continue };
             self.0.entry(*id).or_default().iter_mut().zip(pairs).for_each(|(tally, pair)| tally.add(pair));
         }
@@ -32,14 +35,18 @@ impl Outcomes {
         1.0 - if guest.meta.gang { one.ratio() } else { one.ratio().min(other.ratio()) }
     }
 
-    /// The guest's speed with the change over that without, if the change helps it, and else 1.
-    pub(super) fn granted(&self, guest: GuestId) -> f64 {
-        self.0.get(&guest).map_or(1.0, |[one, other]| one.ratio().min(other.ratio()).max(1.0))
+    /// The guest's speed with the change over that without, by its work and by its tail; 1 where the change does not help it.
+    pub(super) fn granted(&self, guest: GuestId) -> [f64; 2] {
+        let work = self.0.get(&guest).map(|[one, other]| one.ratio().min(other.ratio()));
+        [work, self.1.get(&guest).map(Tally::ratio)].map(|ratio| ratio.map_or(1.0, |ratio| ratio.max(1.0)))
     }
 
     /// The same measurements, for the time from now on.
     pub(super) fn continued(&self) -> Self {
-        Self(self.0.iter().map(|(id, tallies)| (*id, tallies.map(Tally::continued))).collect())
+        Self(
+            self.0.iter().map(|(id, tallies)| (*id, tallies.map(Tally::continued))).collect(),
+            self.1.clone(),
+        )
     }
 
     /// Makes this the outcome of both changes, where this one was measured with the `earlier` one on.
@@ -47,6 +54,10 @@ impl Outcomes {
         for (id, theirs) in &earlier.0 {
             let ours = self.0.entry(*id).or_default();
             *ours = [0, 1].map(|n| ours[n].on_top_of(&theirs[n]));
+        }
+        for (id, theirs) in &earlier.1 {
+            let ours = self.1.entry(*id).or_default();
+            *ours = ours.on_top_of(theirs);
         }
     }
 }
@@ -109,6 +120,7 @@ impl Accounts {
         self.0.remove(&guest);
         for (_, outcomes) in changes {
             outcomes.0.remove(&guest);
+            outcomes.1.remove(&guest);
         }
     }
 }

@@ -17,6 +17,7 @@ mod following;
 mod gains;
 mod jobs;
 mod log;
+mod memory;
 mod opening;
 mod probation;
 pub mod propose;

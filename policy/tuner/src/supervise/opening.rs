@@ -2,6 +2,7 @@
 
 use super::blocks::{Arm, Blocks, Clock};
 use super::decisions::Decisions;
+use super::memory::{Setting, Shown};
 use super::propose::{Proposal, Rejected, propose};
 use super::rejection::Rejection;
 use super::trial::Trial;
@@ -12,6 +13,7 @@ use crate::control::{Kind, Plan, Proof, Scope};
 use crate::decision::{DecisionId, Effect, Verdict};
 use crate::host::Host;
 use crate::knowledge::ANY_LOAD;
+use crate::observe::mark_disturbed;
 use std::collections::BTreeSet;
 use trimtab_base::mode::Mode;
 use trimtab_base::units::{GuestId, MonoNs};
@@ -202,7 +204,8 @@ impl Decisions {
         Ok(self.begin(core, proposal, kind, aim, affects, clock))
     }
 
-    /// Records the decision, and begins its trial: with the change on, or as the `clock` says.
+    /// Records the decision, and begins its trial: with the change on, or as the `clock` says. A change that has proved itself under the same
+    /// load, and has not failed since, goes straight on probation.
     fn begin(
         &mut self,
         core: &mut Core,
@@ -214,6 +217,22 @@ impl Decisions {
     ) -> DecisionId {
         let host = &core.host;
         let decision = core.log.decide(host, proposal);
+        let setting = Setting::of(host, &decision);
+        let shown = self.memory.take(&setting).filter(|_| clock.is_none());
+        core.chooser.decided(host.now);
+        let is_proven = core.chooser.knowledge.is_proven(&decision.profile, &decision.recipe);
+        if let Some(Shown::Proven(earlier, tallies)) = &shown
+            && is_proven
+            && host.config.trial.probation_pct > 0.0
+        {
+            let (id, settled) = (decision.id, host.now.after_ms(kind.family.settle_ms));
+            self.newly_kept.push((id, tallies.clone()));
+            self.memory.note(setting, Shown::Proven(*earlier, tallies.clone()));
+            let summary = format!("the same change proved itself under the same load in decision {earlier}");
+            self.keep(core, decision, kind, Verdict::Kept, &summary);
+            mark_disturbed(&mut core.host, Some(&affects), settled);
+            return id;
+        }
         let judged = if kind.spec.proof.is_measured() { &affects } else { &BTreeSet::new() };
         let subjects = subjects(host, core.families, kind, &[&decision], judged);
         let mut blocks = Blocks::new(host, kind, &decision, subjects, Arm::Off).by(clock);
@@ -227,10 +246,13 @@ impl Decisions {
             Arm::On
         };
         core.log.effects.push(Effect::Record(decision.clone()));
-        core.chooser.decided(host.now);
         blocks.begin(arm, host.now);
         let rank = self.ranks.take(decision.changes.len());
-        self.open.push(Trial::new(decision, kind, aim, affects, blocks, rank));
+        let mut trial = Trial::new((decision, setting), kind, aim, affects, blocks, rank);
+        if let Some(Shown::Unfinished(compared, looks)) = shown {
+            trial.resume(compared, looks);
+        }
+        self.open.push(trial);
         id
     }
 }

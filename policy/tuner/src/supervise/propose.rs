@@ -135,7 +135,7 @@ fn judge(
     let prediction = baseline.predict(host, &plan.steps)?;
     let goes_home = matches!(kind.spec.proof, Proof::Locality);
     let pins = reach::moves_threads(&plan.steps) && !plan.undoes;
-    let against = harm(host, &plan, goes_home, &prediction, pins && !goes_home)
+    let against = harm(host, &plan, kind, &prediction, pins && !goes_home)
         .or_else(|| plan.objection.clone())
         .or_else(|| stalls(host, &plan, &prediction).filter(|_| !kind.coschedules()))
         .or_else(|| overdraws(host, &plan, &prediction))
@@ -233,19 +233,17 @@ pub(crate) fn may_spin(host: &Host, guest: &Guest) -> &'static str {
 }
 
 /// Describes which guests the plan would push below their floors, if any. `is_share_guarded` says that `shortchanges` is asked, too.
-fn harm(
-    host: &Host,
-    plan: &Plan,
-    goes_home: bool,
-    then: &Prediction,
-    is_share_guarded: bool,
-) -> Option<String> {
-    // A guest that comes nearer to its memory needs less CPU time, which the model does not know.
-    let goes_home = |id: &GuestId| goes_home && plan.steps.iter().any(|step| step.guest == *id);
+fn harm(host: &Host, plan: &Plan, kind: Kind, then: &Prediction, is_share_guarded: bool) -> Option<String> {
+    // A floor is CPU time. A guest that comes nearer to its memory needs less of that, and so does one that no longer spins.
+    let needs_less = |guest: &Guest| {
+        plan.steps.iter().any(|step| step.guest == guest.id)
+            && (matches!(kind.spec.proof, Proof::Locality)
+                || (kind.coschedules() && (kind.spec.is_for)(guest)))
+    };
     // Among many guests that compute, a few are always below their floors for some seconds.
     let is_crowd = is_share_guarded && host.present().filter(|it| is_elastic(it)).count() >= CROWD;
-    let harmed = then.harmed(&host.score).filter(|id| !goes_home(id)).filter_map(|id| host.guests.get(&id));
-    let harmed = harmed.filter(|guest| !(is_crowd && is_elastic(guest)));
+    let harmed = then.harmed(&host.score).filter_map(|id| host.guests.get(&id));
+    let harmed = harmed.filter(|guest| !(needs_less(guest) || (is_crowd && is_elastic(guest))));
     let names: Vec<&str> = harmed.map(|guest| guest.name.as_str()).collect();
     match names[..] {
         [] => None,

@@ -11,6 +11,7 @@
 
 use super::blocks::{Arm, Blocks, Progress};
 use super::gains::Outcomes;
+use super::memory::{Setting, Shown};
 use super::verdict::{Aim, Case, Ruling};
 use super::work::{Compared, Side, revise};
 use super::{Blame, Core, Key};
@@ -58,6 +59,8 @@ pub(super) struct Trial {
     pub(super) decision: Decision,
     pub(super) kind: Kind,
     pub(super) aim: Aim,
+    /// The change, and the load at its start.
+    pub(super) setting: Setting,
     /// The decision's steps with the values of the last block in which they were on.
     steps: Vec<Step>,
     /// The rank of its first wish.
@@ -84,7 +87,7 @@ pub(super) struct Trial {
 impl Trial {
     /// Creates a trial whose steps have not been applied yet.
     pub(super) fn new(
-        decision: Decision,
+        (decision, setting): (Decision, Setting),
         kind: Kind,
         aim: Aim,
         affects: BTreeSet<GuestId>,
@@ -97,6 +100,7 @@ impl Trial {
             kind,
             rank,
             aim,
+            setting,
             affects,
             tallies: Outcomes::of(&blocks.subjects),
             blocks,
@@ -108,6 +112,23 @@ impl Trial {
             worth: None,
             accepted: false,
         }
+    }
+
+    /// Goes on from the pairs and looks of an earlier trial of the same setting.
+    pub(super) fn resume(&mut self, compared: Vec<Compared>, looks: u64) {
+        compared.iter().for_each(|pair| self.tallies.add(pair));
+        (self.compared, self.looks) = (compared, looks);
+    }
+
+    /// Whether its proof will hold when the same load returns. What a device delivers depends on more than a profile says, and a job's
+    /// other hosts would have to agree.
+    pub(super) fn may_be_recalled(&self) -> bool {
+        self.kind.family.resource == Resource::Cpu && self.aim == Aim::Gain && !self.blocks.is_by_clock()
+    }
+
+    /// What a later trial can go on from, if this one has to end because its guest runs another program.
+    pub(super) fn unfinished(&self, host: &Host) -> Option<Shown> {
+        self.blocks.changed_program(host).map(|_| Shown::Unfinished(self.compared.clone(), self.looks))
     }
 
     /// Whether the trial is for this guest or changes it.
@@ -190,6 +211,9 @@ impl Trial {
     fn interruption(&self, host: &Host, gap: bool) -> Option<End> {
         if gap {
             return Some(End::interrupted("the samples have a gap (suspended host or stalled daemon)"));
+        }
+        if let Some(name) = self.blocks.changed_program(host).filter(|_| self.proved.is_none()) {
+            return Some(End::interrupted(format!("{name} has gone over to another program")));
         }
         if let Some((guest, _)) =
             self.silent(host).find(|(_, since)| host.now.ms_since(*since) >= UNRESPONSIVE_MAX_MS)

@@ -190,8 +190,9 @@ impl Case<'_> {
             return harm(self.host, self.compared, false_alarms, awaits_samples);
         }
         let mut others = self.compared.to_vec();
-        for it in &mut others {
-            it.guests.retain(|_, guest| !self.is_shared(guest));
+        for guest in others.iter_mut().flat_map(|it| it.guests.values_mut()).filter(|it| self.is_shared(it)) {
+            guest.work = None;
+            guest.guards.retain(|(measure, _)| measure.unit.is_tail());
         }
         harm(self.host, &others, false_alarms, awaits_samples)
     }
@@ -391,6 +392,8 @@ mod tests {
                 coupling: Coupling::Independent,
                 measures: vec![Measure { unit, scale: 1e-7 }],
                 granted: 1.0,
+                granted_tail: 1.0,
+                program: 0,
                 least: 0.0,
                 seems_idle: false,
             };
@@ -420,6 +423,8 @@ mod tests {
             coupling: Coupling::Spinning(Some(0.5)),
             measures: units.map(|unit| Measure { unit, scale: 1.0 }).into(),
             granted: 1.0,
+            granted_tail: 1.0,
+            program: 0,
             least: 0.0,
             seems_idle: false,
         };

@@ -79,6 +79,7 @@ impl Supervisor {
         core.accounts.close(id, self.probations.outcomes(&mut self.decisions));
         self.probations.end_checks_if(core, |keys| keys.iter().any(|(guest, _)| *guest == id));
         self.decisions.forget(core, |(guest, _)| guest == id);
+        self.decisions.memory.forget(id);
     }
 
     /// Forgets the knobs of a guest's devices that have been unplugged or swapped, and so are not held any more.

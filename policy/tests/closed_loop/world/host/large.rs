@@ -12,6 +12,7 @@ pub(crate) mod numa;
 mod period;
 mod phases;
 mod share;
+mod stalls;
 mod steady;
 mod tenant;
 mod truth;
@@ -28,6 +29,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use steady::requests;
 use tenant::{Setting, Tenant};
 use trimtab_base::topology::CpuSet;
+use trimtab_tuner::stalls::Tail;
 
 /// What a guest has only on a host that is simulated by its steady state.
 #[derive(Default)]
@@ -48,6 +50,15 @@ pub(crate) struct Program {
     pub(crate) truth: Truth,
     /// The bytes that it has sent to the network.
     pub(crate) sent: u64,
+    /// The small packets that it sends each second whatever its speed, and their sum.
+    pub(crate) packets_per_s: u64,
+    pub(crate) packets: u64,
+    /// Whether those answer requests. Otherwise they are log lines, which are only acknowledged.
+    pub(crate) is_asked: bool,
+    /// The tail of its waits in the last second, if anybody could mind it.
+    pub(crate) tail: Option<Tail>,
+    /// Others' turns stall it for this many more times their length at once, as if the kernel ran several in a row.
+    pub(crate) turns_stall_longer: f64,
     /// The memory of each of its NUMA cells, if it has any, and the threads of each of its cores.
     pub(crate) cells: Vec<numa::Memory>,
     pub(crate) threads_per_core: Option<u32>,
@@ -120,7 +131,7 @@ impl Large {
         let turning = is_turned.then(|| now.after(&self.states[&before], self.constants.lag));
         let steady = turning.as_ref().unwrap_or(now);
         counters::add_noise(host, &self.constants);
-        truth::count(host, steady, &self.untouched, &self.entitled);
+        truth::count(host, &self.constants, steady, &self.untouched, &self.entitled);
         counters::count(host, &self.constants, steady);
         host.skip_second();
     }

@@ -1,6 +1,6 @@
 //! What the sensors would read on the simulated host.
 
-use super::{Guest, Host, Priorities, Ram, numa};
+use super::{Guest, Host, Priorities, Program, Ram, numa};
 use std::sync::Arc;
 use trimtab_base::units::{MonoNs, UnixMs};
 use trimtab_tuner::control::memory;
@@ -10,6 +10,7 @@ use trimtab_tuner::sample::{
     BlockSample, CpuGroups, CpuTimes, Definition, DiskPlace, GuestSample, HostSample, NetSample, Sample,
     ThreadRole, ThreadSample, VirtualCell,
 };
+use trimtab_tuner::stalls::Stalls;
 
 impl Host {
     pub(crate) fn sample(&mut self, with_knobs: bool) -> Sample {
@@ -22,10 +23,12 @@ impl Host {
                 taken += ram.left();
             }
         }
-        let guests = self
-            .guests
-            .iter_mut()
-            .map(|(&id, g)| (id, g.sample(now_ns, with_knobs, self.books_late, self.shared_disk)));
+        let all = self.topology.cpu_set();
+        let guests = self.guests.iter_mut().map(|(&id, g)| {
+            let knobs =
+                (with_knobs && !g.unresponsive).then(|| g.read_knobs(self.has_helper && !g.is_pinned(&all)));
+            (id, GuestSample { knobs, ..g.sample(now_ns, self.books_late, self.shared_disk) })
+        });
         let cpus = self.topology.cpus.iter().map(|c| {
             let user_ns = self.busy_ns.get(&c.cpu).copied().unwrap_or_default();
             (c.cpu, CpuTimes { user_ns, ..CpuTimes::default() })
@@ -53,24 +56,17 @@ impl Host {
 }
 
 impl Guest {
-    fn sample(
-        &mut self,
-        now_ns: u64,
-        with_knobs: bool,
-        books_late: bool,
-        shared_disk: Option<f64>,
-    ) -> GuestSample {
+    fn sample(&mut self, now_ns: u64, books_late: bool, shared_disk: Option<f64>) -> GuestSample {
         let (sampled, then) = std::mem::replace(&mut self.together_sampled, (self.together_ns, now_ns));
         let together = (self.together_ns - sampled) as f64 / now_ns.saturating_sub(then).max(1) as f64;
-        let nets = self.program.traits.sends.then(|| NetSample {
+        let Program { traits, sent, clients_per_s, packets, is_asked, .. } = self.program;
+        let requests = clients_per_s.map_or(0, |_| sent / traits.request_bytes);
+        let nets = (traits.sends || packets > 0).then(|| NetSample {
             name: "vnet0".to_owned(),
-            rx_bytes: Some(0),
-            tx_bytes: Some(self.program.sent),
-            tx_pkts: self
-                .program
-                .clients_per_s
-                .map(|_| self.program.sent / self.program.traits.request_bytes),
-            ..NetSample::default()
+            rx_bytes: Some(80 * requests + packets * if is_asked { 80 } else { 66 }),
+            rx_pkts: Some(requests + packets),
+            tx_bytes: Some(sent + 100 * packets),
+            tx_pkts: Some(requests + packets),
         });
         let threads = self.threads.iter_mut().map(|t| ThreadSample {
             guest_ns: None,
@@ -99,8 +95,8 @@ impl Guest {
             stats_at: Some(MonoNs(now_ns)),
             job_active: self.job_active,
             unresponsive: self.unresponsive,
-            knobs: (with_knobs && !self.unresponsive).then(|| self.read_knobs()),
-            throttled_ns: self.limit.map(|_| self.throttled_ns),
+            stalls: self.program.tail.clone().map(|tail| Stalls { tail, ..Stalls::default() }),
+            throttled_ns: self.limit.filter(|_| self.reserved().is_none()).map(|_| self.throttled_ns),
             together: self.overlap.or(Some(together)),
             figure: self.program.figure.map(|value| Figure {
                 kind: FigureKind::Work,

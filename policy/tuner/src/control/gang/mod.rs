@@ -2,14 +2,15 @@
 //!
 //! | recipe | change |
 //! |---|---|
-//! | `take-turns` | each guest that spins gets high shares and a limit on the whole guest: what it is entitled to, per 100 ms |
+//! | `take-turns` | each guest that spins runs all its vCPUs at once, for the part of each period that it is entitled to |
 //! | `try-turns` | the same for guests that may be spinning; with perf events, the trial shows whether they are |
-//! | `job-turns` | the same for the nodes of a job; the daemon has their 100 ms begin by the wall clock, on all hosts at once |
+//! | `job-turns` | the same for the nodes of a job; the daemon has their periods begin by the wall clock, on all hosts at once |
 //!
-//! Ranks spin while they wait for one whose vCPU is descheduled. With high shares, all the guest's vCPUs run together
-//! until the quota hands the rest of the period to its neighbours. The quota is refitted every tick, and lifted while
-//! there is no competition. This file says who takes turns, and `turns.rs` with which values.
+//! Ranks spin while they wait for one whose vCPU is descheduled. The turns are refitted every tick, and rest while there is no competition
+//! or no spinning. This file says who takes turns, `form.rs` by which knob, `budget.rs` for how long, and `turns.rs` with which values.
 
+mod budget;
+mod form;
 mod turns;
 
 pub use crate::knob::cpu::{NO_LIMIT, PERIOD_US, QUOTA, RESERVATION, RESERVATION_PERIOD_US};
@@ -22,12 +23,14 @@ use super::{
 use crate::decision::{Decision, Step};
 use crate::host::{Guest, Host};
 use crate::identify::{Bottleneck, GuestRole};
-use crate::knob::cpu::{PERIOD, SHARES};
+use crate::knob::cpu::{PERIOD, SHARES, is_turn_limit};
 use crate::knob::{Knob, KnobValue};
 use crate::rules::Rule;
 use crate::scheduling::OVERLAP_IN_TURNS;
 use crate::spin::Coupling;
 use crate::tuners::Tuner;
+use budget::{Budget, Cost};
+use form::Form;
 use std::collections::BTreeSet;
 use turns::Turns;
 
@@ -53,13 +56,16 @@ pub static FAMILY: Family = Family {
 /// The recipe for the nodes of a job.
 pub const JOB_TURNS: &str = "job-turns";
 const TAKE_TURNS: &str = "take-turns";
-const TRY_TURNS: &str = "try-turns";
+/// The recipe for guests that only may be spinning.
+pub(crate) const TRY_TURNS: &str = "try-turns";
 
 /// What turns are taken to bring where spinning has not been measured. Two nodes beside a burner each gained 0.5 to 0.9.
 const JOB_GAIN: f64 = 0.3;
 
 #[derive(Default)]
-struct Gang;
+struct Gang {
+    cost: Cost,
+}
 
 impl Controller for Gang {
     fn propose(&self, host: &Host) -> Vec<Plan> {
@@ -70,22 +76,24 @@ impl Controller for Gang {
         if waiting.is_empty() {
             return Vec::new();
         }
-        let turns = Turns::of(host, in_turns(host));
-        waiting.retain(|guest| turns.is_crowded(guest));
+        let budget = Budget::of(host, in_turns(host), self.cost);
+        waiting.retain(|guest| budget.is_crowded(guest));
+        let mut barred = Vec::new();
+        waiting.retain(|guest| {
+            Form::needed(host, guest).map_err(|why| barred.push(refusal(guest, why))).is_ok()
+        });
         let plan = |recipe, guests: Vec<&Guest>, so_that: &str| {
             let beneficiary = neediest(guests.iter().copied())?.id;
-            let steps = turns.steps(&guests, |guest| may_tune(host, guest));
+            let steps = budget.turns(&guests, |guest| may_tune(host, guest)).steps;
             let mut what =
                 format!("{} and the others take turns, so that {so_that}", names(guests.iter().copied()));
-            let light = names(changed(host, &steps).filter(|guest| !is_gang(guest)));
-            if !light.is_empty() {
-                what = format!(
-                    "{what}, with shares for {light} that keep requests from waiting for those turns"
-                );
+            let protected = names(changed(host, &steps).filter(|guest| !is_gang(guest)));
+            if !protected.is_empty() {
+                what = format!("{what}, with shares for {protected} that keep requests from waiting longer");
             }
             let gain = Gain::Estimated(guests.iter().map(|guest| expected_gain(host, guest, recipe)).sum());
             let why = "would cost its neighbours CPU time: they could not use what it leaves them";
-            let objection = (!turns.can_afford(&guests)).then(|| why.to_owned());
+            let objection = (!budget.can_afford(&guests)).then(|| why.to_owned());
             Some(
                 Plan { gain, objection, ..Plan::new(FAMILY.name, recipe, beneficiary, steps, what) }
                     .within_limit(host),
@@ -96,10 +104,10 @@ impl Controller for Gang {
             gangs.into_iter().partition(|guest| guest.coupling() == Coupling::Unknown);
         known.retain(|guest| guest.finding.bottleneck == Bottleneck::CoScheduling);
         // A probe may yet tell without any change.
-        unknown.retain(|guest| guest.is_counted() && !guest.spin.is_probed(host.now));
+        unknown.retain(|guest| guest.is_counted() && !guest.spin.may_yet_tell(host.now));
         let of_gangs = [
-            plan(TAKE_TURNS, turns.fitting(&known), "the vCPUs of each job run at the same time"),
-            plan(TRY_TURNS, turns.fitting(&unknown), "vCPUs that may be spinning run at the same time"),
+            plan(TAKE_TURNS, budget.fitting(&known), "the vCPUs of each job run at the same time"),
+            plan(TRY_TURNS, budget.fitting(&unknown), "vCPUs that may be spinning run at the same time"),
         ];
         // Without messages no trial could show a gain.
         let nodes = || nodes.iter().copied().filter(|it| it.shows_progress() && it.is_always_busy());
@@ -108,7 +116,7 @@ impl Controller for Gang {
             plan(JOB_TURNS, nodes, &format!("all nodes of job {job} run at the same time"))
         };
         let jobs: BTreeSet<&str> = nodes().filter_map(Guest::job).collect();
-        of_gangs.into_iter().chain(jobs.into_iter().map(of_job)).flatten().collect()
+        of_gangs.into_iter().chain(jobs.into_iter().map(of_job)).flatten().chain(barred).collect()
     }
 
     fn want(&mut self, host: &mut Host, situation: &Situation<'_>) -> Vec<Want> {
@@ -117,26 +125,69 @@ impl Controller for Gang {
             situation.tried.iter().filter_map(|trial| Some(Want::end(trial, why_pointless(host, trial)?)));
         let mut wants: Vec<Want> = pointless.collect();
         let is_member =
-            |guest: &&Guest| [QUOTA, SHARES].iter().any(|knob| guest.knobs.is_owned_by(*knob, FAMILY.name));
+            |guest: &&Guest| Form::held(guest).is_some() || guest.knobs.is_owned_by(SHARES, FAMILY.name);
         let members: Vec<&Guest> = host.present().filter(is_member).collect();
+        if situation.kept.is_empty() {
+            self.cost = Cost::default();
+        }
         if members.is_empty() {
             return wants;
         }
-        let gangs = in_turns(host);
-        let steps = Turns::of(host, gangs.clone()).steps(&gangs, |guest| may_tune(host, guest));
-        for guest in members.into_iter().filter(|guest| gangs.iter().all(|gang| gang.id != guest.id)) {
+        let (mut gangs, mut ended) = (in_turns(host), BTreeSet::new());
+        for (decision, why) in situation.kept.iter().filter_map(|it| Some((it, why_outdated(host, it)?))) {
+            ended.extend(decision.changes.iter().map(|step| step.guest));
+            wants.push(Want::end(decision, why));
+        }
+        gangs.retain(|gang| !ended.contains(&gang.id));
+        let budget = Budget::of(host, gangs.clone(), self.cost);
+        self.cost = budget.measured_cost();
+        let Turns { steps, protected } = budget.turns(&gangs, |guest| may_tune(host, guest));
+        let is_other =
+            |guest: &&Guest| !ended.contains(&guest.id) && gangs.iter().all(|it| it.id != guest.id);
+        for guest in members.into_iter().filter(is_other) {
             if host.why_forbidden(guest, priority::FAMILY.name).is_some()
                 || !has_shares(host, guest)
                 || !may_have_quota(guest)
             {
                 wants.extend(release(guest, &FAMILY, "its guests may no longer take turns"));
-            } else if may_tune(host, guest) && steps.iter().all(|step| step.guest != guest.id) {
+            } else if may_tune(host, guest) && !protected.contains(&guest.id) {
                 wants.extend(without_turns(host, guest));
             }
         }
         wants.extend(steps.into_iter().map(Want::Value));
         wants
     }
+}
+
+/// A plan that only tells the admin why a gang gets no turns.
+fn refusal(guest: &Guest, why: String) -> Plan {
+    let recipe = if guest.is_node { JOB_TURNS } else { TAKE_TURNS };
+    let plan = Plan::new(FAMILY.name, recipe, guest.id, Vec::new(), format!("{} takes turns", guest.name));
+    Plan { objection: Some(why), ..plan }
+}
+
+/// The guests to which a decision gives turns, each with the form.
+fn limited<'h>(host: &'h Host, decision: &Decision) -> impl Iterator<Item = (&'h Guest, Form)> {
+    let of = |step: &Step| host.guests.get(&step.guest).zip(Form::of_knob(step.knob));
+    decision.changes.iter().filter_map(of).filter(|(guest, _)| host.is_present(guest))
+}
+
+/// Says so if a decision's turns no longer have the form that they need: somebody has begun to answer packets, or the gang was pinned.
+fn why_outdated(host: &Host, decision: &Decision) -> Option<String> {
+    let holds = |(guest, form): &(&Guest, Form)| Form::held(guest) == Some(*form) && guest.knobs.is_known();
+    limited(host, decision).filter(holds).find_map(|(guest, form)| match Form::needed(host, guest) {
+        Ok(needed) if needed == form => None,
+        _ if form == Form::Reservation => {
+            Some(format!("the vCPUs of {} can no longer be reserved", guest.name))
+        }
+        Ok(_) => Some("a guest has begun to answer packets, and needs shorter turns".to_owned()),
+        Err(why) => Some(format!("it {why}")),
+    })
+}
+
+/// Whether these values of a kept decision give no gang turns, so that there is nothing to check.
+pub(crate) fn is_resting(steps: &[Step]) -> bool {
+    steps.iter().filter(|step| is_turn_limit(step.knob)).all(|step| step.from == step.to)
 }
 
 fn rule_values(_: &Host, guest: &Guest, rule: &Rule) -> Vec<(Knob, KnobValue)> {
@@ -154,14 +205,14 @@ fn why_unsuitable(_: &Host, guest: &Guest) -> Option<String> {
 
 /// Why a trial has lost its reason, if so.
 fn why_pointless(host: &Host, trial: &Decision) -> Option<String> {
-    let limited =
-        || host.present().filter(|guest| trial.changes.iter().any(|step| step.key() == (guest.id, QUOTA)));
+    let limited = || limited(host, trial).map(|(guest, _)| guest);
     let batch = names(limited().filter(|guest| guest.coupling() == Coupling::Independent && !guest.is_node));
     if !batch.is_empty() {
-        return Some(format!("the vCPUs of {batch} turn out not to wait for each other"));
+        return Some(format!("the vCPUs of {batch} turn out not to spin"));
     }
-    let guest = limited().find(|guest| !may_have_quota(guest))?;
-    Some(format!("the quota of {} is needed to try further vCPUs", guest.name))
+    let needed = limited().find(|guest| !may_have_quota(guest));
+    let needed = needed.map(|guest| format!("the quota of {} is needed to try further vCPUs", guest.name));
+    needed.or_else(|| why_outdated(host, trial))
 }
 
 /// What turns should bring one gang.
@@ -171,7 +222,7 @@ fn expected_gain(host: &Host, guest: &Guest, recipe: &str) -> f64 {
     measured.map_or(JOB_GAIN * host.worth(guest.id), |term| f64::from(term.weight) * term.speed * saved)
 }
 
-/// What becomes of a guest that takes no turns now: its job has ended, or it was a light neighbour and may be so no more.
+/// What becomes of a guest that takes no turns now: its job has ended, or it was a protected neighbour and may be light no more.
 fn without_turns(host: &Host, guest: &Guest) -> Vec<Want> {
     let computes = guest.finding.features.busy_vcpus() > 0 && !priority::is_light(host, guest);
     if guest.finding.role == GuestRole::Unknown
@@ -179,8 +230,8 @@ fn without_turns(host: &Host, guest: &Guest) -> Vec<Want> {
     {
         return Vec::new();
     }
-    // A job may only be in a serial phase. Any other guest is left to the other controllers.
-    if is_held(guest) && (guest.is_node || matches!(guest.coupling(), Coupling::Spinning(_))) {
+    // A job may only be in a serial phase, or in another stage. Any other guest is left to the other controllers.
+    if is_held(guest) && (guest.is_node || guest.meta.gang || guest.spin.has_spun()) {
         return turns::rest(guest).into_iter().map(Want::Value).collect();
     }
     release(guest, &FAMILY, "its guests no longer run a job").collect()
@@ -207,17 +258,11 @@ fn is_gang(guest: &Guest) -> bool {
         || (guest.may_spin() && why_no_gang(guest).is_none())
 }
 
-/// What speaks against turns that the admin has not asked for. A guest stands still between its turns, and no trial here would see what
-/// that does to its clients, or to ranks on other hosts.
+/// What speaks against turns that the admin has not asked for. A guest stands still between its turns, and no trial would see what that
+/// does to these.
 fn why_no_gang(guest: &Guest) -> Option<&'static str> {
     if guest.meta.gang || guest.is_node {
         None
-    } else if guest.is_mpi() {
-        Some("no other node of its job is known")
-    } else if guest.finding.features.answers
-        && (guest.coupling() == Coupling::Unknown || guest.traffic.talks())
-    {
-        Some("it exchanges messages, which would have to wait for its turns")
     } else if guest.definition.as_ref().is_some_and(|it| it.has_own_device) {
         Some("it may reach other hosts by a device of its own")
     } else if guest.definition.as_ref().is_some_and(|it| it.has_locked_memory) {
@@ -232,11 +277,11 @@ fn has_shares(host: &Host, guest: &Guest) -> bool {
 }
 
 fn is_held(guest: &Guest) -> bool {
-    guest.knobs.held(QUOTA).is_some()
+    guest.knobs.all_held().any(|(knob, _)| is_turn_limit(*knob))
 }
 
 fn is_limited(guest: &Guest) -> bool {
-    is_held(guest) && guest.knobs.number(QUOTA) != Some(NO_LIMIT)
+    guest.knobs.all_held().any(|(knob, _)| Form::of_knob(*knob).is_some_and(|it| it.limit(guest).is_some()))
 }
 
 fn may_tune(host: &Host, guest: &Guest) -> bool {
@@ -259,20 +304,24 @@ pub(crate) fn is_barred(host: &Host, guest: &Guest) -> bool {
     [FAMILY.name, priority::FAMILY.name].into_iter().any(|family| host.why_forbidden(guest, family).is_some())
         || why_knobs_are_unusable(host, guest).is_some()
         || why_unsuitable(host, guest).is_some()
+        || Form::needed(host, guest).is_err()
 }
 
 /// Whether a node would have to take turns if the job's other nodes did.
 pub(crate) fn needs_turns(host: &Host, node: &Guest) -> bool {
-    node.finding.waits_for_cpus && node.is_always_busy() && Turns::of(host, Vec::new()).is_crowded(node)
+    node.finding.waits_for_cpus
+        && node.is_always_busy()
+        && Budget::of(host, Vec::new(), Cost::default()).is_crowded(node)
 }
 
-/// The working gangs whose quota is held.
+/// The working gangs that take turns, or rest from them.
 fn in_turns(host: &Host) -> Vec<&Guest> {
-    let works = |guest: &&Guest| guest.finding.role.is_active() && guest.is_node == guest.takes_turns;
+    // Turns would hide whether a new program spins.
+    let is_new =
+        |it: &Guest| !it.is_node && it.coupling() == Coupling::Unknown && it.spin.may_yet_tell(host.now);
+    let works = |it: &&Guest| it.finding.role.is_active() && it.is_node == it.takes_turns && !is_new(it);
     host.present()
-        .filter(|guest| {
-            guest.knobs.is_owned_by(QUOTA, FAMILY.name) && is_gang(guest) && may_tune(host, guest)
-        })
+        .filter(|guest| Form::held(guest).is_some() && is_gang(guest) && may_tune(host, guest))
         .filter(works)
         .collect()
 }

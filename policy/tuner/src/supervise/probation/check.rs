@@ -1,7 +1,7 @@
 //! One check of a kept change: lifts it for a block, and measures a block with it.
 
 use super::{Claims, Probation, Probations, is_payer_below};
-use crate::control::{Resource, vcpus};
+use crate::control::{Resource, gang, vcpus};
 use crate::decision::{DecisionId, Step};
 use crate::host::{Guest, Host};
 use crate::knob::FamilyName;
@@ -81,7 +81,8 @@ impl Probations {
         let steps = probation.in_force(host, decisions);
         let rank = decisions.ranks.take(steps.len());
         let kept = probation.kept(decisions);
-        let Some(newest) = kept.last().filter(|_| !steps.is_empty()) else { return };
+        let is_idle = steps.is_empty() || (kind.coschedules() && clock.is_none() && gang::is_resting(&steps));
+        let Some(newest) = kept.last().filter(|_| !is_idle) else { return };
         let affects = kind.family.resource.affected(host, newest.guest, &steps);
         let is_settled =
             |id: &GuestId| host.guests.get(id).is_none_or(|guest| guest.stable_since < host.sampled_at);
@@ -92,7 +93,9 @@ impl Probations {
             return;
         }
         let mut subjects = subjects(host, core.families, kind, &kept, &affects);
-        subjects.iter_mut().for_each(|(id, subject)| subject.granted = self.granted(*id));
+        subjects
+            .iter_mut()
+            .for_each(|(id, subject)| [subject.granted, subject.granted_tail] = self.granted(*id));
         let blocks = Blocks::new(host, kind, newest, subjects, Arm::On).by(clock);
         let stand_ins = (kind.family.resource == Resource::Vcpus).then(|| {
             let owner = Owner { family: kind.family.name, decision: Some(newest.id) };
@@ -169,7 +172,7 @@ impl Probation {
             })
         };
         let is_stuck = check.blocks.is_switching() && now.ms_since(check.blocks.switched) >= SWITCHING_MAX_MS;
-        if is_stuck || check.steps.iter().any(is_lost) {
+        if is_stuck || check.steps.iter().any(is_lost) || check.blocks.changed_program(&core.host).is_some() {
             self.end_check(&mut core.host);
             return true;
         }

@@ -346,13 +346,13 @@ impl Probations {
             }
         }
         for guest in core.host.guests.values_mut() {
-            guest.granted = self.granted(guest.id) - 1.0;
+            [guest.granted, guest.granted_tail] = self.granted(guest.id).map(|times| times - 1.0);
         }
     }
 
-    /// The guest's speed with the changes in the list that help it, over that without them.
-    fn granted(&self, guest: GuestId) -> f64 {
-        self.all.iter().map(|probation| probation.tallies.granted(guest)).product()
+    /// The guest's speed with the changes in the list that help it, over that without them: by its work, and by its tail.
+    fn granted(&self, guest: GuestId) -> [f64; 2] {
+        [0, 1].map(|n| self.all.iter().map(|probation| probation.tallies.granted(guest)[n]).product())
     }
 
     /// Returns whether the change is still in force.

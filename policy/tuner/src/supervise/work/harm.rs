@@ -1,8 +1,10 @@
 //! Whether a change costs any guest more than it may (docs/internals/algorithms/objective.md).
 //!
 //! A guest may lose what it has beyond its entitlement, and a little in any case. One that spins must not lose time in which all its vCPUs
-//! run, whatever CPU time it keeps. A service must not answer more slowly than it did untouched. One that is owed may lose no more.
+//! run, whatever CPU time it keeps. A service must not answer more slowly than it did untouched, and nobody who answers packets may have
+//! a longer tail. One that is owed may lose no more.
 
+use super::measure::LONGER_TAIL;
 use super::{Compared, GuestPair, Measure, Side, Unit};
 use crate::host::Host;
 use crate::trial::{Evidence, Pair, mean};
@@ -42,6 +44,8 @@ struct Series<'p> {
     /// Sums of its CPU time without the change, and of what it was entitled to.
     run: f64,
     due: f64,
+    /// The sums of its work without and with the change.
+    work: (f64, f64),
 }
 
 impl Series<'_> {
@@ -50,6 +54,11 @@ impl Series<'_> {
         match self.measure.unit {
             Unit::Together { .. } | Unit::Unspun | Unit::Progress => TOLERATED,
             unit if unit.is_latency() => 1.0 - (1.0 - SLOWER_ANSWERS) / self.guest.subject.granted,
+            // Requests to a job that stands still between its turns wait longer, but are done sooner by as much as it gains.
+            Unit::Tail { .. } => {
+                let gain = if self.guest.spins() { self.work.1 / self.work.0.max(1e-9) } else { 1.0 };
+                1.0 - 1.0 / (LONGER_TAIL * self.guest.subject.granted_tail * gain.max(1.0))
+            }
             _ if self.stands_in => TOLERATED / f64::from(self.guest.subject.vcpus),
             Unit::Promptness => MORE_WAIT,
             _ if self.is_owed => TOLERATED,
@@ -64,13 +73,47 @@ impl Series<'_> {
             unit if unit.is_together() || self.stands_in => {
                 format!("{name} may be spinning, and its vCPUs run together less ({what})")
             }
-            unit if unit.is_latency() => format!("{name} answers more slowly ({what})"),
+            unit if unit.is_latency() || unit.is_tail() => format!("{name} answers more slowly ({what})"),
             Unit::Progress | Unit::Unspun => format!("the job of {name} advances more slowly ({what})"),
             Unit::Promptness => format!("{name} waits longer for a CPU"),
             _ if self.is_owed => format!("{name} has paid enough for others, and pays again ({what})"),
             _ => format!("{name} fell to less than it is entitled to ({what})"),
         }
     }
+}
+
+/// The measures by which each guest must not suffer.
+fn series<'p>(
+    host: &Host,
+    compared: &'p [Compared],
+    awaits_samples: bool,
+) -> BTreeMap<(GuestId, Unit, bool), Series<'p>> {
+    let mut all = BTreeMap::new();
+    for (id, guest) in compared.iter().flat_map(|it| &it.guests) {
+        let is_early = awaits_samples && !guest.spins();
+        let measures =
+            || guest.work.iter().chain(&guest.guards).filter(|it| !(is_early && it.0.unit.is_together()));
+        let is_stalled =
+            |(measure, pair): &(Measure, Pair)| measure.unit.is_together() && pair.off.max(pair.on) < STALLED;
+        let is_any_stalled = measures().any(is_stalled);
+        let has_target = measures().any(|it| matches!(it.0.unit, Unit::Tail { target_us: Some(_) }));
+        for &(measure, pair) in measures().filter(|it| !is_stalled(it)) {
+            let stands_in = is_any_stalled && measure.unit.is_cpu();
+            let is_spinning = guest.spins() && measure.unit.is_cpu() && !stands_in;
+            if is_spinning || (has_target && measure.unit == Unit::Latency) {
+                continue;
+            }
+            let is_owed = host.guests.get(id).is_some_and(|it| it.is_owed);
+            let (pairs, run, due, work) = Default::default();
+            let new = Series { guest, measure, stands_in, is_owed, pairs, run, due, work };
+            let series = all.entry((*id, measure.unit, stands_in)).or_insert(new);
+            series.pairs.push(pair);
+            (series.run, series.due) = (series.run + guest.cpu.off, series.due + guest.cpu.due);
+            let work = guest.bounds().map_or_else(Pair::default, |[most, _]| most);
+            series.work = (series.work.0 + work.off, series.work.1 + work.on);
+        }
+    }
+    all
 }
 
 /// Looks for harm in these pairs. `false_alarms` is the chance of a wrong proof, for all guests together. `awaits_samples` says
@@ -81,31 +124,12 @@ pub(in crate::supervise) fn harm(
     false_alarms: f64,
     awaits_samples: bool,
 ) -> Harm {
-    let mut all: BTreeMap<(GuestId, Unit, bool), Series<'_>> = BTreeMap::new();
-    for (id, guest) in compared.iter().flat_map(|it| &it.guests) {
-        let is_early = awaits_samples && !guest.spins();
-        let measures =
-            || guest.work.iter().chain(&guest.guards).filter(|it| !(is_early && it.0.unit.is_together()));
-        let is_stalled =
-            |(measure, pair): &(Measure, Pair)| measure.unit.is_together() && pair.off.max(pair.on) < STALLED;
-        let is_any_stalled = measures().any(is_stalled);
-        for &(measure, pair) in measures().filter(|it| !is_stalled(it)) {
-            let stands_in = is_any_stalled && measure.unit.is_cpu();
-            if guest.spins() && measure.unit.is_cpu() && !stands_in {
-                continue;
-            }
-            let is_owed = host.guests.get(id).is_some_and(|it| it.is_owed);
-            let new = || Series { guest, measure, stands_in, is_owed, pairs: Vec::new(), run: 0.0, due: 0.0 };
-            let series = all.entry((*id, measure.unit, stands_in)).or_insert_with(new);
-            series.pairs.push(pair);
-            (series.run, series.due) = (series.run + guest.cpu.off, series.due + guest.cpu.due);
-        }
-    }
+    let all = series(host, compared, awaits_samples);
     let confidence = |chance: f64| 1.0 - chance / all.len().max(1) as f64;
     let mut doubt = None;
     // What each payer has left of its allowance, by the kind of measure: a burner's surplus must not hide a writer's loss.
     let mut margins: BTreeMap<_, Vec<(f64, &Series<'_>, Evidence)>> = BTreeMap::new();
-    for series in all.values() {
+    for ((id, ..), series) in &all {
         let Some(e) = Evidence::of(&series.pairs, confidence(false_alarms)) else { continue };
         let allowance = series.allowance(host);
         if e.high < -allowance {
@@ -119,17 +143,16 @@ pub(in crate::supervise) fn harm(
         let is_together =
             unit.is_together() || matches!(unit, Unit::Progress | Unit::Unspun) || series.stands_in;
         let is_at_risk = match series.guest.subject.side {
+            _ if unit.is_tail() => true,
             Side::Pays => true,
             Side::Beside => is_together || unit.is_latency(),
             // Time together is worth nothing to a guest that turns out not to spin.
             Side::Gains => unit.is_cpu() && series.guest.work.is_some_and(|(it, _)| it.unit.is_together()),
         };
         if is_at_risk {
-            margins.entry((is_together, unit.is_latency(), unit.is_io())).or_default().push((
-                e.gain + allowance,
-                series,
-                e,
-            ));
+            // Nobody's tail makes up for another's.
+            let kind = (is_together, unit.is_latency(), unit.is_io(), unit.is_tail().then_some(id));
+            margins.entry(kind).or_default().push((e.gain + allowance, series, e));
         }
     }
     // Equal guests trade CPU time for seconds on end, which their mean does not show.

@@ -9,6 +9,8 @@ use trimtab_base::units::MonoNs;
 const TOGETHER_MIN: f64 = 0.01;
 /// A vCPU that runs or waits for less than this part of a tick has no rank.
 const IDLE_VCPU: f64 = 0.25;
+/// The factor by which a change may lengthen the tail of a guest's latency.
+pub(super) const LONGER_TAIL: f64 = 1.2;
 
 /// How a guest's work is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -17,6 +19,8 @@ pub(in crate::supervise) enum Unit {
     Own(FigureKind),
     /// A service's speed by its wait per time slice.
     Latency,
+    /// The same by the slowest tenth of its requests, or by their p99 as far as that is beyond a target.
+    Tail { target_us: Option<u32> },
     /// CPU time without the part that is measured to be lost to spinning. It follows from two other measures.
     Unspun,
     /// Bytes to and from disks.
@@ -49,6 +53,11 @@ impl Unit {
                 Some(as_speed(kind, value))
             }
             Self::Latency => p.wait_per_slice_s.map(service::speed),
+            Self::Tail { target_us } => {
+                let (tenth_s, p99_s) = p.tail_s?;
+                let beyond = |us: u32| p99_s.max(f64::from(us) / 1e6 / LONGER_TAIL);
+                Some(service::speed(target_us.map_or(tenth_s, beyond)))
+            }
             Self::Unspun => None,
             Self::Disk => io(p.disk_bps),
             Self::Requests => io(p.ops_per_s),
@@ -89,6 +98,11 @@ impl Unit {
         matches!(self, Self::Latency | Self::Own(FigureKind::Latency))
     }
 
+    /// Whether it is the tail of a guest's waits.
+    pub(in crate::supervise) fn is_tail(self) -> bool {
+        matches!(self, Self::Tail { .. })
+    }
+
     /// Whether it may be several ticks until its next value.
     pub(in crate::supervise) fn is_rare(self) -> bool {
         self.is_io() || matches!(self, Self::Own(_))
@@ -124,6 +138,12 @@ impl Measure {
             Unit::Latency => {
                 let [was, is] = [was, is].map(|speed| 1e3 * service::wait_per_slice_s(speed));
                 format!("{name} waits {was:.2} -> {is:.2} ms a time slice")
+            }
+            Unit::Tail { target_us } => {
+                let [was, is] = [was, is].map(|speed| 1e3 * service::wait_per_slice_s(speed));
+                let which =
+                    if target_us.is_some() { "p99 of the waits" } else { "slowest tenth of the waits" };
+                format!("the {which} of {name} {was:.1} -> {is:.1} ms")
             }
             Unit::Unspun => format!("{name} {:+.0} % without its spinning", (on / off - 1.0) * 100.0),
             Unit::Disk => format!("{name} {:.1} -> {:.1} MB/s", was / 1e6, is / 1e6),

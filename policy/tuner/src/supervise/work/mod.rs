@@ -16,6 +16,7 @@ use crate::decision::Decision;
 use crate::figure::{Figure, FigureKind};
 use crate::host::{Guest, Host};
 use crate::identify::GuestRole;
+use crate::identify::network::PROGRESS_PER_S;
 use crate::reach;
 use crate::spin::Coupling;
 use crate::supervise::propose::{self, MIN_SPEEDUP};
@@ -56,6 +57,10 @@ pub(super) struct Subject {
     pub(super) measures: Vec<Measure>,
     /// Its speed with the other kept changes that help it, over that without them.
     pub(super) granted: f64,
+    /// The same by the tail of its waits.
+    pub(super) granted_tail: f64,
+    /// The program that it ran at the start.
+    pub(super) program: u32,
     /// Its CPU time at the start, or its floor if that was less.
     pub(super) least: f64,
     /// Whether it works although it may seem idle: it serves few requests, or waits for a full link.
@@ -88,9 +93,10 @@ pub(super) fn subjects(
         .filter_map(|decision| families.kind_of(decision))
         .any(|kind| matches!(kind.spec.proof, Proof::Energy))
     {
-        let measures = vec![Measure { unit: Unit::Promptness, scale: 1.0 }];
+        let prompt = Measure { unit: Unit::Promptness, scale: 1.0 };
+        let measures = |guest| [prompt].into_iter().chain(tail(guest)).collect();
         return guests()
-            .map(|guest| (guest.id, Subject::new(guest, Side::Beside, measures.clone(), 0.0)))
+            .map(|guest| (guest.id, Subject::new(guest, Side::Beside, measures(guest), 0.0)))
             .collect();
     }
     let gain: BTreeSet<GuestId> =
@@ -124,12 +130,15 @@ pub(super) fn subjects(
             // Spinning ranks may well get further with less CPU time.
             measures.retain(|it| it.unit != work.unit && (it.unit.is_io() || side(guest) != Side::Gains));
             measures.insert(0, work);
+        } else if kind.coschedules() && side(guest) == Side::Gains {
+            guard_traffic(guest, &mut measures);
         }
         // Limits on a disk or a link are judged by what they share out.
         let is_shared = resource.is_device() && side(guest) != Side::Beside;
         if !is_shared {
             add_latency_and_figure(guest, &mut measures);
         }
+        measures.extend(tail(guest).filter(|_| !measures.is_empty()));
         let least = term.run.min(term.floor);
         (!measures.is_empty()).then(|| (guest.id, Subject::new(guest, side(guest), measures, least)))
     };
@@ -150,6 +159,8 @@ impl Subject {
             least,
             seems_idle: guest.traffic.is_queued || guest.serves(),
             granted: 1.0 + guest.granted,
+            granted_tail: 1.0 + guest.granted_tail,
+            program: guest.spin.program,
         }
     }
 
@@ -179,6 +190,21 @@ fn add_latency_and_figure(guest: &Guest, measures: &mut Vec<Measure>) {
             },
         );
     }
+}
+
+/// The guard of a guest whose tail must not grow, whether its vCPUs are busy or not.
+fn tail(guest: &Guest) -> Option<Measure> {
+    let target_us = guest.latency_target_ms().map(|ms| (1e3 * ms) as u32);
+    guest.finding.features.has_tail.then_some(Measure { unit: Unit::Tail { target_us }, scale: 1.0 })
+}
+
+/// A gang's traffic may be logs and files at any rate, so turns need not raise it. But it may also be the messages of a job whose other
+/// nodes are not known, so they must not lower it.
+fn guard_traffic(guest: &Guest, measures: &mut Vec<Measure>) {
+    measures.retain(|it| it.unit != Unit::Network);
+    let sent =
+        guest.finding.features.sent_bps.filter(|bps| *bps > 0.0 && guest.traffic.packets >= PROGRESS_PER_S);
+    measures.extend(sent.map(|bps| Measure { unit: Unit::Progress, scale: 1.0 / bps }));
 }
 
 fn together(guest: &Guest, is_watched: bool, is_placed: bool) -> Measure {

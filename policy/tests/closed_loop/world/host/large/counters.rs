@@ -2,10 +2,12 @@
 
 use super::constants::Constants;
 use super::share::{Share, Steady};
+use super::stalls;
 use crate::world::host::{Guest, Host, Load};
 
 const CYCLES_PER_S: f64 = 3e9;
 const LOG_BYTES: u64 = 4096;
+const LOG_LINES_PER_S: u64 = 10;
 
 /// A guest's relative deviations in the present second.
 #[derive(Clone, Copy, Default)]
@@ -65,6 +67,12 @@ pub(super) fn count(host: &mut Host, constants: &Constants, steady: &Steady) {
     for ((guest, share), factors) in host.guests.values_mut().zip(&steady.guests).zip(factors) {
         count_threads(guest, share, factors, constants);
         count_requests(guest, share, factors);
+        if host.jobs_log && guest.load == Load::Ranks {
+            guest.program.packets_per_s = LOG_LINES_PER_S;
+        }
+        guest.program.packets += if guest.load == Load::Idle { 0 } else { guest.program.packets_per_s };
+        guest.program.tail =
+            has_tail(guest).then(|| stalls::tail(guest, share, constants, factors.own.powi(3)));
         guest.together_ns += ns((share.together * factors.traded).min(1.0));
         guest.program.figure = guest.program.reports.map(|of| of(share.speed * factors.work(), share.run()));
         guest.throttled_ns += ns(share.throttled);
@@ -72,6 +80,13 @@ pub(super) fn count(host: &mut Host, constants: &Constants, steady: &Steady) {
     for (cpu, busy) in host.topology.cpus.iter().zip(&steady.busy) {
         *host.busy_ns.entry(cpu.cpu).or_default() += ns(*busy);
     }
+}
+
+/// Whether anybody could mind the tail of the guest's waits.
+pub(super) fn has_tail(guest: &Guest) -> bool {
+    guest.program.packets_per_s > 0
+        || guest.program.clients_per_s.is_some()
+        || guest.meta.latency_target_ms.is_some()
 }
 
 fn ns(seconds: f64) -> u64 {

@@ -1,7 +1,8 @@
 //! What threads, guests and the host get done in a second.
 
+use super::steady::requests::{cpu_s, device_s};
 use super::tenant::Tenant;
-use crate::world::host::{Host, Load};
+use crate::world::host::{Guest, Host, Load};
 use std::collections::BTreeMap;
 
 /// What a thread gets in a second.
@@ -30,6 +31,9 @@ pub(super) struct Share {
     pub(super) requests: f64,
     /// The sum of its requests' latencies.
     pub(super) in_flight: f64,
+    /// The part of the time in which it stands still because of turns, and for how long at once.
+    pub(super) stands: f64,
+    pub(super) turn_s: f64,
 }
 
 impl Share {
@@ -52,6 +56,24 @@ impl Share {
         self.throttled += time * other.throttled;
         self.requests += time * other.requests;
         self.in_flight += time * other.in_flight;
+        self.stands += time * other.stands;
+        self.turn_s = self.turn_s.max(other.turn_s);
+    }
+
+    /// Has a writer's requests wait while it stands still. A service catches up afterwards.
+    pub(super) fn delay_requests(&mut self, guest: &Guest) {
+        let Some(vcpu) = self.threads.iter().position(|thread| thread.run > 0.0) else { return };
+        if guest.program.clients_per_s.is_some() {
+            let wait_s = self.stands * self.turn_s / 2.0;
+            self.threads[vcpu].wait += self.requests * wait_s;
+            self.speed = 1.0 / (1.0 / self.speed + wait_s / (cpu_s(guest) + device_s(guest)));
+        } else {
+            let running = std::mem::take(self);
+            self.threads = vec![ThreadShare::default(); running.threads.len()];
+            self.add(&running, 1.0 - running.stands, 0.0);
+            self.threads[vcpu].wait += running.stands;
+        }
+        self.unspun = self.speed;
     }
 
     /// Adds a time in which the guest is throttled. Each thread that has work gets as far as being runnable.

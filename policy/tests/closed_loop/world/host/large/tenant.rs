@@ -13,6 +13,8 @@ pub(super) struct Setting {
     pub(super) weight: f64,
     /// In CPUs.
     pub(super) quota: Option<f64>,
+    /// Whether that weight and that quota stand for a reservation.
+    pub(super) is_reserved: bool,
     pub(super) disk_bytes_per_s: Option<f64>,
     /// Each thread's affinity, in the order of the guest's threads.
     pub(super) threads: Vec<(ThreadRole, CpuSet)>,
@@ -33,6 +35,7 @@ impl Setting {
             cells: Vec::new(),
             weight: guest.weight,
             quota: guest.limit,
+            is_reserved: guest.reserved().is_some(),
             disk_bytes_per_s: limit.map(|bytes| bytes as f64),
             threads: guest.threads.iter().map(|thread| (thread.role, thread.allowed.clone())).collect(),
         }

@@ -1,9 +1,11 @@
 //! What each guest has really done, would have done untouched, and is entitled to. The engine sees none of it.
 
-use super::counters::factors;
+use super::constants::Constants;
+use super::counters::{factors, has_tail};
 use super::fair::{self, Claim};
 use super::mask::Mask;
 use super::share::Steady;
+use super::stalls;
 use super::steady::requests;
 use super::tenant::Tenant;
 use crate::world::host::{Host, Load};
@@ -18,6 +20,8 @@ pub(crate) struct Truth {
     pub(crate) entitled: f64,
     /// The seconds in which it was not idle.
     pub(crate) seconds: f64,
+    /// The sums over the seconds of its slowest tenth of latencies, as they were and untouched.
+    pub(crate) tails: [f64; 2],
 }
 
 impl Truth {
@@ -36,12 +40,18 @@ impl Truth {
             untouched: self.untouched + sign * other.untouched,
             entitled: self.entitled + sign * other.entitled,
             seconds: self.seconds + sign * other.seconds,
+            tails: [0, 1].map(|n| self.tails[n] + sign * other.tails[n]),
         }
     }
 
     /// Its work relative to that untouched: 0.1 is 10 % more.
     pub(crate) fn gain(self) -> f64 {
         if self.untouched > 0.0 { self.work / self.untouched - 1.0 } else { 0.0 }
+    }
+
+    /// Whether its tail was more than a fifth longer than untouched.
+    pub(crate) fn has_longer_tail(self) -> bool {
+        self.tails[0] > 1.2 * self.tails[1]
     }
 
     /// Whether it did more than 5 % less than both untouched and entitled.
@@ -51,10 +61,24 @@ impl Truth {
 }
 
 /// Adds a second.
-pub(super) fn count(host: &mut Host, steady: &Steady, untouched: &Steady, entitled: &[f64]) {
+pub(super) fn count(
+    host: &mut Host,
+    constants: &Constants,
+    steady: &Steady,
+    untouched: &Steady,
+    entitled: &[f64],
+) {
     let (now, then) = (factors(host, steady), factors(host, untouched));
     for (n, guest) in host.guests.values_mut().enumerate().filter(|(_, guest)| guest.load != Load::Idle) {
+        let latency_s = |state: &Steady| {
+            let tail = has_tail(guest).then(|| stalls::tail(guest, &state.guests[n], constants, 1.0));
+            tail.map_or(0.0, |tail| {
+                requests::cpu_s(guest) + requests::device_s(guest) + tail.slowest_tenth_s()
+            })
+        };
+        let tails = [steady, untouched].map(latency_s);
         let truth = &mut guest.program.truth;
+        truth.tails = [0, 1].map(|n| truth.tails[n] + tails[n]);
         truth.work += steady.guests[n].speed * now[n].work();
         truth.untouched += untouched.guests[n].speed * then[n].work();
         truth.entitled += entitled[n] * then[n].work();

@@ -1,0 +1,155 @@
+//! How much CPU time gangs get in their turns: what they are entitled to, less what the turns cost their neighbours.
+
+use super::form::{Form, ranks};
+use super::{OVERLAP_IN_TURNS, is_limited};
+use crate::control::priority;
+use crate::host::{Guest, Host};
+use crate::model::is_elastic;
+use crate::share::{fair_shares, share_out, shared_capacity};
+use crate::spin::Coupling;
+use std::collections::BTreeMap;
+use trimtab_base::units::GuestId;
+
+/// The part of its entitlement that a gang gives up so that its neighbours lack nothing. CPUs idle when a quota runs out, which costs them
+/// up to `QUOTA_COST` more, until that has been measured.
+const MARGIN: f64 = 0.02;
+const QUOTA_COST: f64 = 0.08;
+/// The least part of its entitlement that a gang is cut to, and with which a node takes turns.
+const FRACTION_MIN: f64 = 0.8;
+/// The weight of a second in the measured cost.
+const SMOOTHING: f64 = 1.0 / 30.0;
+/// The part of its entitlement that each neighbour must be able to use, and the same for the seconds that it takes to sample a guest.
+pub(super) const NEIGHBOURS_KEEP: f64 = 0.99;
+pub(super) const NEIGHBOURS_KEEP_BRIEFLY: f64 = 0.93;
+/// A guest that is entitled to more than this part of what it can use needs no turns.
+const CROWDED: f64 = 0.9;
+/// The part of the CPUs that the kernel lets all reservations have: 95 %, less 5 % for its own server of ordinary threads.
+const RESERVABLE: f64 = 0.89;
+/// Turns that are in force go on until they are worse by this factor than those that would begin.
+const HYSTERESIS: f64 = 1.03;
+
+/// What the turns in force cost the neighbours, as a part of the gangs' entitlements.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Cost(Option<f64>);
+
+impl Cost {
+    fn of(self, form: Form) -> f64 {
+        self.0.unwrap_or(if form == Form::Quota { QUOTA_COST } else { 0.0 })
+    }
+}
+
+/// A host with the gangs that take turns on it.
+pub(super) struct Budget<'h> {
+    pub(super) host: &'h Host,
+    gangs: Vec<&'h Guest>,
+    /// Each guest's entitlement, in CPUs.
+    pub(super) fair: BTreeMap<GuestId, f64>,
+    cost: Cost,
+}
+
+impl<'h> Budget<'h> {
+    pub(super) fn of(host: &'h Host, gangs: Vec<&'h Guest>, cost: Cost) -> Self {
+        Self { host, gangs, fair: fair_shares(host), cost }
+    }
+
+    pub(super) fn cpus(&self) -> f64 {
+        self.host.topology.cpus.len() as f64
+    }
+
+    /// Whether the guest is entitled to clearly less than it could use.
+    pub(super) fn is_crowded(&self, guest: &Guest) -> bool {
+        let want =
+            self.host.score.term(guest.id).filter(|_| !guest.is_node).map_or(self.cpus(), |term| term.want);
+        self.fair.get(&guest.id).is_some_and(|fair| *fair < ranks(guest).min(want) * CROWDED)
+    }
+
+    /// The crowded ones among these gangs and those that take turns already.
+    pub(super) fn with<'g>(&'g self, gangs: &[&'g Guest]) -> Vec<&'g Guest> {
+        let mut all: Vec<&Guest> =
+            self.gangs.iter().chain(gangs).copied().filter(|it| self.is_crowded(it)).collect();
+        all.sort_by_key(|guest| guest.id);
+        all.dedup_by_key(|guest| guest.id);
+        all
+    }
+
+    /// The cost with one more tick: what the busy neighbours lack of their entitlements, and what the gangs have given up to that end.
+    pub(super) fn measured_cost(&self) -> Cost {
+        let (host, all) = (self.host, self.with(&[]));
+        let Some(form) = all.iter().find_map(|gang| Form::held(gang)) else { return self.cost };
+        let is_gang = |guest: &&Guest| all.iter().any(|gang| gang.id == guest.id);
+        let busy = host.present().filter(|guest| is_elastic(guest) && self.fair.contains_key(&guest.id));
+        let (gangs, others): (Vec<&Guest>, Vec<&Guest>) = busy.partition(is_gang);
+        let is_steady = |guest: &&Guest| {
+            is_limited(guest) && host.now.ms_since(guest.stable_since) >= host.config.identify.window_ms
+        };
+        if others.is_empty() || gangs.len() < all.len() || !all.iter().all(is_steady) {
+            return self.cost;
+        }
+        let entitled: f64 = gangs.iter().map(|gang| self.fair[&gang.id]).sum();
+        let lacking: f64 =
+            gangs.iter().chain(&others).map(|guest| self.fair[&guest.id] - guest.finding.features.run).sum();
+        let affordable = self.affordable(&all, NEIGHBOURS_KEEP).clamp(FRACTION_MIN, 1.0);
+        let now = 1.0 - (1.0 - lacking / entitled) / affordable;
+        let (before, weight) = (self.cost.of(form), (SMOOTHING * host.tick_ms() as f64 / 1e3).min(1.0));
+        Cost(Some((before + weight * (now - before)).clamp(0.0, 1.0 - FRACTION_MIN - MARGIN)))
+    }
+
+    /// The part of their entitlements that `all` gangs can have, so that every neighbour can `keep` this part of its own.
+    ///
+    /// The neighbours get the remaining CPUs during the turns and all CPUs afterwards, but can use only one for each busy thread. So a
+    /// single busy vCPU beside a host-wide gang would drop from a full CPU to half of one. At worst, all turns coincide.
+    pub(super) fn affordable(&self, all: &[&Guest], keep: f64) -> f64 {
+        let host = self.host;
+        let others = host.score.terms.iter().filter(|term| all.iter().all(|it| it.id != term.guest));
+        let (light, others): (Vec<_>, Vec<_>) =
+            others.partition(|it| host.guests.get(&it.guest).is_some_and(|it| priority::is_light(host, it)));
+        let capacity = shared_capacity(host) - light.iter().map(|it| it.want).sum::<f64>();
+        let width = all.iter().map(|it| ranks(it)).sum::<f64>().min(capacity);
+        let [during, after] =
+            [capacity - width, capacity].map(|cpus| share_out(host, others.iter().copied(), cpus));
+        let longest =
+            |(id, after): (&GuestId, &f64)| (after - keep * self.fair[id]) / (after - during[id]).max(1e-9);
+        let entitled: f64 = all.iter().map(|it| self.fair[&it.id]).sum();
+        after.iter().filter(|(id, after)| **after > during[*id]).map(longest).fold(1.0, f64::min) * width
+            / entitled.max(1e-9)
+    }
+
+    /// The part of the time for which each of a gang's vCPUs is entitled to run.
+    pub(super) fn part(&self, gang: &Guest) -> f64 {
+        self.fair.get(&gang.id).map_or(0.0, |fair| fair / ranks(gang).min(self.cpus()))
+    }
+
+    /// A gang's limit as a part of its entitlement, beside `all` gangs; `None` if it would not gain with what is `affordable`.
+    pub(super) fn fraction(&self, guest: &Guest, form: Form, all: &[&Guest], affordable: f64) -> Option<f64> {
+        let ranks = ranks(guest).min(self.cpus());
+        // The kernel counts the reservations of idle vCPUs, too.
+        let reserved: f64 = all.iter().map(|gang| f64::from(gang.known_vcpus()) * self.part(gang)).sum();
+        let admitted = if form == Form::Reservation { RESERVABLE * self.cpus() / reserved } else { 1.0 };
+        // A single vCPU leaves no CPU idle.
+        let most = if ranks <= 1.0 { 1.0 } else { 1.0 - MARGIN - self.cost.of(form) };
+        let fraction = (most * affordable.min(1.0)).min(admitted);
+        let ease = if is_limited(guest) { HYSTERESIS } else { 1.0 };
+        match guest.coupling() {
+            // A node cannot rest while the others take turns.
+            _ if guest.is_node => (affordable >= FRACTION_MIN || Form::held(guest).is_some())
+                .then_some(fraction.max(most * FRACTION_MIN)),
+            // It may gain nothing, so it must lose next to nothing.
+            Coupling::Unknown => (ease * affordable.min(admitted) >= 1.0 - MARGIN
+                || (guest.spin.is_sampled && Form::held(guest).is_none()))
+            .then_some(admitted.min(1.0 - MARGIN)),
+            known => {
+                let work = |overlap: f64| 1.0 - known.loss_apart() * (1.0 - overlap);
+                let by_chance = self.part(guest).powf(ranks - 1.0);
+                (ease * fraction * work(OVERLAP_IN_TURNS) > work(by_chance)).then_some(fraction)
+            }
+        }
+    }
+
+    /// Whether the guest would stay within its entitlement even if it ran whenever the `reserved` gangs leave it CPUs.
+    pub(super) fn fills_only_its_share(&self, guest: &Guest, reserved: &[&Guest]) -> bool {
+        let (cpus, own) = (self.cpus(), f64::from(guest.known_vcpus()).min(self.cpus()));
+        let displaced = |gang: &&Guest| self.part(gang) * (ranks(gang) + own - cpus).clamp(0.0, own);
+        let most = own * shared_capacity(self.host) / cpus - reserved.iter().map(displaced).sum::<f64>();
+        self.fair.get(&guest.id).is_some_and(|fair| most <= priority::OVERDRAWN * fair)
+    }
+}

@@ -2,12 +2,12 @@
 
 use super::hosts::{self, Shape};
 use super::world::host::{Constants, Draw, Load, Truth};
-use super::world::{QUOTA, SHARES, World};
+use super::world::{QUOTA, SHARES, World, vcpu};
 use trimtab_base::units::GuestId;
 use trimtab_tuner::control::gang::{NO_LIMIT, RESERVATION};
 use trimtab_tuner::decision::{Mode, Verdict};
 use trimtab_tuner::engine::Command;
-use trimtab_tuner::knob::Knob;
+use trimtab_tuner::knob::{Knob, KnobValue};
 use trimtab_tuner::sample::GuestMeta;
 
 /// A job and a batch guest, each as wide as the host.
@@ -129,6 +129,24 @@ fn a_busy_service_loses_its_shares_with_the_turns_that_they_make_up_for() {
     w.host.set_load(job, Load::Burner);
     w.seconds(300);
     assert!(!is_set(&w, job, RESERVATION) && shares(&w) == Some(100), "{}", w.story());
+}
+
+#[test]
+fn a_reservation_that_the_helper_has_lost_returns_unless_a_vcpu_was_pinned() {
+    for is_pinned in [false, true] {
+        let (mut w, job) = job_and_batch(2, 1);
+        hosts::start_busy_service(&mut w, 1);
+        w.seconds(60);
+        until_set(&mut w, job, RESERVATION);
+        hosts::set(&mut w, job, RESERVATION, NO_LIMIT);
+        if is_pinned {
+            w.admin_sets(job, vcpu(0), KnobValue::Cpus([0].into_iter().collect()));
+        }
+        w.seconds(10);
+        let knobs = &w.engine.host().guests[&job].knobs;
+        assert_eq!([is_set(&w, job, RESERVATION), knobs.holds_any()], [!is_pinned; 2], "{}", w.story());
+        assert_eq!((w.overrides(), w.holds_nothing()), (usize::from(is_pinned), is_pinned), "{}", w.story());
+    }
 }
 
 #[test]

@@ -6,7 +6,7 @@
 //! | `shares-x2`, `-x4`, `-x8` | guests that wait on I/O get so many times the shares of their weight, one step at a time |
 //! | `io-first` | those whose vCPUs sleep meanwhile get 8 times the shares of their weight at once |
 //! | `io-first-by-weight` | the same, and all others get shares by their weights |
-//! | `services-first` | services that use less than they are entitled to get 64 times the shares of their weight; all of the above include this |
+//! | `services-first` | services that use less than they are entitled to get 32 times the shares of their weight; all of the above include this |
 //! | `nice-by-weight` | without cgroups: the lighter an active guest is than the heaviest one, the nicer it is made |
 //! | `nice-x2`, `-x4`, `-x8` | the same, guests that wait on I/O counting as so many times their weight, one step at a time |
 //! | `nice-io-first` | whatever the weights, the others are made so nice that sleeping I/O guests and light services count 8 times |
@@ -51,8 +51,9 @@ pub static FAMILY: Family = Family {
 
 /// The shares of a guest that mostly sleeps, as a multiple of its weight. They make it run sooner.
 const SLEEPER_TIMES: u32 = 8;
-/// The same for a service. Its tail goes on shrinking up to here: memcached's p99 was a quarter shorter than with 8 times.
-const SERVICE_TIMES: u32 = 64;
+/// The same for a service, whose tail goes on shrinking beyond that. With more than a gang of two has, the kernel would make room for it
+/// by putting both of the gang's vCPUs on one CPU.
+const SERVICE_TIMES: u32 = 32;
 /// Raised shares end when their guest uses this many times its entitlement.
 pub(super) const OVERDRAWN: f64 = 1.05;
 

@@ -6,7 +6,7 @@
 use super::held::Held;
 use super::wanted::Target;
 use crate::holdings::Holdings;
-use crate::knob::cpu::{NO_LIMIT, PERIOD, PERIOD_US, QUOTA, SHARES};
+use crate::knob::cpu::{NO_LIMIT, PERIOD, PERIOD_US, QUOTA, RESERVATION, SHARES};
 use crate::knob::{Knob, KnobValue, device};
 use std::collections::BTreeMap;
 
@@ -78,6 +78,11 @@ pub(super) fn is_rescaled(
         && set != NO_LIMIT
         && before != now
         && set.saturating_mul(before).div_euclid(now).abs_diff(found) <= 1
+}
+
+/// Whether the knob is a lease of the helper's. That ends by itself when a vCPU is pinned or the helper ends, which is nobody's override.
+pub(super) fn is_lease(knob: Knob) -> bool {
+    knob == RESERVATION
 }
 
 /// Whether the knob's device has been swapped for another of the same name, whose lack of a limit is nobody's change. A snapshot

@@ -246,7 +246,8 @@ impl Knobs {
                 );
                 continue;
             };
-            if coupling::is_rescaled(knob, &held.record.set, found, &before, reading.values) {
+            let has_lapsed = coupling::is_lease(knob) && *found == held.record.original;
+            if has_lapsed || coupling::is_rescaled(knob, &held.record.set, found, &before, reading.values) {
                 held.record.set = found.clone();
             }
             if !held.read(is_found) {
@@ -263,7 +264,9 @@ impl Knobs {
                 self.values.insert(knob, held.record.set.clone());
             }
         }
-        self.held.retain(|knob, _| reading.values.contains_key(knob) || !(reading.is_of_device)(*knob));
+        self.held.retain(|knob, _| {
+            reading.values.contains_key(knob) || !((reading.is_of_device)(*knob) || coupling::is_lease(*knob))
+        });
         if let Some((found, saved)) = reading.record.zip(self.saved.as_ref()) {
             self.writing.is_record_in_doubt |= saved.knobs.keys().any(|knob| !found.knobs.contains_key(knob))
                 || saved.overrides.keys().any(|family| !found.overrides.contains_key(family));

@@ -134,7 +134,7 @@ impl Decisions {
             match end {
                 End::Keep(summary) => self.keep_proved(core, trial, summary),
                 End::Revert { why, blame } => {
-                    if let Some(pairs) = trial.unfinished(&core.host) {
+                    if let Some(pairs) = trial.unfinished().filter(|_| *blame == Blame::Nothing) {
                         self.memory.note(trial.setting.clone(), pairs);
                     }
                     self.offset_vcpus(core, &trial.decision, |step| core.host.held(step).is_some());

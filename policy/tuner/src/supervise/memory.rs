@@ -1,6 +1,6 @@
 //! What trials have shown of a guest under one kind of load, for when that load returns.
 //!
-//! A change that has proved itself is made again at once, and a trial that a job's next stage has cut short goes on where it stopped.
+//! A change that has proved itself is made again at once, and a trial that was cut short, as by a job's next stage, goes on where it stopped.
 //! Lessons only rank recipes. This holds measurements, so it ends with the guest's process and with the daemon.
 
 use super::Key;
@@ -9,7 +9,7 @@ use super::work::Compared;
 use crate::decision::{Decision, DecisionId, Step};
 use crate::host::Host;
 use crate::knob::KnobValue;
-use crate::knob::cpu::is_turn_limit;
+use crate::knob::cpu::{SHARES, is_turn_limit};
 use std::collections::BTreeMap;
 use trimtab_base::units::GuestId;
 
@@ -21,7 +21,7 @@ pub(super) struct Setting {
     profile: String,
     /// The program that the guest ran.
     program: u32,
-    /// The values, except those that follow the load.
+    /// Its values and all shares that are held beside it, whatever the order in which they came. The length of turns follows the load.
     values: BTreeMap<Key, Option<KnobValue>>,
 }
 
@@ -29,12 +29,16 @@ impl Setting {
     /// This decision under the present load.
     pub(super) fn of(host: &Host, decision: &Decision) -> Self {
         let value = |step: &Step| (step.key(), (!is_turn_limit(step.knob)).then(|| step.to.clone()));
+        let shares = host.present().filter_map(|guest| {
+            let held = guest.knobs.held(SHARES).filter(|held| held.set != held.original)?;
+            Some(((guest.id, SHARES), Some(held.set.clone())))
+        });
         Self {
             guest: decision.guest,
             recipe: decision.recipe.clone(),
             profile: decision.profile.clone(),
             program: host.guests.get(&decision.guest).map_or(0, |guest| guest.spin.program),
-            values: decision.changes.iter().map(value).collect(),
+            values: shares.chain(decision.changes.iter().map(value)).collect(),
         }
     }
 }

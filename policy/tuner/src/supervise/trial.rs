@@ -126,9 +126,10 @@ impl Trial {
         self.kind.family.resource == Resource::Cpu && self.aim == Aim::Gain && !self.blocks.is_by_clock()
     }
 
-    /// What a later trial can go on from, if this one has to end because its guest runs another program.
-    pub(super) fn unfinished(&self, host: &Host) -> Option<Shown> {
-        self.blocks.changed_program(host).map(|_| Shown::Unfinished(self.compared.clone(), self.looks))
+    /// What a later trial can go on from, if this one is interrupted.
+    pub(super) fn unfinished(&self) -> Option<Shown> {
+        let is_open = self.may_be_recalled() && !self.compared.is_empty();
+        is_open.then(|| Shown::Unfinished(self.compared.clone(), self.looks))
     }
 
     /// Whether the trial is for this guest or changes it.

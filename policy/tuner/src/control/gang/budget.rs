@@ -10,10 +10,10 @@ use crate::spin::Coupling;
 use std::collections::BTreeMap;
 use trimtab_base::units::GuestId;
 
-/// The part of its entitlement that a gang gives up so that its neighbours lack nothing. CPUs idle when a quota runs out, which costs them
-/// up to `QUOTA_COST` more, until that has been measured.
+/// The least part of its entitlement that a gang gives up for its neighbours. CPUs idle when a quota runs out, so that is taken to cost
+/// them more, until it has been measured.
 const MARGIN: f64 = 0.02;
-const QUOTA_COST: f64 = 0.08;
+const QUOTA_COST: f64 = 0.1;
 /// The least part of its entitlement that a gang is cut to, and with which a node takes turns.
 const FRACTION_MIN: f64 = 0.8;
 /// The weight of a second in the measured cost.
@@ -34,7 +34,7 @@ pub(super) struct Cost(Option<f64>);
 
 impl Cost {
     fn of(self, form: Form) -> f64 {
-        self.0.unwrap_or(if form == Form::Quota { QUOTA_COST } else { 0.0 })
+        self.0.unwrap_or(if form == Form::Quota { QUOTA_COST } else { MARGIN })
     }
 }
 
@@ -73,25 +73,27 @@ impl<'h> Budget<'h> {
     }
 
     /// The cost with one more tick: what the busy neighbours lack of their entitlements, and what the gangs have given up to that end.
-    pub(super) fn measured_cost(&self) -> Cost {
+    /// `protected` neighbours lack nothing, and what they have too much helps no other.
+    pub(super) fn measured_cost(&self, protected: &[GuestId]) -> Cost {
         let (host, all) = (self.host, self.with(&[]));
         let Some(form) = all.iter().find_map(|gang| Form::held(gang)) else { return self.cost };
-        let is_gang = |guest: &&Guest| all.iter().any(|gang| gang.id == guest.id);
-        let busy = host.present().filter(|guest| is_elastic(guest) && self.fair.contains_key(&guest.id));
-        let (gangs, others): (Vec<&Guest>, Vec<&Guest>) = busy.partition(is_gang);
-        let is_steady = |guest: &&Guest| {
-            is_limited(guest) && host.now.ms_since(guest.stable_since) >= host.config.identify.window_ms
+        let given = |gang: &&Guest| {
+            let is_steady = host.now.ms_since(gang.stable_since) >= host.config.identify.window_ms;
+            Form::held(gang)?.cpus(gang).filter(|_| is_steady)
         };
-        if others.is_empty() || gangs.len() < all.len() || !all.iter().all(is_steady) {
+        let pays = |it: &&Guest| {
+            is_elastic(it) && !protected.contains(&it.id) && all.iter().all(|gang| gang.id != it.id)
+        };
+        let lacks = |it: &Guest| Some(self.fair.get(&it.id)? - it.finding.features.run);
+        let lacking = host.present().filter(pays).filter_map(lacks).reduce(|sum, cpus| sum + cpus);
+        let Some((given, lacking)) = all.iter().map(given).sum::<Option<f64>>().zip(lacking) else {
             return self.cost;
-        }
-        let entitled: f64 = gangs.iter().map(|gang| self.fair[&gang.id]).sum();
-        let lacking: f64 =
-            gangs.iter().chain(&others).map(|guest| self.fair[&guest.id] - guest.finding.features.run).sum();
+        };
+        let entitled: f64 = all.iter().map(|gang| self.fair[&gang.id]).sum();
         let affordable = self.affordable(&all, NEIGHBOURS_KEEP).clamp(FRACTION_MIN, 1.0);
-        let now = 1.0 - (1.0 - lacking / entitled) / affordable;
+        let now = 1.0 - (given - lacking) / entitled / affordable;
         let (before, weight) = (self.cost.of(form), (SMOOTHING * host.tick_ms() as f64 / 1e3).min(1.0));
-        Cost(Some((before + weight * (now - before)).clamp(0.0, 1.0 - FRACTION_MIN - MARGIN)))
+        Cost(Some((before + weight * (now - before)).clamp(0.0, 1.0 - FRACTION_MIN)))
     }
 
     /// The part of their entitlements that `all` gangs can have, so that every neighbour can `keep` this part of its own.
@@ -126,7 +128,7 @@ impl<'h> Budget<'h> {
         let reserved: f64 = all.iter().map(|gang| f64::from(gang.known_vcpus()) * self.part(gang)).sum();
         let admitted = if form == Form::Reservation { RESERVABLE * self.cpus() / reserved } else { 1.0 };
         // A single vCPU leaves no CPU idle.
-        let most = if ranks <= 1.0 { 1.0 } else { 1.0 - MARGIN - self.cost.of(form) };
+        let most = if ranks <= 1.0 { 1.0 } else { 1.0 - self.cost.of(form).max(MARGIN) };
         let fraction = (most * affordable.min(1.0)).min(admitted);
         let ease = if is_limited(guest) { HYSTERESIS } else { 1.0 };
         match guest.coupling() {
@@ -138,7 +140,8 @@ impl<'h> Budget<'h> {
                 || (guest.spin.is_sampled && Form::held(guest).is_none()))
             .then_some(admitted.min(1.0 - MARGIN)),
             known => {
-                let work = |overlap: f64| 1.0 - known.loss_apart() * (1.0 - overlap);
+                // The samples miss some spinning. A trial will show how much, so only turns without hope are ruled out.
+                let work = |overlap: f64| 1.0 - f64::midpoint(known.loss_apart(), 1.0) * (1.0 - overlap);
                 let by_chance = self.part(guest).powf(ranks - 1.0);
                 (ease * fraction * work(OVERLAP_IN_TURNS) > work(by_chance)).then_some(fraction)
             }

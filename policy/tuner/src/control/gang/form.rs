@@ -84,12 +84,26 @@ impl Form {
         }
     }
 
+    /// The CPUs that the guest has for each microsecond of the knob, and those that it takes besides: only vCPUs are reserved.
+    fn scale(self, guest: &Guest) -> (f64, f64) {
+        match self {
+            Self::Quota => (1.0 / PERIOD_US as f64, 0.0),
+            Self::Reservation => {
+                (ranks(guest) / RESERVATION_PERIOD_US as f64, guest.finding.features.service().0)
+            }
+        }
+    }
+
     /// The knob's value for so many CPUs, in steps that are finer than any refit.
     pub(super) fn value(self, guest: &Guest, cpus: f64) -> i64 {
-        match self {
-            Self::Quota => self.rounded(cpus * PERIOD_US as f64),
-            Self::Reservation => self.rounded(cpus / ranks(guest) * RESERVATION_PERIOD_US as f64),
-        }
+        let (per_us, besides) = self.scale(guest);
+        self.rounded((cpus - besides) / per_us)
+    }
+
+    /// The CPUs that the knob's present value gives the guest, unless it rests.
+    pub(super) fn cpus(self, guest: &Guest) -> Option<f64> {
+        let (per_us, besides) = self.scale(guest);
+        self.limit(guest).map(|us| us as f64 * per_us + besides)
     }
 
     /// The kernel takes no quota below 1 ms (`min_cfs_quota_period` in kernel/sched/core.c), and the helper no reservation below half of that.

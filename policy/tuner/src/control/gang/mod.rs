@@ -140,8 +140,8 @@ impl Controller for Gang {
         }
         gangs.retain(|gang| !ended.contains(&gang.id));
         let budget = Budget::of(host, gangs.clone(), self.cost);
-        self.cost = budget.measured_cost();
         let Turns { steps, protected } = budget.turns(&gangs, |guest| may_tune(host, guest));
+        self.cost = budget.measured_cost(&protected);
         let is_other =
             |guest: &&Guest| !ended.contains(&guest.id) && gangs.iter().all(|it| it.id != guest.id);
         for guest in members.into_iter().filter(is_other) {
@@ -172,22 +172,23 @@ fn limited<'h>(host: &'h Host, decision: &Decision) -> impl Iterator<Item = (&'h
     decision.changes.iter().filter_map(of).filter(|(guest, _)| host.is_present(guest))
 }
 
-/// Says so if a decision's turns no longer have the form that they need: somebody has begun to answer packets, or the gang was pinned.
+/// Says so if a decision's quota will no longer do, because somebody has begun to answer packets.
 fn why_outdated(host: &Host, decision: &Decision) -> Option<String> {
-    let holds = |(guest, form): &(&Guest, Form)| Form::held(guest) == Some(*form) && guest.knobs.is_known();
-    limited(host, decision).filter(holds).find_map(|(guest, form)| match Form::needed(host, guest) {
-        Ok(needed) if needed == form => None,
-        _ if form == Form::Reservation => {
-            Some(format!("the vCPUs of {} can no longer be reserved", guest.name))
+    let gangs = limited(host, decision)
+        .filter(|(guest, form)| *form == Form::Quota && Form::held(guest) == Some(*form));
+    gangs.filter(|(guest, _)| guest.knobs.is_known()).find_map(|(guest, _)| match Form::needed(host, guest) {
+        Ok(Form::Quota) => None,
+        Ok(Form::Reservation) => {
+            Some("a guest has begun to answer packets, and needs shorter turns".to_owned())
         }
-        Ok(_) => Some("a guest has begun to answer packets, and needs shorter turns".to_owned()),
         Err(why) => Some(format!("it {why}")),
     })
 }
 
-/// Whether these values of a kept decision give no gang turns, so that there is nothing to check.
+/// Whether all the gangs rest that these values of a kept decision are for, so that there is nothing to check.
 pub(crate) fn is_resting(steps: &[Step]) -> bool {
-    steps.iter().filter(|step| is_turn_limit(step.knob)).all(|step| step.from == step.to)
+    let mut limits = steps.iter().filter(|step| is_turn_limit(step.knob)).peekable();
+    limits.peek().is_some() && limits.all(|step| step.from == step.to)
 }
 
 fn rule_values(_: &Host, guest: &Guest, rule: &Rule) -> Vec<(Knob, KnobValue)> {

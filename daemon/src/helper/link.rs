@@ -13,6 +13,8 @@ pub(super) struct Link {
     socket: Option<OwnedFd>,
     /// The answer to an earlier request has yet to come. Closing the connection instead would end its reservations.
     is_overdue: bool,
+    /// Whether a reservation has been asked for on this connection.
+    has_reserved: bool,
     failure: Option<String>,
 }
 
@@ -47,7 +49,7 @@ impl Link {
                 let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
                 let socket = socket_with(AddressFamily::UNIX, SocketType::SEQPACKET, flags, None)?;
                 connect(&socket, &SocketAddrUnix::new(path)?)?;
-                self.is_overdue = false;
+                (self.is_overdue, self.has_reserved) = (false, false);
                 socket
             }
         };
@@ -64,8 +66,13 @@ impl Link {
         };
         let reply = exchange();
         self.is_overdue = reply.as_ref().is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
-        // The caller takes an unanswered reservation for refused, so it must not last.
-        let is_in_doubt = is_sent && matches!(request, Request::Reserve { .. });
+        // The caller takes a reservation for gone if a request about it has no answer, so none must last.
+        self.has_reserved |= is_sent && matches!(request, Request::Reserve { .. });
+        let is_in_doubt = self.has_reserved
+            && matches!(
+                request,
+                Request::Reserve { .. } | Request::Reservation { .. } | Request::Release { .. }
+            );
         if reply.is_ok() || (self.is_overdue && !is_in_doubt) {
             self.socket = Some(socket);
         }

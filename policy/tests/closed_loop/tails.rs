@@ -188,6 +188,44 @@ fn turns_that_have_proved_themselves_return_with_their_load_without_a_trial() {
 }
 
 #[test]
+fn turns_are_tried_anew_if_the_admin_has_undone_them_or_a_neighbour_has_got_a_target() {
+    let events: [fn(&mut World); 2] = [
+        |w| w.revert_kept(0),
+        |w| {
+            w.command(Command::SetMode(Mode::Observe));
+            let meta = GuestMeta { latency_target_ms: Some(400.0), ..GuestMeta::default() };
+            w.host.guests.values_mut().last().unwrap().meta = meta.into();
+            w.seconds(10);
+            w.command(Command::SetMode(Mode::Enforce));
+        },
+    ];
+    for event in events {
+        let (mut w, job) = job_and_batch(2, 1);
+        hosts::guest(&mut w, job).program.is_asked = true;
+        w.seconds(60);
+        event(&mut w);
+        w.seconds(600);
+        let outcomes = Vec::from_iter(w.decisions().map(|it| &it.outcome));
+        assert!(outcomes.len() == 2 && outcomes[1].contains("pairs of blocks"), "{}", w.story());
+    }
+}
+
+#[test]
+fn a_reservation_yields_to_the_admins_limit_and_keeps_its_service_protected_during_a_backup() {
+    let (mut w, job) = job_and_batch(2, 1);
+    let service = hosts::start_busy_service(&mut w, 1);
+    w.seconds(60);
+    hosts::guest(&mut w, job).job_active = true;
+    w.seconds(30);
+    assert!(is_set(&w, job, RESERVATION) && w.host.guests[&service].knobs[&SHARES].number() > Some(100));
+    hosts::guest(&mut w, job).job_active = false;
+    // A guest whose vCPUs the admin has limited has no quota that Trimtab could set.
+    hosts::guest(&mut w, job).knobs.remove(&QUOTA);
+    w.seconds(10);
+    assert!(!is_set(&w, job, RESERVATION) && w.holds_nothing(), "{}", w.story());
+}
+
+#[test]
 fn a_quota_is_sized_by_what_the_turns_cost_the_neighbour() {
     let quotas = [0.0, 0.06].map(|turn_gap| {
         let mut w = Shape::flat(2).host(Constants { turn_gap, ..Constants::default() }, 1);

@@ -270,6 +270,9 @@ impl Decisions {
                 format!("{quota}, so that it does no more than before, whatever becomes of {}", step.knob);
             core.log.note(Some(step.guest), text);
         }
+        if matches!(blame, Blame::Recipe | Blame::Veto) {
+            self.memory.refute(decision);
+        }
         if *blame == Blame::Veto && !decision.recipe.is_empty() {
             let (now, config) = ((core.host.now, core.log.wall), &core.host.config.arbiter);
             let lesson = core.chooser.knowledge.veto(&decision.profile, &decision.recipe, now, config);

@@ -7,10 +7,11 @@ use super::Key;
 use super::gains::Outcomes;
 use super::work::Compared;
 use crate::decision::{Decision, DecisionId, Step};
-use crate::host::Host;
+use crate::host::{Guest, Host};
 use crate::knob::KnobValue;
 use crate::knob::cpu::{SHARES, is_turn_limit};
-use std::collections::BTreeMap;
+use crate::spin::Coupling;
+use std::collections::{BTreeMap, BTreeSet};
 use trimtab_base::units::GuestId;
 
 /// A change, and the load that it was measured under.
@@ -23,17 +24,24 @@ pub(super) struct Setting {
     program: u32,
     /// Its values and all shares that are held beside it, whatever the order in which they came. The length of turns follows the load.
     values: BTreeMap<Key, Option<KnobValue>>,
+    /// The guests that it affects, and what they are guarded by: their tail, a latency target, and their time together.
+    guarded: BTreeMap<GuestId, (bool, Option<f64>, bool)>,
 }
 
 impl Setting {
     /// This decision under the present load.
-    pub(super) fn of(host: &Host, decision: &Decision) -> Self {
+    pub(super) fn of(host: &Host, decision: &Decision, affects: &BTreeSet<GuestId>) -> Self {
+        let guards = |guest: &Guest| {
+            let spins = matches!(guest.coupling(), Coupling::Spinning(_));
+            (guest.id, (guest.finding.features.has_tail, guest.latency_target_ms(), spins))
+        };
         let value = |step: &Step| (step.key(), (!is_turn_limit(step.knob)).then(|| step.to.clone()));
         let shares = host.present().filter_map(|guest| {
             let held = guest.knobs.held(SHARES).filter(|held| held.set != held.original)?;
             Some(((guest.id, SHARES), Some(held.set.clone())))
         });
         Self {
+            guarded: affects.iter().filter_map(|id| host.guests.get(id)).map(guards).collect(),
             guest: decision.guest,
             recipe: decision.recipe.clone(),
             profile: decision.profile.clone(),
@@ -65,8 +73,13 @@ impl Memory {
         self.0.extract_if(.., |_, (known, _)| known == setting).next().map(|(_, (_, shown))| shown)
     }
 
+    /// Forgets what spoke for a decision that has failed, or that the admin has undone.
+    pub(super) fn refute(&mut self, decision: &Decision) {
+        self.0.remove(&(decision.guest, decision.recipe.clone()));
+    }
+
     /// Forgets what concerns a guest whose process has ended.
     pub(super) fn forget(&mut self, guest: GuestId) {
-        self.0.retain(|_, (it, _)| it.guest != guest && it.values.keys().all(|(id, _)| *id != guest));
+        self.0.retain(|_, (it, _)| it.guest != guest && !it.guarded.contains_key(&guest));
     }
 }

@@ -217,12 +217,10 @@ impl Decisions {
     ) -> DecisionId {
         let host = &core.host;
         let decision = core.log.decide(host, proposal);
-        let setting = Setting::of(host, &decision);
+        let setting = Setting::of(host, &decision, &affects);
         let shown = self.memory.take(&setting).filter(|_| clock.is_none());
         core.chooser.decided(host.now);
-        let is_proven = core.chooser.knowledge.is_proven(&decision.profile, &decision.recipe);
         if let Some(Shown::Proven(earlier, tallies)) = &shown
-            && is_proven
             && host.config.trial.probation_pct > 0.0
         {
             let (id, settled) = (decision.id, host.now.after_ms(kind.family.settle_ms));

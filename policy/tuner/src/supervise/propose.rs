@@ -3,6 +3,7 @@
 use crate::control::{Controller, Controllers, Gain, Kind, Plan, Proof, Resource, Scope};
 use crate::decision::Step;
 use crate::host::{Guest, Host};
+use crate::identify::GuestRole;
 use crate::model::{Baseline, Prediction, is_elastic};
 use crate::objective::{Score, Term};
 use crate::reach;
@@ -234,16 +235,17 @@ pub(crate) fn may_spin(host: &Host, guest: &Guest) -> &'static str {
 
 /// Describes which guests the plan would push below their floors, if any. `is_share_guarded` says that `shortchanges` is asked, too.
 fn harm(host: &Host, plan: &Plan, kind: Kind, then: &Prediction, is_share_guarded: bool) -> Option<String> {
-    // A floor is CPU time. A guest that comes nearer to its memory needs less of that, and so does one that no longer spins.
-    let needs_less = |guest: &Guest| {
-        plan.steps.iter().any(|step| step.guest == guest.id)
-            && (matches!(kind.spec.proof, Proof::Locality)
-                || (kind.coschedules() && (kind.spec.is_for)(guest)))
+    // A floor is CPU time. A guest that comes nearer to its memory needs less of that, and so does one that no longer spins. Turns are
+    // sized for the neighbours that compute, and the model does not know that these have the CPUs to themselves in between.
+    let is_exempt = |guest: &Guest| match kind.spec.proof {
+        Proof::Locality => plan.steps.iter().any(|step| step.guest == guest.id),
+        Proof::Overlap => guest.finding.role != GuestRole::Io,
+        _ => false,
     };
     // Among many guests that compute, a few are always below their floors for some seconds.
     let is_crowd = is_share_guarded && host.present().filter(|it| is_elastic(it)).count() >= CROWD;
     let harmed = then.harmed(&host.score).filter_map(|id| host.guests.get(&id));
-    let harmed = harmed.filter(|guest| !(needs_less(guest) || (is_crowd && is_elastic(guest))));
+    let harmed = harmed.filter(|guest| !(is_exempt(guest) || (is_crowd && is_elastic(guest))));
     let names: Vec<&str> = harmed.map(|guest| guest.name.as_str()).collect();
     match names[..] {
         [] => None,

@@ -4,7 +4,7 @@ use super::form::{Form, ranks};
 use super::{OVERLAP_IN_TURNS, is_limited};
 use crate::control::priority;
 use crate::host::{Guest, Host};
-use crate::model::is_elastic;
+use crate::identify::GuestRole;
 use crate::share::{fair_shares, share_out, shared_capacity};
 use crate::spin::Coupling;
 use std::collections::BTreeMap;
@@ -28,7 +28,7 @@ const RESERVABLE: f64 = 0.89;
 /// Turns that are in force go on until they are worse by this factor than those that would begin.
 const HYSTERESIS: f64 = 1.03;
 
-/// What the turns in force cost the neighbours, as a part of the gangs' entitlements.
+/// What the turns in force cost the neighbours, as a part of the gangs' entitlements. It is below 0 if they can afford more than it seems.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Cost(Option<f64>);
 
@@ -81,8 +81,11 @@ impl<'h> Budget<'h> {
             let is_steady = host.now.ms_since(gang.stable_since) >= host.config.identify.window_ms;
             Form::held(gang)?.cpus(gang).filter(|_| is_steady)
         };
-        let pays = |it: &&Guest| {
-            is_elastic(it) && !protected.contains(&it.id) && all.iter().all(|gang| gang.id != it.id)
+        let pays = |guest: &&Guest| {
+            guest.finding.role != GuestRole::Io
+                && self.is_crowded(guest)
+                && !protected.contains(&guest.id)
+                && all.iter().all(|gang| gang.id != guest.id)
         };
         let lacks = |it: &Guest| Some(self.fair.get(&it.id)? - it.finding.features.run);
         let lacking = host.present().filter(pays).filter_map(lacks).reduce(|sum, cpus| sum + cpus);
@@ -93,7 +96,7 @@ impl<'h> Budget<'h> {
         let affordable = self.affordable(&all, NEIGHBOURS_KEEP).clamp(FRACTION_MIN, 1.0);
         let now = 1.0 - (given - lacking) / entitled / affordable;
         let (before, weight) = (self.cost.of(form), (SMOOTHING * host.tick_ms() as f64 / 1e3).min(1.0));
-        Cost(Some((before + weight * (now - before)).clamp(0.0, 1.0 - FRACTION_MIN)))
+        Cost(Some((before + weight * (now - before)).clamp(FRACTION_MIN - 1.0, 1.0 - FRACTION_MIN)))
     }
 
     /// The part of their entitlements that `all` gangs can have, so that every neighbour can `keep` this part of its own.
@@ -128,13 +131,13 @@ impl<'h> Budget<'h> {
         let reserved: f64 = all.iter().map(|gang| f64::from(gang.known_vcpus()) * self.part(gang)).sum();
         let admitted = if form == Form::Reservation { RESERVABLE * self.cpus() / reserved } else { 1.0 };
         // A single vCPU leaves no CPU idle.
-        let most = if ranks <= 1.0 { 1.0 } else { 1.0 - self.cost.of(form).max(MARGIN) };
-        let fraction = (most * affordable.min(1.0)).min(admitted);
+        let (cost, margin) = if ranks <= 1.0 { (0.0, 0.0) } else { (self.cost.of(form), MARGIN) };
+        let fraction = ((1.0 - cost) * affordable.min(1.0)).min(1.0 - margin).min(admitted);
         let ease = if is_limited(guest) { HYSTERESIS } else { 1.0 };
         match guest.coupling() {
             // A node cannot rest while the others take turns.
             _ if guest.is_node => (affordable >= FRACTION_MIN || Form::held(guest).is_some())
-                .then_some(fraction.max(most * FRACTION_MIN)),
+                .then_some(fraction.max((1.0 - cost.max(margin)) * FRACTION_MIN)),
             // It may gain nothing, so it must lose next to nothing.
             Coupling::Unknown => (ease * affordable.min(admitted) >= 1.0 - MARGIN
                 || (guest.spin.is_sampled && Form::held(guest).is_none()))
@@ -154,5 +157,11 @@ impl<'h> Budget<'h> {
         let displaced = |gang: &&Guest| self.part(gang) * (ranks(gang) + own - cpus).clamp(0.0, own);
         let most = own * shared_capacity(self.host) / cpus - reserved.iter().map(displaced).sum::<f64>();
         self.fair.get(&guest.id).is_some_and(|fair| most <= priority::OVERDRAWN * fair)
+            && !self.takes_from_others(guest)
+    }
+
+    /// Whether the guest is measured to exceed its entitlement by more than a gang ever gives up, as when the turns are not in force.
+    pub(super) fn takes_from_others(&self, guest: &Guest) -> bool {
+        self.fair.get(&guest.id).is_some_and(|fair| guest.finding.features.run * FRACTION_MIN > *fair)
     }
 }

@@ -144,13 +144,22 @@ impl Controller for Gang {
         self.cost = budget.measured_cost(&protected);
         let is_other =
             |guest: &&Guest| !ended.contains(&guest.id) && gangs.iter().all(|it| it.id != guest.id);
+        // Turns go on while their gang cannot be reached, as during a backup.
+        let is_stuck = members.iter().any(|guest| is_limited(guest) && !host.may_tune(guest, FAMILY.name));
+        let is_protected = |guest: &Guest| {
+            protected.contains(&guest.id)
+                || (is_stuck
+                    && guest.finding.features.has_tail
+                    && !is_held(guest)
+                    && !budget.takes_from_others(guest))
+        };
         for guest in members.into_iter().filter(is_other) {
             if host.why_forbidden(guest, priority::FAMILY.name).is_some()
                 || !has_shares(host, guest)
                 || !may_have_quota(guest)
             {
                 wants.extend(release(guest, &FAMILY, "its guests may no longer take turns"));
-            } else if may_tune(host, guest) && !protected.contains(&guest.id) {
+            } else if may_tune(host, guest) && !is_protected(guest) {
                 wants.extend(without_turns(host, guest));
             }
         }
@@ -172,16 +181,25 @@ fn limited<'h>(host: &'h Host, decision: &Decision) -> impl Iterator<Item = (&'h
     decision.changes.iter().filter_map(of).filter(|(guest, _)| host.is_present(guest))
 }
 
-/// Says so if a decision's quota will no longer do, because somebody has begun to answer packets.
+/// Says so if a decision's turns will no longer do: the admin has limited the gang, it has become a node, or somebody has begun to answer
+/// packets.
 fn why_outdated(host: &Host, decision: &Decision) -> Option<String> {
-    let gangs = limited(host, decision)
-        .filter(|(guest, form)| *form == Form::Quota && Form::held(guest) == Some(*form));
-    gangs.filter(|(guest, _)| guest.knobs.is_known()).find_map(|(guest, _)| match Form::needed(host, guest) {
-        Ok(Form::Quota) => None,
-        Ok(Form::Reservation) => {
-            Some("a guest has begun to answer packets, and needs shorter turns".to_owned())
+    let holds = |(guest, form): &(&Guest, Form)| Form::held(guest) == Some(*form) && guest.knobs.is_known();
+    limited(host, decision).filter(holds).find_map(|(guest, form)| {
+        if guest.is_node && decision.recipe != JOB_TURNS {
+            return Some(format!("{} has become a node of a job", guest.name));
         }
-        Err(why) => Some(format!("it {why}")),
+        if form == Form::Reservation {
+            return why_knobs_are_unusable(host, guest)
+                .map(|why| format!("{} may not take turns: {why}", guest.name));
+        }
+        match Form::needed(host, guest) {
+            Ok(Form::Quota) => None,
+            Ok(Form::Reservation) => {
+                Some("a guest has begun to answer packets, and needs shorter turns".to_owned())
+            }
+            Err(why) => Some(format!("it {why}")),
+        }
     })
 }
 

@@ -166,6 +166,8 @@ impl Probation {
             );
             log.effects.push(Effect::Learn(lesson));
         }
+        let kept = self.ids.iter().filter_map(|id| decisions.kept.get(id));
+        kept.for_each(|kept| decisions.memory.refute(&kept.decision));
         self.dismiss(core, decisions, why);
     }
 

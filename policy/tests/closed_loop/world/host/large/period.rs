@@ -4,6 +4,7 @@ use super::cells::Cells;
 use super::constants::Constants;
 use super::share::Steady;
 use super::steady;
+use super::steady::requests::{cpu_s, device_s};
 use super::tenant::Tenant;
 use crate::world::host::{Host, Load};
 use trimtab_tuner::control::gang::{PERIOD_US, RESERVATION_PERIOD_US};
@@ -55,7 +56,7 @@ pub(super) fn steady(host: &Host, constants: &Constants, tenants: &[Tenant]) -> 
     for (share, tenant) in mean.guests.iter_mut().zip(tenants).filter(|(share, _)| share.stands > 0.0) {
         share.turn_s = share.stands * period_s * (1.0 + tenant.guest.program.turns_stall_longer);
         if tenant.guest.load == Load::Writer {
-            share.delay_requests(tenant.guest);
+            share.delay_requests(tenant.guest, cpu_s(tenant.guest) + device_s(tenant.guest));
         }
     }
     mean

@@ -1,6 +1,5 @@
 //! What threads, guests and the host get done in a second.
 
-use super::steady::requests::{cpu_s, device_s};
 use super::tenant::Tenant;
 use crate::world::host::{Guest, Host, Load};
 use std::collections::BTreeMap;
@@ -60,13 +59,13 @@ impl Share {
         self.turn_s = self.turn_s.max(other.turn_s);
     }
 
-    /// Has a writer's requests wait while it stands still. A service catches up afterwards.
-    pub(super) fn delay_requests(&mut self, guest: &Guest) {
+    /// Has a writer's requests wait while it stands still. A service, whose requests take `alone_s`, catches up afterwards.
+    pub(super) fn delay_requests(&mut self, guest: &Guest, alone_s: f64) {
         let Some(vcpu) = self.threads.iter().position(|thread| thread.run > 0.0) else { return };
         if guest.program.clients_per_s.is_some() {
             let wait_s = self.stands * self.turn_s / 2.0;
             self.threads[vcpu].wait += self.requests * wait_s;
-            self.speed = 1.0 / (1.0 / self.speed + wait_s / (cpu_s(guest) + device_s(guest)));
+            self.speed = 1.0 / (1.0 / self.speed + wait_s / alone_s);
         } else {
             let running = std::mem::take(self);
             self.threads = vec![ThreadShare::default(); running.threads.len()];

@@ -124,7 +124,7 @@ export function isCpuLimit(knob) {
 }
 
 /**
- * Formats a knob's value. A CPU quota comes in µs per 100 ms, and a reservation in µs per 12 ms. Both are negative if there is none.
+ * Formats a knob's value. A CPU quota comes in µs per 100 ms, and a reservation in µs per 8 ms. Both are negative if there is none.
  * @param {string} knob
  * @param {string} value
  */
@@ -132,7 +132,7 @@ export function knobValue(knob, value) {
     if (!isCpuLimit(knob) || !/^-?\d+$/.test(value))
         return value;
     if (knob === "cpu.reservation")
-        return Number(value) < 0 ? "none" : `${(Number(value) / 1e3).toFixed(1)} of 12 ms for each vCPU`;
+        return Number(value) < 0 ? "none" : `${(Number(value) / 1e3).toFixed(1)} of 8 ms for each vCPU`;
     return Number(value) < 0 ? "no limit" : count(Number((Number(value) / 1e5).toFixed(2)), "CPU");
 }
 

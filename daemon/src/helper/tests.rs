@@ -143,12 +143,12 @@ fn a_reservation_limits_its_vcpus_over_renewals_and_ends_with_its_connection() {
     let Some(rig) = Rig::privileged("a_reservation_limits_its_vcpus") else { return };
     let (server, helper) = (rig.serve(0), rig.client(PATIENCE));
     assert_eq!(helper.reservation(rig.pid), Some(None));
-    assert!(helper.reserve(rig.pid, 12_000).is_err() && helper.reserve(rig.pid, 0).is_err());
-    helper.reserve(rig.pid, 2_400).unwrap();
+    assert!(helper.reserve(rig.pid, 8_000).is_err() && helper.reserve(rig.pid, 0).is_err());
+    helper.reserve(rig.pid, 1_600).unwrap();
     let (start, ran_ns) = (Instant::now(), rig.vcpus[0].run_ns().unwrap());
     let mut has_paused = false;
     while start.elapsed() < Duration::from_millis(2_600) {
-        assert_eq!(helper.reservation(rig.pid), Some(Some(2_400)));
+        assert_eq!(helper.reservation(rig.pid), Some(Some(1_600)));
         for _ in 0..20 {
             has_paused |= rig.reserved() < 3;
             std::thread::sleep(Duration::from_millis(2));
@@ -166,7 +166,7 @@ fn a_reservation_is_whole_or_absent() {
     let Some(rig) = Rig::privileged("a_reservation_is_whole_or_absent") else { return };
     let (server, helper) = (rig.serve(0), rig.client(PATIENCE));
     if rig.vcpus[0].cpus().unwrap().len() == 2 {
-        assert!(helper.reserve(rig.pid, 8_400).unwrap_err().to_string().contains("admits no more"));
+        assert!(helper.reserve(rig.pid, 5_600).unwrap_err().to_string().contains("admits no more"));
         assert_eq!((rig.reserved(), helper.reservation(rig.pid)), (0, Some(None)));
     }
     helper.reserve(rig.pid, 1_200).unwrap();

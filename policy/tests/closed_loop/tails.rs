@@ -99,7 +99,7 @@ fn without_short_turns_a_busy_service_is_not_stalled_even_for_a_trial() {
 fn a_change_that_keeps_the_mean_wait_and_lengthens_the_tail_is_reverted() {
     let (mut w, _) = job_and_batch(2, 1);
     let service = hosts::start_busy_service(&mut w, 1);
-    hosts::guest(&mut w, service).program.turns_stall_longer = 8.0;
+    hosts::guest(&mut w, service).program.turns_stall_longer = 12.0;
     w.seconds(60);
     let is_guarded = w.decisions().any(|it| it.outcome.contains("slowest tenth of the waits of g002"));
     assert!(is_guarded && w.count(Verdict::Kept) == 0, "{}", w.story());
@@ -111,7 +111,7 @@ fn a_latency_target_guards_a_silent_guest_and_allows_what_stays_below_it() {
         let (mut w, job) = job_and_batch(2, 1);
         let meta = GuestMeta { latency_target_ms: Some(target_ms), ..GuestMeta::default() };
         let guarded = hosts::start_with(&mut w, Load::Burner, 1, meta);
-        hosts::guest(&mut w, guarded).program.turns_stall_longer = 8.0;
+        hosts::guest(&mut w, guarded).program.turns_stall_longer = 12.0;
         w.seconds(60);
         let has_turns = w.decisions().any(|it| it.guest == job && it.verdict == Verdict::Kept);
         assert_eq!(has_turns, is_kept, "{target_ms} ms: {}", w.story());

@@ -29,7 +29,7 @@ pub(super) enum Static {
 
 const BOOST: u64 = 8;
 const PART: f64 = 0.95;
-const RESERVATION_PERIOD_US: u64 = 12_000;
+const RESERVATION_PERIOD_US: u64 = 8_000;
 
 impl Static {
     /// Those that suit a mix.

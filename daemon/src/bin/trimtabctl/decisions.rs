@@ -234,11 +234,11 @@ mod tests {
         };
         assert_eq!(change_text(&turns("cpu.quota", "62000")), "cpu.quota none → 0.62 CPUs (+2)");
         let reserved = turns("cpu.reservation", "3700");
-        assert_eq!(change_text(&reserved), "cpu.reservation none → 3.7 of 12 ms (+2)");
+        assert_eq!(change_text(&reserved), "cpu.reservation none → 3.7 of 8 ms (+2)");
         let text = details(&reserved, &Output::new(false, crate::cli::ColorWhen::Never), now());
         for part in [
             "-   +20.0 %  +100.0 %",
-            "Changed: job cpu.reservation from none to 3.7 of 12 ms",
+            "Changed: job cpu.reservation from none to 3.7 of 8 ms",
             "may be spinning",
         ] {
             assert!(text.contains(part), "{part}: {text}");

@@ -26,8 +26,8 @@ pub const PERIOD: Knob = Name::new("cpu.period");
 /// CPU time that is reserved for each vCPU in every [`RESERVATION_PERIOD_US`], and that it may not exceed, in microseconds; [`NO_LIMIT`]
 /// without a reservation. Only a guest whose vCPUs may run on all CPUs has this knob.
 pub const RESERVATION: Knob = Name::new("cpu.reservation");
-/// The period of [`RESERVATION`]: a few of the kernel's own time slices, and a whole number of its ticks.
-pub const RESERVATION_PERIOD_US: i64 = 12_000;
+/// The period of [`RESERVATION`]: a whole number of the kernel's ticks, and so short that a turn is no longer than a time slice.
+pub const RESERVATION_PERIOD_US: i64 = 8_000;
 
 /// Whether it is one of the two knobs that can hold a gang to its turns.
 pub(crate) fn is_turn_limit(knob: Knob) -> bool {

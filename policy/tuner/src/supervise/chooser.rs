@@ -6,7 +6,7 @@
 
 use super::rejection::Rejection;
 use crate::config::ArbiterConfig;
-use crate::control::{Controllers, Families, Proof, gang, home_node};
+use crate::control::{Controllers, Families, Proof, home_node};
 use crate::decision::Step;
 use crate::host::{Guest, Host};
 use crate::knob::Name;
@@ -224,9 +224,7 @@ impl Chooser {
         let included: BTreeSet<_> = steps.map(|step| (step.guest, step.knob)).collect();
         let waits =
             |p: &Proposal| serves(p) && p.plan.steps.iter().any(|it| included.contains(&(it.guest, it.knob)));
-        // It takes seconds to learn whether a guest spins. Until then that guest stands in the way of most other changes.
-        let tells = |p: &Proposal| p.plan.recipe == gang::TRY_TURNS && host.can_sample();
-        let kind = |p: &Proposal| (tells(p), self.restores_floors(p, host), !waits(p), proven(p));
+        let kind = |p: &Proposal| (self.restores_floors(p, host), !waits(p), proven(p));
         let first = offers.iter().map(kind).max();
         let (mut offers, mut others): (Vec<_>, Vec<_>) =
             offers.into_iter().partition(|p| Some(kind(p)) == first);

@@ -56,8 +56,7 @@ pub static FAMILY: Family = Family {
 /// The recipe for the nodes of a job.
 pub const JOB_TURNS: &str = "job-turns";
 const TAKE_TURNS: &str = "take-turns";
-/// The recipe for guests that only may be spinning.
-pub(crate) const TRY_TURNS: &str = "try-turns";
+const TRY_TURNS: &str = "try-turns";
 
 /// What turns are taken to bring where spinning has not been measured. Two nodes beside a burner each gained 0.5 to 0.9.
 const JOB_GAIN: f64 = 0.3;

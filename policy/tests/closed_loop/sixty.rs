@@ -128,11 +128,11 @@ fn of_best(came: &[Gains]) -> f64 {
     hosts::mean(came.iter().map(|it| it.tuned)) / hosts::mean(came.iter().map(|it| it.best))
 }
 
-/// The bounds in docs/figures.toml are for the full set; one host varies more.
+/// One host gets between 0.6 and 1.6 of it, so the bound of docs/figures.toml is for the mean of several.
 #[test]
 fn sixty_steady_guests_get_most_of_what_the_best_setting_gives() {
-    let part = of_best(&[gains(6, false, true, 4)]);
-    assert!(part >= 0.7, "{part}");
+    let part = of_best(&[4, 5, 6].map(|seed| gains(seed, false, true, 4)));
+    assert!(part >= 0.85, "{part}");
 }
 
 /// Its guests first go to their home nodes, one of which is fuller. Cores for I/O would come out of that node's share.

@@ -123,7 +123,8 @@ pub(super) fn urgently<T: Send>(work: impl Fn() -> T + Sync) -> T {
         );
         work()
     };
-    let done =
-        std::thread::scope(|scope| std::thread::Builder::new().spawn_scoped(scope, urgent).ok()?.join().ok());
-    done.unwrap_or_else(&work)
+    std::thread::scope(|scope| match std::thread::Builder::new().spawn_scoped(scope, urgent) {
+        Ok(thread) => thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
+        Err(_) => work(),
+    })
 }

@@ -31,6 +31,14 @@ fn read(dir: &OwnedFd, name: &str) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
+/// `None` for a file or a process that does not exist.
+pub(super) fn unless_absent<T>(found: io::Result<T>) -> io::Result<Option<T>> {
+    match found {
+        Err(error) if error.kind() == io::ErrorKind::NotFound || error.raw_os_error() == Some(libc::ESRCH) => Ok(None),
+        found => found.map(Some),
+    }
+}
+
 fn exists(dir: &OwnedFd) -> bool {
     accessat(dir, "stat", Access::EXISTS, AtFlags::empty()).is_ok()
 }
@@ -45,29 +53,35 @@ pub(super) struct Guests {
 impl Guests {
     /// Those that libvirt's pid files name.
     pub(super) fn of_libvirt(pid_dir: &Path) -> Self {
-        Self { pid_dir: Some(pid_dir.to_owned()), known: Self::find(pid_dir) }
+        Self { pid_dir: Some(pid_dir.to_owned()), known: BTreeMap::new() }
     }
 
     /// A pid file may be stale, and libvirt keeps its own among them. So the process must also have been started as a guest.
-    fn find(pid_dir: &Path) -> BTreeMap<i32, Arc<Guest>> {
-        let files = std::fs::read_dir(pid_dir).into_iter().flatten().flatten().map(|file| file.path());
-        let guest = |file: PathBuf| {
-            let guest = Guest::open(std::fs::read_to_string(file).ok()?.trim().parse().ok()?).ok()?;
+    ///
+    /// # Errors
+    /// The directory or a pid file exists and cannot be read, so there may be guests.
+    pub(super) fn find(pid_dir: &Path) -> io::Result<BTreeMap<i32, Arc<Guest>>> {
+        let guest = |pid: Vec<u8>| {
+            let guest = Guest::open(str::from_utf8(&pid).ok()?.trim().parse().ok()?).ok()?;
             read(&guest.dir, "cmdline").contains("\0-name\0guest=").then(|| (guest.pid, Arc::new(guest)))
         };
-        files.filter(|file| file.extension().is_some_and(|it| it == "pid")).filter_map(guest).collect()
-    }
-
-    pub(super) fn all(&self) -> impl Iterator<Item = &Arc<Guest>> {
-        self.known.values()
+        let mut guests = BTreeMap::new();
+        for entry in unless_absent(std::fs::read_dir(pid_dir))?.into_iter().flatten() {
+            let file = entry?.path();
+            if file.extension().is_some_and(|extension| extension == "pid") {
+                guests.extend(unless_absent(std::fs::read(file))?.and_then(guest));
+            }
+        }
+        Ok(guests)
     }
 
     pub(super) fn get(&mut self, pid: i32) -> io::Result<Arc<Guest>> {
         let Some(pid_dir) = &self.pid_dir else { return Guest::open(pid).map(Arc::new) };
         if !self.known.get(&pid).is_some_and(|guest| exists(&guest.dir)) {
-            self.known = Self::find(pid_dir);
+            self.known = Self::find(pid_dir)?;
         }
-        self.known.get(&pid).cloned().ok_or_else(|| io::Error::other(format!("process {pid} is no guest")))
+        let no_guest = || io::Error::new(io::ErrorKind::NotFound, format!("process {pid} is no guest"));
+        self.known.get(&pid).cloned().ok_or_else(no_guest)
     }
 }
 

@@ -34,19 +34,19 @@ pub fn serve() -> io::Result<()> {
 /// Ends the reservations that a helper has left because it was killed.
 ///
 /// # Errors
-/// The kernel has refused for some thread.
+/// The guests cannot be listed, or the kernel has refused for some thread.
 pub fn end_reservations() -> io::Result<()> {
     end_all(Path::new(PID_DIR))
 }
 
-fn end_all(pid_dir: &Path) -> io::Result<()> {
-    let results: Vec<_> = Guests::of_libvirt(pid_dir).all().map(|guest| reservations::end(guest)).collect();
+pub(super) fn end_all(pid_dir: &Path) -> io::Result<()> {
+    let results: Vec<_> = Guests::find(pid_dir)?.values().map(|guest| reservations::end(guest)).collect();
     results.into_iter().collect()
 }
 
 pub(super) fn run(listener: BorrowedFd<'_>, uid: u32, pid_dir: &Path) -> io::Result<()> {
     if let Err(error) = end_all(pid_dir) {
-        tracing::error!(%error, "an earlier reservation is still in force");
+        tracing::error!(%error, "an earlier reservation may still be in force");
     }
     let (mut service, mut clients) = (Service::of_libvirt(pid_dir), Vec::<OwnedFd>::new());
     loop {

@@ -1,6 +1,6 @@
 //! Carries out the requests.
 
-use super::guest::Guests;
+use super::guest::{Guests, unless_absent};
 use super::perf::{self, Found};
 use super::reservations::{self, Reservations};
 use super::wire::{Answer, Reply, Request};
@@ -58,8 +58,7 @@ impl Service {
             Request::Release { pid } => {
                 self.reservations.iter_mut().for_each(|all| all.release(|lease| lease.pid() == pid));
                 // A process that has ended has no reservation.
-                self.guests
-                    .get(pid)
+                unless_absent(self.guests.get(pid))?
                     .map_or(Ok(()), |guest| reservations::end(&guest))
                     .map(|()| Answer::Done)?
             }

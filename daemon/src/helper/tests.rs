@@ -126,6 +126,16 @@ fn only_the_threads_of_a_guest_are_touched() {
 }
 
 #[test]
+fn guests_that_cannot_be_listed_are_not_taken_for_none() {
+    let dir = tempfile::tempdir().unwrap();
+    server::end_all(&dir.path().join("absent")).unwrap();
+    std::fs::create_dir(dir.path().join("g.pid")).unwrap();
+    assert_eq!(server::end_all(dir.path()).unwrap_err().kind(), ErrorKind::IsADirectory);
+    let released = Service::of_libvirt(dir.path()).answer(&Request::Release { pid: 1 }, 0);
+    assert_eq!(released.unwrap_err().kind(), ErrorKind::IsADirectory);
+}
+
+#[test]
 fn a_helper_that_hangs_costs_one_time_out_and_its_late_answer_is_dropped() {
     let rig = Rig::new();
     let (helper, start) = (rig.client(Duration::from_millis(500)), Instant::now());

@@ -31,7 +31,15 @@ pub(super) fn get(thread: i32) -> io::Result<Option<Reservation>> {
     Ok((found.sched_policy == libc::SCHED_DEADLINE as u32).then_some(reservation))
 }
 
+/// Its bandwidth rounds to 0.
+const NOTHING: Reservation = Reservation { runtime_us: 2, period_us: 4_000_000 };
+
+/// The kernel never gets back the bandwidth of a thread that leaves in its sleep, so a sleeper gives it up first.
 pub(super) fn set(thread: i32, reservation: Option<Reservation>) -> io::Result<()> {
+    let state = std::fs::read_to_string(format!("/proc/{thread}/stat"))?;
+    if reservation.is_none() && get(thread)?.is_some() && !state.contains(") R ") {
+        set(thread, Some(NOTHING))?;
+    }
     let wanted = reservation.map_or(NORMAL, |Reservation { runtime_us, period_us }| libc::sched_attr {
         sched_policy: libc::SCHED_DEADLINE as u32,
         // Or the thread could not start another.

@@ -46,6 +46,9 @@ fn decisions_of_many_hosts() {
         let harmed = truths.iter().filter(|truth| truth.is_harmed()).count();
         let (gain, guests, writes) = (hosts::host_gain(&world, &truths), truths.len(), world.writes);
         println!("{seed} = {kind}: gain {gain:.5}, {harmed} of {guests} harmed, {writes} writes");
+        for guest in world.host.guests.values().filter(|guest| guest.program.truth.is_harmed()) {
+            println!("{seed} ! {} ({:?}) is harmed: {:.0?}", guest.name, guest.load, guest.program.truth);
+        }
         let serves = |guest: &&Guest| guest.program.is_asked || guest.program.clients_per_s.is_some();
         for guest in
             world.host.guests.values().filter(serves).filter(|guest| guest.program.truth.has_longer_tail())

@@ -193,3 +193,9 @@ fn a_check_ends_with_its_decision() {
 fn light_burners_get_their_part_of_what_writers_leave() {
     assert!(!tuned(3_000_314, false, 7200).1.iter().any(|it| it.is_harmed()));
 }
+
+/// Untouched, a job of low weight has four times its entitlement. Turns within that would leave it less work.
+#[test]
+fn a_job_takes_no_turns_that_are_worse_than_what_it_has_untouched() {
+    assert!(!tuned(7_000_588, true, 1800).1.iter().any(|truth| truth.is_harmed()));
+}

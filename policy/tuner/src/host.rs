@@ -135,7 +135,12 @@ pub struct Guest {
 impl Guest {
     /// Weight from a rule, else from the metadata, else from the priority that it had before Trimtab.
     pub fn weight(&self) -> u32 {
-        self.from_rules.weight.or(self.meta.weight).or(self.original_weight).unwrap_or(DEFAULT_WEIGHT)
+        self.from_rules.weight.or(self.meta.weight).unwrap_or_else(|| self.untouched_weight())
+    }
+
+    /// The weight of the priority that it had before Trimtab.
+    pub(crate) fn untouched_weight(&self) -> u32 {
+        self.original_weight.unwrap_or(DEFAULT_WEIGHT)
     }
 
     /// The memory below which it is never ballooned, from a rule or else its metadata.

@@ -121,17 +121,32 @@ pub(crate) fn fair_shares(host: &Host) -> BTreeMap<GuestId, f64> {
     share_out(host, host.score.terms.iter(), shared_capacity(host))
 }
 
-/// The same for only these guests, on this many CPUs.
+/// What the kernel gives them untouched. It knows their original priorities, and not the weights of rules and metadata.
+pub(crate) fn untouched_shares(host: &Host) -> BTreeMap<GuestId, f64> {
+    let weight = |term: &Term| host.guests.get(&term.guest).map_or(term.weight, Guest::untouched_weight);
+    share_by(host, host.score.terms.iter(), shared_capacity(host), weight)
+}
+
+/// The fair shares of only these guests, on this many CPUs.
 pub(crate) fn share_out<'t>(
     host: &Host,
     terms: impl Iterator<Item = &'t Term> + Clone,
     cpus: f64,
 ) -> BTreeMap<GuestId, f64> {
+    share_by(host, terms, cpus, |term| term.weight)
+}
+
+fn share_by<'t>(
+    host: &Host,
+    terms: impl Iterator<Item = &'t Term> + Clone,
+    cpus: f64,
+    weight: impl Fn(&Term) -> u32,
+) -> BTreeMap<GuestId, f64> {
     let scale = host.cpus().len() as f64 / cpus.max(1e-9);
     let all = host.cpus();
     let claim = |term: &Term| {
         let vcpus = f64::from(host.guests.get(&term.guest).map_or(1, Guest::known_vcpus));
-        Claim { affinity: all.clone(), demand: term.want.min(vcpus) * scale, weight: f64::from(term.weight) }
+        Claim { affinity: all.clone(), demand: term.want.min(vcpus) * scale, weight: f64::from(weight(term)) }
     };
     let claims: Vec<Claim> = terms.clone().map(claim).collect();
     terms.zip(fill(&claims)).map(|(term, got)| (term.guest, got / scale)).collect()

@@ -5,7 +5,7 @@ use super::{OVERLAP_IN_TURNS, is_limited};
 use crate::control::priority;
 use crate::host::{Guest, Host};
 use crate::identify::GuestRole;
-use crate::share::{fair_shares, share_out, shared_capacity};
+use crate::share::{fair_shares, share_out, shared_capacity, untouched_shares};
 use crate::spin::Coupling;
 use std::collections::BTreeMap;
 use trimtab_base::units::GuestId;
@@ -44,12 +44,14 @@ pub(super) struct Budget<'h> {
     gangs: Vec<&'h Guest>,
     /// Each guest's entitlement, in CPUs.
     pub(super) fair: BTreeMap<GuestId, f64>,
+    /// What each would get untouched.
+    untouched: BTreeMap<GuestId, f64>,
     cost: Cost,
 }
 
 impl<'h> Budget<'h> {
     pub(super) fn of(host: &'h Host, gangs: Vec<&'h Guest>, cost: Cost) -> Self {
-        Self { host, gangs, fair: fair_shares(host), cost }
+        Self { host, gangs, fair: fair_shares(host), untouched: untouched_shares(host), cost }
     }
 
     pub(super) fn cpus(&self) -> f64 {
@@ -145,8 +147,10 @@ impl<'h> Budget<'h> {
             known => {
                 // The samples miss some spinning. A trial will show how much, so only turns without hope are ruled out.
                 let work = |overlap: f64| 1.0 - f64::midpoint(known.loss_apart(), 1.0) * (1.0 - overlap);
-                let by_chance = self.part(guest).powf(ranks - 1.0);
-                (ease * fraction * work(OVERLAP_IN_TURNS) > work(by_chance)).then_some(fraction)
+                // Untouched, a guest of low weight has more than its entitlement. Turns have to beat that.
+                let without = self.untouched.get(&guest.id).map_or(0.0, |cpus| cpus / ranks).max(self.part(guest));
+                let by_chance = without * work(without.powf(ranks - 1.0));
+                (ease * fraction * self.part(guest) * work(OVERLAP_IN_TURNS) > by_chance).then_some(fraction)
             }
         }
     }

@@ -104,24 +104,30 @@ fn json(out: &mut impl Write, head: &[String], rows: impl Iterator<Item = Row>) 
     writeln!(out, "{}", if before == "[" { "[]" } else { "\n]" })
 }
 
-fn csv(out: &mut impl Write, head: &[String], rows: impl Iterator<Item = Row>) -> io::Result<()> {
-    let field = |mut text: String| {
-        // A spreadsheet would run it as a formula (OWASP, "CSV Injection").
-        if text.trim_start().starts_with(['=', '+', '-', '@']) && !text.parse().is_ok_and(f64::is_finite) {
-            text.insert(0, '\'');
-        }
-        if text.contains([',', '"', '\n', '\r']) {
-            format!("\"{}\"", text.replace('"', "\"\""))
-        } else {
-            text
-        }
-    };
-    writeln!(out, "{}", head.iter().cloned().map(field).collect::<Vec<_>>().join(","))?;
-    for row in rows {
-        let fields = row.map_err(io::Error::other)?.iter().map(plain).map(field).collect::<Vec<_>>();
-        writeln!(out, "{}", fields.join(","))?;
+fn csv(out: &mut impl Write, head: &[String], mut rows: impl Iterator<Item = Row>) -> io::Result<()> {
+    out.write_all(&csv_line(head.to_vec())?)?;
+    rows.try_for_each(|row| {
+        out.write_all(&csv_line(row.map_err(io::Error::other)?.iter().map(plain).collect())?)
+    })
+}
+
+/// One line is encoded at a time, because the errors of `csv` would hide that a pipe is closed.
+fn csv_line(cells: Vec<String>) -> io::Result<Vec<u8>> {
+    // A single empty cell is an empty line, for which `csv` would write two quotes.
+    if cells.len() <= 1 && cells.iter().all(String::is_empty) {
+        return Ok(b"\n".to_vec());
     }
-    Ok(())
+    let mut line = csv::Writer::from_writer(Vec::new());
+    line.write_record(cells.into_iter().map(without_formula))?;
+    line.into_inner().map_err(csv::IntoInnerError::into_error)
+}
+
+/// Marks a cell as text if a spreadsheet would run it as a formula (OWASP, "CSV Injection").
+fn without_formula(mut cell: String) -> String {
+    if cell.trim_start().starts_with(['=', '+', '-', '@']) && !cell.parse().is_ok_and(f64::is_finite) {
+        cell.insert(0, '\'');
+    }
+    cell
 }
 
 fn text(out: &mut impl Write, head: &[String], mut rows: impl Iterator<Item = Row>) -> io::Result<()> {
@@ -167,5 +173,13 @@ mod tests {
         let mut out = Vec::new();
         super::csv(&mut out, &["+h".to_owned()], [Ok(row.to_vec())].into_iter()).unwrap();
         assert_eq!(String::from_utf8(out).unwrap(), "'+h\n'=3+3,-1.5,-2,' @x,\"'-2+A1,\",a=b\n");
+    }
+
+    #[test]
+    fn only_separators_and_quotes_are_quoted() {
+        let cells = [json!("a \"b\""), json!("a\nb"), json!("a\rb"), json!(null), json!(" #a;b")];
+        let mut out = Vec::new();
+        super::csv(&mut out, &["h".to_owned()], cells.into_iter().map(|cell| Ok(vec![cell]))).unwrap();
+        assert_eq!(String::from_utf8(out).unwrap(), "h\n\"a \"\"b\"\"\"\n\"a\nb\"\n\"a\rb\"\n\n #a;b\n");
     }
 }

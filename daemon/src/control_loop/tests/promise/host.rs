@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use trimtab_base::topology::CpuSet;
 use trimtab_base::units::GuestId;
 use trimtab_tuner::control::disk::Limit;
-use trimtab_tuner::control::gang::{NO_LIMIT, QUOTA};
+use trimtab_tuner::control::gang::{NO_LIMIT, QUOTA, RESERVATION};
 use trimtab_tuner::control::placement::{EMULATOR, vcpu};
 use trimtab_tuner::control::priority::SHARES;
 use trimtab_tuner::decision::{Decision, DecisionId};
@@ -37,7 +37,7 @@ pub(super) fn disk(n: u8) -> Knob {
 pub(super) fn default_of(knob: Knob) -> KnobValue {
     match knob {
         _ if knob == SHARES => KnobValue::Number(1024),
-        _ if knob == QUOTA => KnobValue::Number(NO_LIMIT),
+        _ if knob == QUOTA || knob == RESERVATION => KnobValue::Number(NO_LIMIT),
         _ if knob.to_string().ends_with("affinity") => KnobValue::Cpus(CpuSet::first(CPUS)),
         _ => KnobValue::Number(0),
     }
@@ -78,6 +78,10 @@ pub(super) enum Incident {
     Recovers,
     AdminSets(Knob, KnobValue),
     RecordRemoved,
+    /// The helper ends, and the guest's reservation with it. The helper is back at once, or when the guest recovers.
+    HelperEnds {
+        is_restarted: bool,
+    },
     /// Its last vCPU is unplugged, or plugged in again.
     Vcpu,
     DiskAdded,
@@ -118,6 +122,7 @@ pub(super) struct Guest {
     pub(super) has_job: bool,
     pub(super) fault: Option<Fault>,
     pub(super) watch: Watch,
+    is_helper_away: bool,
     disks: u8,
 }
 
@@ -138,7 +143,29 @@ impl Guest {
             has_job: false,
             fault: None,
             watch: Watch::new(),
+            is_helper_away: false,
             disks: 1,
+        }
+    }
+
+    /// The same guest on a host with or without the helper, which makes reservations.
+    pub(super) fn with_helper(mut self, has_helper: bool) -> Self {
+        self.knobs.extend(has_helper.then(|| (RESERVATION, Setting::new(default_of(RESERVATION)))));
+        self
+    }
+
+    /// Ends its reservation without a write of the daemon's, and without an event.
+    pub(super) fn end_reservation(&mut self) {
+        self.knobs.entry(RESERVATION).and_modify(|setting| setting.value = default_of(RESERVATION));
+    }
+
+    /// Only a running guest without pins has the knob of a reservation, and only while the helper answers.
+    fn update_reservation(&mut self) {
+        let is_free = |knob| !self.knobs[&knob].is_plugged || self.knobs[&knob].value == default_of(knob);
+        let is_possible = self.is_running && !self.is_helper_away && (0..VCPUS).map(vcpu).all(is_free);
+        self.knobs.entry(RESERVATION).and_modify(|setting| setting.is_plugged = is_possible);
+        if !is_possible {
+            self.end_reservation();
         }
     }
 
@@ -162,7 +189,13 @@ impl Guest {
             Incident::Fails(fault) => self.fault = Some(fault),
             Incident::Hangs => self.is_hung = self.is_running,
             Incident::Job => self.has_job |= is_free,
-            Incident::Recovers => (self.fault, self.is_hung, self.has_job) = (None, false, false),
+            Incident::Recovers => {
+                (self.fault, self.is_hung, self.has_job, self.is_helper_away) = (None, false, false, false);
+            }
+            Incident::HelperEnds { is_restarted } => {
+                self.is_helper_away = !is_restarted;
+                self.end_reservation();
+            }
             Incident::Works(load) => self.load = load,
             Incident::AdminSets(knob, value) if is_free => {
                 return self.admin_sets(knob, value).then_some(LibvirtEvent::Tunable);
@@ -190,11 +223,13 @@ impl Guest {
             }
             Incident::Leaves if self.is_running && !is_away && !self.is_hung => {
                 (self.is_running, self.has_job) = (false, false);
+                self.end_reservation();
                 self.is_forgotten();
                 return Some(LibvirtEvent::Lifecycle);
             }
             Incident::ShutsDown if is_free => {
-                let new = Self::new(self.name.clone(), self.settings.clone(), self.load);
+                let new = Self::new(self.name.clone(), self.settings.clone(), self.load)
+                    .with_helper(self.knobs.contains_key(&RESERVATION));
                 *self = Self { is_running: false, pid: self.pid, is_listed: self.is_listed, ..new };
                 return Some(LibvirtEvent::Lifecycle);
             }
@@ -287,6 +322,7 @@ impl Host {
                 }
             }
         }
+        self.guests.iter_mut().for_each(Guest::update_reservation);
         self.note_faults();
     }
 }

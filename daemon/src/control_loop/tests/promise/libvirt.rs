@@ -11,6 +11,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use trimtab_base::units::GuestId;
 use trimtab_cluster::safety::{DiskCopy, Need, Pool};
+use trimtab_tuner::control::gang::RESERVATION;
 use trimtab_tuner::knob::{Knob, KnobValue};
 
 type Result<T> = std::result::Result<T, LibvirtError>;
@@ -176,7 +177,10 @@ impl Hypervisor for Connection {
         self.about("Set", step.guest, |host, n| {
             write(host, n, Target::Knob(step.knob), &|| format!("{} = {}", step.knob, step.to), |host| {
                 host.trimtab_sets(n, step.knob, &step.to);
-                host.send(LibvirtEvent::Tunable(step.guest));
+                // libvirt does not hear of what the helper does.
+                if step.knob != RESERVATION {
+                    host.send(LibvirtEvent::Tunable(step.guest));
+                }
             })
         })
         .await

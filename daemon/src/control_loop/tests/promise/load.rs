@@ -1,4 +1,4 @@
-//! What the sensors would read: the guests share the CPUs by their shares, as far as their vCPUs, pins and quotas let them.
+//! What the sensors would read: the guests share the CPUs by their shares, as far as their vCPUs, pins, quotas and reservations let them.
 
 use super::host::{CPUS, Guest, Host, VCPUS, index};
 use std::collections::BTreeMap;
@@ -6,15 +6,20 @@ use std::sync::{Arc, LazyLock};
 use tokio::time::Instant;
 use trimtab_base::topology::{CpuGroups, CpuSet, Topology};
 use trimtab_base::units::GuestId;
-use trimtab_tuner::control::gang::{PERIOD_US, QUOTA};
+use trimtab_tuner::control::gang::{PERIOD_US, QUOTA, RESERVATION, RESERVATION_PERIOD_US};
 use trimtab_tuner::control::placement::vcpu;
 use trimtab_tuner::control::priority::SHARES;
 use trimtab_tuner::sample::{CpuTimes, GuestSample, HostSample, ThreadRole, ThreadSample};
+use trimtab_tuner::stalls::{Stalls, Tail};
 
 static TOPOLOGY: LazyLock<Arc<Topology>> = LazyLock::new(|| Arc::new(Topology::flat(CPUS)));
 
 /// The length of a time slice.
 const SLICE_NS: u64 = 3_000_000;
+/// The shares that stand for a reservation, which goes before all others.
+const RESERVED_SHARES: i64 = 1 << 30;
+/// The settings of a guest whose tail of latency is guarded. While it is busy, a gang beside it needs a reservation.
+pub(super) const SERVICE: &str = "<latency-target-ms>20</latency-target-ms><vcpus independent='yes'/>";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Load {
@@ -48,6 +53,16 @@ impl Guest {
         Some(self.number(QUOTA)).filter(|it| *it > 0).map_or(f64::INFINITY, |it| it as f64 / PERIOD_US as f64)
     }
 
+    /// The CPUs that are reserved for it, if any are.
+    fn reserved(&self) -> Option<f64> {
+        let us = self.knobs.get(&RESERVATION)?.value.number().filter(|us| *us > 0)?;
+        Some(f64::from(self.vcpus()) * us as f64 / RESERVATION_PERIOD_US as f64)
+    }
+
+    fn shares(&self) -> i64 {
+        self.reserved().map_or_else(|| self.number(SHARES), |_| RESERVED_SHARES)
+    }
+
     fn pin(&self, n: u32) -> &CpuSet {
         self.knobs[&vcpu(n)].value.cpus().unwrap()
     }
@@ -56,14 +71,14 @@ impl Guest {
     fn most(&self) -> f64 {
         let (working, wanted) = self.demand();
         let cpus = (0..CPUS).filter(|cpu| (0..working).any(|n| self.pin(n).contains(*cpu))).count();
-        wanted.min(self.quota()).min(cpus as f64)
+        wanted.min(self.reserved().unwrap_or_else(|| self.quota())).min(cpus as f64)
     }
 }
 
 impl Host {
     /// The CPU time that each guest gets.
     fn share_out(&self) -> Vec<f64> {
-        let claims: Vec<_> = self.guests.iter().map(|it| (it.most(), it.number(SHARES) as f64)).collect();
+        let claims: Vec<_> = self.guests.iter().map(|it| (it.most(), it.shares() as f64)).collect();
         let mut order: Vec<usize> = (0..claims.len()).collect();
         order.sort_by(|a, b| (claims[*a].0 / claims[*a].1).total_cmp(&(claims[*b].0 / claims[*b].1)));
         let (mut left, mut shares) = (f64::from(CPUS), claims.iter().map(|it| it.1).sum::<f64>());
@@ -83,12 +98,12 @@ impl Host {
         let busy = (got.iter().sum::<f64>() / f64::from(CPUS)).min(1.0);
         self.cpu_time = (now, busy_ns + ns(busy, since), idle_ns + ns(1.0 - busy, since));
         let working = |it: &&Guest| it.is_running && it.load == Load::Busy;
-        let all_shares: i64 = self.guests.iter().filter(working).map(|it| it.number(SHARES)).sum();
+        let all_shares: i64 = self.guests.iter().filter(working).map(Guest::shares).sum();
         for (guest, got) in self.guests.iter_mut().zip(got) {
             let ((working, wanted), is_throttled) = (guest.demand(), got >= guest.quota());
             let (run, wait) = (got / f64::from(working), (wanted - got) / f64::from(working));
             // Its vCPUs run together in as far as their shares displace all others.
-            let precedence = (guest.number(SHARES) as f64 / all_shares.max(1) as f64).min(1.0);
+            let precedence = (guest.shares() as f64 / all_shares.max(1) as f64).min(1.0);
             guest.counters.together = run * run.max(precedence).powi(2);
             guest.counters.throttled_ns += if is_throttled { ns(wanted - got, since) } else { 0 };
             for times in &mut guest.counters.vcpus[..working as usize] {
@@ -129,6 +144,9 @@ impl Host {
             (sample.pid, sample.vcpus) = (Some(guest.pid), Some(guest.vcpus()));
             sample.threads = (0..guest.vcpus()).map(thread).collect();
             sample.together = guest.is_marked().then_some(guest.counters.together);
+            // A service waits for a time slice at most, whatever its neighbours do.
+            let tail = || Tail::of(|seconds| 0.5 * (1.0 - 1e9 * seconds / SLICE_NS as f64));
+            sample.stalls = (guest.settings == SERVICE).then(|| Stalls { tail: tail(), ..Stalls::default() });
             sample.throttled_ns = guest.quota().is_finite().then_some(guest.counters.throttled_ns);
         }
     }

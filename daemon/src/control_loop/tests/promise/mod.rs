@@ -1,6 +1,6 @@
 //! The promise that Trimtab undoes its changes, under random sequences of faults.
 //!
-//! The real control loop, actuator, record and `trimtabd --restore` run against a libvirt in memory, in virtual time. `script` draws a
+//! The real control loop, actuator, record and `trimtabd --restore` run against a libvirt and a helper in memory, in virtual time. `script` draws a
 //! sequence, `play` plays it, and `oracle` judges it without a look into the engine:
 //!
 //! 1. Whatever says that it has restored the knobs has done so, and retrying restores them all once the faults are over.
@@ -28,9 +28,11 @@ const SEEDS: u64 = 10_000;
 const SHARDS: u64 = 4;
 
 /// The states that the sequences are there for, and how many in 10,000 must reach each.
-const STATES: [(&str, u64); 13] = [
+const STATES: [(&str, u64); 15] = [
     ("a gang is tried", 100),
     ("a gang is kept", 40),
+    ("a reservation is tried", 30),
+    ("a reservation is kept", 12),
     ("shares or pins are tried", 60),
     ("shares or pins are kept", 15),
     ("a gang is checked", 12),

@@ -11,7 +11,7 @@ use crate::libvirt::GuestRef;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
-use trimtab_tuner::control::gang::{NO_LIMIT, PERIOD_US, QUOTA};
+use trimtab_tuner::control::gang::{NO_LIMIT, PERIOD_US, QUOTA, RESERVATION};
 use trimtab_tuner::control::priority::SHARES;
 use trimtab_tuner::decision::{Decision, Verdict};
 use trimtab_tuner::knob::{Knob, KnobValue};
@@ -20,7 +20,7 @@ use trimtab_tuner::knob::{Knob, KnobValue};
 const UNSAFE_TICKS: u32 = 2;
 /// The time in which a daemon that may hold nothing has to find and restore a guest that answers.
 const RESTORE_TIME: Duration = TICK.saturating_mul(4);
-/// Only the gang family sets shares as high as this, for a gang or its light neighbour. They are at least 8 times the guest's weight.
+/// Only the gang family sets shares as high as this, for a gang or its neighbour. They are at least 8 times the guest's weight.
 const GANG_SHARES: i64 = 5_500;
 
 /// What one sequence has shown.
@@ -156,7 +156,7 @@ impl Watch {
 fn family(knob: Knob) -> &'static str {
     match knob {
         _ if knob == SHARES => "priority",
-        _ if knob == QUOTA => "gang",
+        _ if knob == QUOTA || knob == RESERVATION => "gang",
         _ if knob.to_string().ends_with("affinity") => "placement",
         _ => "disk",
     }
@@ -306,6 +306,13 @@ impl Host {
             }
             _ => {}
         }
+        if decision.changes.iter().any(|step| step.knob == RESERVATION) {
+            match verdict {
+                Verdict::Pending => self.findings.reach("a reservation is tried"),
+                Verdict::Kept => self.findings.reach("a reservation is kept"),
+                _ => {}
+            }
+        }
         self.journal.insert(decision.id, decision);
     }
 
@@ -329,7 +336,7 @@ impl Host {
                 && was_tried
                 && !it.is_changed()
                 && self.findings.is_awaiting
-                && is_gang == (knob == QUOTA)
+                && is_gang == (family(knob) == "gang")
             {
                 self.findings.reach(if is_gang { "a gang is checked" } else { "shares or pins are checked" });
             }

@@ -301,6 +301,8 @@ impl Play<'_> {
         let (sensors, stops) = daemon.end();
         (*self.sensors, self.stops, self.hands_off) = (Some(sensors), stops, None);
         self.clients.clear();
+        // Its connection to the helper closes.
+        self.host.lock().guests.iter_mut().for_each(Guest::end_reservation);
         self.end_process("the daemon", exit);
         self.cleanups = self.cleanups.rotate_right(1);
         if self.cleanups & 1 == 1 {

@@ -4,7 +4,7 @@
 //! A few wait for a real trial, for its verdict or for a check on probation before the trouble begins.
 
 use super::host::{Event, Failure, Fault, Guest, Incident, Target, VCPUS, default_of, disk, id};
-use super::load::Load;
+use super::load::{Load, SERVICE};
 use super::oracle::recorded;
 use crate::config::Config;
 use crate::control_loop::tests::decision;
@@ -12,7 +12,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use std::time::Duration;
 use trimtab_base::topology::CpuSet;
-use trimtab_tuner::control::gang::QUOTA;
+use trimtab_tuner::control::gang::{QUOTA, RESERVATION};
 use trimtab_tuner::control::placement::{EMULATOR, vcpu};
 use trimtab_tuner::control::priority::{self, SHARES};
 use trimtab_tuner::decision::{Decision, Mode, Step};
@@ -119,6 +119,8 @@ const CHECKED: &[&str] = &["a gang is checked", "shares or pins are checked"];
 struct Dice {
     rng: StdRng,
     guests: usize,
+    /// The knob by which a gang takes turns: its quota, or on a host with the helper its reservation.
+    limit: Knob,
     /// The knobs that are most likely to be changed.
     focus: Vec<Knob>,
     rule: RuleValues,
@@ -175,6 +177,9 @@ impl Dice {
 
     fn admin(&mut self) -> Incident {
         let (knob, odd) = (self.knob(), 2 * self.rng.random_range(0..50) + 1);
+        if knob == RESERVATION {
+            return self.loss_of_reservation();
+        }
         let value = match default_of(knob) {
             usual if self.chance(35) => usual,
             KnobValue::Cpus(_) => KnobValue::Cpus(CpuSet::one(self.pick(&[0, 1]))),
@@ -183,6 +188,12 @@ impl Dice {
             _ => KnobValue::Number(self.pick(&[1_000_000, 70_000_000]) + odd),
         };
         Incident::AdminSets(knob, value)
+    }
+
+    /// The admin cannot set a reservation, but can end it.
+    fn loss_of_reservation(&mut self) -> Incident {
+        let ends = Incident::HelperEnds { is_restarted: self.chance(50) };
+        self.pick(&[ends.clone(), ends, Incident::AdminSets(vcpu(0), KnobValue::Cpus(CpuSet::one(0)))])
     }
 
     fn event(&mut self) -> Event {
@@ -293,12 +304,16 @@ impl Dice {
         }
     }
 
-    /// Tries to part the shares of `g0` from its quota. A gang that an earlier daemon has left ends at the start, so then the trouble comes first.
+    /// Tries to part the shares of `g0` from its quota, or to take its reservation. A gang that an earlier daemon has left ends at the start, so then the trouble comes first.
     fn split_gang(&mut self, is_left_over: bool) {
         let (target, failure) =
-            (Target::Knob(self.pick(&[SHARES, QUOTA])), self.pick(&[Failure::Refused, Failure::Lost]));
+            (Target::Knob(self.pick(&[SHARES, self.limit])), self.pick(&[Failure::Refused, Failure::Lost]));
         let fails = Incident::Fails(Fault { target, failure, is_once: self.chance(20) });
-        let frees = Incident::AdminSets(QUOTA, default_of(QUOTA));
+        let frees = if self.limit == QUOTA {
+            Incident::AdminSets(QUOTA, default_of(QUOTA))
+        } else {
+            self.loss_of_reservation()
+        };
         for incident in
             self.pick(&[vec![fails.clone()], vec![fails.clone()], vec![frees.clone()], vec![fails, frees]])
         {
@@ -319,8 +334,11 @@ impl Dice {
         let guest = |n: usize| {
             let kind = self.rng.random_range(0..10);
             let settings = if kind < 2 { GANG } else { "" };
-            let mut guest = Guest::new(format!("g{n}"), settings.to_owned(), Load::Idle);
+            let is_reserved = kind < 2 && self.limit == RESERVATION;
+            let mut guest =
+                Guest::new(format!("g{n}"), settings.to_owned(), Load::Idle).with_helper(is_reserved);
             let values = match kind {
+                _ if is_reserved => vec![(RESERVATION, number(3_700))],
                 0..2 => vec![(QUOTA, number(95_000)), (SHARES, number(32_768))],
                 2..5 => vec![(SHARES, number(2_048))],
                 5..7 => vec![(vcpu(0), pin(0)), (vcpu(VCPUS - 1), pin(1))],
@@ -330,6 +348,10 @@ impl Dice {
             tune(&mut guest, &values, is_kept);
             self.focus.extend(values.iter().map(|(knob, _)| *knob));
             guest.is_running = self.chance(90);
+            // A reservation outlasts its daemon only until the helper has noticed.
+            if is_reserved && (!guest.is_running || self.chance(50)) {
+                guest.end_reservation();
+            }
             if is_kept && guest.is_running && kind >= 2 {
                 let (guest_name, mut kept) = (guest.name.clone(), decision(journal.len() as u64 + 1));
                 let step = |(knob, to)| Step {
@@ -356,13 +378,18 @@ impl Dice {
     fn busy_guests(&mut self) -> Vec<Guest> {
         let is_gang = self.chance(65);
         let settings = if is_gang { GANG.to_owned() } else { format!("<weight>4096</weight>{INDEPENDENT}") };
+        let is_reserved = is_gang && self.limit == RESERVATION;
         let mut guests = vec![
-            Guest::new("g0".to_owned(), settings, Load::Busy),
-            Guest::new("g1".to_owned(), INDEPENDENT.to_owned(), Load::Busy),
+            Guest::new("g0".to_owned(), settings, Load::Busy).with_helper(is_reserved),
+            Guest::new(
+                "g1".to_owned(),
+                if is_reserved { SERVICE } else { INDEPENDENT }.to_owned(),
+                Load::Busy,
+            ),
         ];
         let third = self.pick(&[None, None, None, Some(Load::Light), Some(Load::Idle)]);
         guests.extend(third.map(|load| Guest::new("g2".to_owned(), String::new(), load)));
-        self.focus.extend([SHARES].into_iter().chain(is_gang.then_some(QUOTA)));
+        self.focus.extend([SHARES].into_iter().chain(is_gang.then_some(self.limit)));
         match self.rng.random_range(0..10) {
             0..2 => self.wait(5_000..8_000),
             2..6 => {
@@ -393,12 +420,21 @@ impl Dice {
 
 /// One sequence in so many has real trials.
 const LONG_ONE_IN: u64 = 25;
+/// In one sequence in so many, gangs have reservations.
+const RESERVED_ONE_IN: u64 = 3;
 
 impl Script {
     pub(super) fn new(seed: u64) -> Self {
         let (rng, mut journal) = (StdRng::seed_from_u64(seed), Vec::new());
-        let mut dice =
-            Dice { rng, guests: 1, focus: Vec::new(), rule: RuleValues::default(), actions: Vec::new() };
+        let limit = if seed.is_multiple_of(RESERVED_ONE_IN) { RESERVATION } else { QUOTA };
+        let mut dice = Dice {
+            rng,
+            guests: 1,
+            limit,
+            focus: Vec::new(),
+            rule: RuleValues::default(),
+            actions: Vec::new(),
+        };
         let mut config = config(dice.pick(&[3_000, 60_000]));
         let is_long = seed.is_multiple_of(LONG_ONE_IN);
         dice.rule.is_for_all = dice.chance(50);

@@ -346,8 +346,10 @@ fn limit_steps(users: &[DiskUser<'_>]) -> Vec<Step> {
     let delivered: f64 = wanting.iter().map(|user| user.rate).sum();
     let above = if wanting.iter().all(|user| user.limit_use() >= Some(AT_LIMIT)) { GROWTH } else { HEADROOM };
     // The limits must not follow a total downwards that they have caused themselves.
-    let unlimited =
-        users.iter().filter_map(|user| user.guest.disks.unlimited_bps).fold(0.0, |most, it| it.1.max(most));
+    let unlimited = users
+        .iter()
+        .filter_map(|user| user.guest.disks.unlimited_bps)
+        .fold(0.0, |most, (_, total)| total.max(most));
     let total: f64 = users.iter().map(|user| user.rate).sum();
     // What limits cost on such a device is unknown until the next check has measured it without them.
     let is_much_faster = users.iter().any(is_held) && unlimited > 0.0 && total > MUCH_FASTER * unlimited;

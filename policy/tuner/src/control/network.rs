@@ -86,10 +86,12 @@ fn why_unsuitable(host: &Host, guest: &Guest) -> Option<String> {
 
 fn verdict(work: &[Throughput]) -> Result<String, String> {
     let sum = |of: fn(&Throughput) -> f64| work.iter().map(of).sum::<f64>();
-    let (before, weights) = (sum(|it| it.before).max(1.0), sum(|it| f64::from(it.weight)));
-    let due = |it: &Throughput| it.before.min(before * f64::from(it.weight) / weights);
-    let (left, is_fair) =
-        (sum(|it| it.after) / before, work.iter().all(|it| it.after >= MIN_SHARE_KEPT * due(it)));
+    let (before, weights) = (sum(|guest| guest.before).max(1.0), sum(|guest| f64::from(guest.weight)));
+    let due = |guest: &Throughput| guest.before.min(before * f64::from(guest.weight) / weights);
+    let (left, is_fair) = (
+        sum(|guest| guest.after) / before,
+        work.iter().all(|guest| guest.after >= MIN_SHARE_KEPT * due(guest)),
+    );
     let summary =
         format!("together the guests get {:.0} % of what the link gives them without limits", left * 100.0);
     match (left >= MIN_KEPT, is_fair) {
@@ -105,10 +107,11 @@ struct Network;
 impl Controller for Network {
     fn propose(&self, host: &Host) -> Vec<Plan> {
         let plan = |(name, link): (&String, &Link)| {
-            let shared = Shared::of(host, name, link.full()?).filter(|it| it.why_futile().is_none())?;
+            let shared =
+                Shared::of(host, name, link.full()?).filter(|shared| shared.why_futile().is_none())?;
             let lost = |guest: &Guest| f64::from(guest.weight()) * guest.finding.lost.network;
             let worst = on_link(host, name)
-                .filter(|it| it.is_counted() && shared.loss(it).is_some())
+                .filter(|guest| guest.is_counted() && shared.loss(guest).is_some())
                 .max_by(|a, b| lost(a).total_cmp(&lost(b)))?;
             let steps = shared.limit_steps();
             let limited = names(steps.iter().filter_map(|step| host.guests.get(&step.guest)));
@@ -129,11 +132,11 @@ impl Controller for Network {
         }
         let each = host.links.keys().flat_map(|name| Direction::BOTH.map(|way| Shared::of(host, name, way)));
         let shared: Vec<Shared<'_>> =
-            each.flatten().filter(|it| it.is_limited() && host.config.network.share).collect();
+            each.flatten().filter(|shared| shared.is_limited() && host.config.network.share).collect();
         // Without its link, or on a card that the guest hardly uses any more, a limit would not follow the load.
         let is_stray = |step: &Step| {
             let guest = host.guests.get(&step.guest);
-            !shared.iter().any(|it| guest.is_some_and(|guest| it.knob_of(guest) == Some(step.knob)))
+            !shared.iter().any(|shared| guest.is_some_and(|guest| shared.knob_of(guest) == Some(step.knob)))
         };
         let strays = host
             .present()
@@ -141,8 +144,9 @@ impl Controller for Network {
             .flat_map(|guest| restore_steps(guest, &FAMILY))
             .filter(is_stray);
         // Just after a switch, the rates are not those of the limits.
-        let is_settled =
-            |it: &&Shared<'_>| on_link(host, it.name).all(|guest| guest.stable_since < host.sampled_at);
+        let is_settled = |shared: &&Shared<'_>| {
+            on_link(host, shared.name).all(|guest| guest.stable_since < host.sampled_at)
+        };
         let limits = shared.iter().filter(is_settled).flat_map(Shared::limit_steps);
         let released =
             strays.map(|step| Want::release(step.guest, step.knob, "its guests no longer share that link"));
@@ -166,7 +170,8 @@ impl Controller for Network {
             let used = |link: &Link| link.used_bps[0] + link.used_bps[1];
             let links = host.links.iter_mut().filter(|(name, _)| has_tap(name));
             let mut link = links.max_by(|a, b| used(a.1).total_cmp(&used(b.1)));
-            if let Some((_, link)) = link.as_mut().filter(|_| guest.knobs.all_held().any(|(it, _)| owns(*it)))
+            if let Some((_, link)) =
+                link.as_mut().filter(|_| guest.knobs.all_held().any(|(knob, _)| owns(*knob)))
             {
                 link.stays_crowded(now);
             }
@@ -207,7 +212,8 @@ fn knob_of(guest: &Guest, direction: Direction) -> Option<Knob> {
 /// The admin's limit on the guest's card that it reaches, in bytes per second.
 pub(crate) fn reached_limit(guest: &Guest) -> Option<f64> {
     Direction::BOTH.into_iter().filter(|_| guest.traffic.talks()).find_map(|direction| {
-        let limit = guest.knobs.original(knob_of(guest, direction)?)?.number().filter(|it| *it > NO_LIMIT)?;
+        let limit =
+            guest.knobs.original(knob_of(guest, direction)?)?.number().filter(|limit| *limit > NO_LIMIT)?;
         Some(limit as f64 * UNIT_BPS).filter(|limit| guest.traffic.bps[direction as usize] >= REACHED * limit)
     })
 }
@@ -220,7 +226,7 @@ pub(crate) fn filled_by<'h>(
     let name = guest.traffic.link.as_deref()?;
     let shared = Shared::of(host, name, host.links.get(name)?.full()?)?;
     let mut large: Vec<&Guest> = on_link(host, name)
-        .filter(|it| it.id != guest.id && shared.is_large(it) && shared.is_traceable())
+        .filter(|other| other.id != guest.id && shared.is_large(other) && shared.is_traceable())
         .collect();
     large.sort_by(|a, b| shared.bps(b).total_cmp(&shared.bps(a)));
     Some((name, shared.direction, large))
@@ -233,7 +239,8 @@ pub fn copy_limit_bps(host: &Host) -> Option<f64> {
         // Nodes that talk only within this host do not need the link.
         link.rate_bps.filter(|_| 2.0 * link.used_bps[sent] >= node.traffic.bps[sent])
     };
-    let rates = host.present().filter(|it| it.shows_progress() && it.is_always_busy()).filter_map(rate);
+    let rates =
+        host.present().filter(|guest| guest.shows_progress() && guest.is_always_busy()).filter_map(rate);
     rates.reduce(f64::min).map(|rate| COPY_PART * rate)
 }
 
@@ -297,7 +304,7 @@ impl<'h> Shared<'h> {
         original(self.knob_of(guest)) == Some(NO_LIMIT)
             && Direction::BOTH
                 .iter()
-                .all(|way| original(knob_of(guest, *way)).is_none_or(|it| it == NO_LIMIT))
+                .all(|way| original(knob_of(guest, *way)).is_none_or(|limit| limit == NO_LIMIT))
             && !guest.is_transient
             && self.host.may_tune(guest, FAMILY.name)
     }
@@ -307,31 +314,32 @@ impl<'h> Shared<'h> {
         if !self.is_traceable() {
             return Some("guests also send much within the host, which a limit would slow".to_owned());
         }
-        let free = on_link(self.host, self.name).find(|it| self.is_large(it) && !self.may_limit(it))?;
+        let free =
+            on_link(self.host, self.name).find(|guest| self.is_large(guest) && !self.may_limit(guest))?;
         Some(format!("{} uses much of the link, and may not be limited", free.name))
     }
 
     /// The steps that limit the large users to their shares, or put the limits out of reach where they would serve nobody.
     fn limit_steps(&self) -> Vec<Step> {
-        let serves_nobody =
-            !on_link(self.host, self.name).any(|it| it.traffic.is_queued) || self.why_futile().is_some();
+        let serves_nobody = !on_link(self.host, self.name).any(|guest| guest.traffic.is_queued)
+            || self.why_futile().is_some();
         let may_limit = |guest: &&Guest| {
             self.may_limit(guest) && (self.is_large(guest) || self.limit_bps(guest).is_some())
         };
         let limited: Vec<&Guest> = self.host.present().filter(may_limit).collect();
-        let is_other = |guest: &&Guest| limited.iter().all(|it| it.id != guest.id);
+        let is_other = |guest: &&Guest| limited.iter().all(|other| other.id != guest.id);
         // What the host itself sends is left out: it would take whatever the limits give up.
         let others: f64 = on_link(self.host, self.name).filter(is_other).map(|guest| self.bps(guest)).sum();
         let room = (TARGET * self.rate_bps - others).max(LARGE * self.rate_bps);
         let claim = |guest: &&Guest| {
             let is_content =
-                self.limit_bps(guest).is_some_and(|it| self.bps(guest) < AT_LIMIT * it.min(room));
+                self.limit_bps(guest).is_some_and(|limit| self.bps(guest) < AT_LIMIT * limit.min(room));
             let demand = if is_content { self.bps(guest) / room } else { 1.0 };
             Claim { affinity: CpuSet::from_iter([0]), demand, weight: f64::from(guest.weight()) }
         };
         let claims: Vec<Claim> = limited.iter().map(claim).collect();
-        let weights: f64 = claims.iter().map(|it| it.weight).sum();
-        let is_contested = claims.iter().any(|it| it.demand >= 1.0);
+        let weights: f64 = claims.iter().map(|claim| claim.weight).sum();
+        let is_contested = claims.iter().any(|claim| claim.demand >= 1.0);
         let limit = |(guest, (claim, part)): (&&Guest, (&Claim, f64))| {
             // One that is content may always grow to its weight's part, and to all if the others are content, too.
             let part = if is_contested { part.max(claim.weight / weights) } else { 1.0 };

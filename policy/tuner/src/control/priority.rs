@@ -102,7 +102,7 @@ impl Controller for Priority {
         let mut services: Vec<&Guest> = tunable(host).filter(|guest| is_light_service(host, guest)).collect();
         services.sort_by(|a, b| b.loss().total_cmp(&a.loss()));
         let (services, raised): (Vec<&Guest>, Vec<Step>) =
-            services.into_iter().filter_map(|it| Some((it, raise(host, it)?))).take(limit).unzip();
+            services.into_iter().filter_map(|guest| Some((guest, raise(host, guest)?))).take(limit).unzip();
         let what = format!(
             "the services get CPU shares for up to {SERVICE_TIMES} times their weight ({})",
             names(services.iter().copied())
@@ -117,7 +117,7 @@ impl Controller for Priority {
             plan.steps.extend(raised.iter().cloned());
             plan.what = format!("{}, and {what}", plan.what);
         }
-        plans.extend(neediest(services.into_iter()).map(|it| plan("services-first", it, raised, what)));
+        plans.extend(neediest(services.into_iter()).map(|guest| plan("services-first", guest, raised, what)));
         plans.retain(|plan| plan.steps.len() <= limit);
         plans.iter_mut().for_each(|plan| plan.steps.retain(is_free));
         plans.retain(|plan| !plan.steps.is_empty());
@@ -131,7 +131,8 @@ impl Controller for Priority {
             (guest.finding.role != GuestRole::Io || guest.finding.features.answers) && overdraws(host, guest)
         };
         let is_outranked = |guest: &Guest| {
-            guest.knobs.held(NICE).is_some() && active(host).any(|it| computes(it) && is_far_ahead(it, guest))
+            guest.knobs.held(NICE).is_some()
+                && active(host).any(|other| computes(other) && is_far_ahead(other, guest))
         };
         let is_nice_unfair = active(host).any(is_outranked);
         let is_raised = |guest: &&Guest| {
@@ -298,7 +299,7 @@ fn by_weight(host: &Host) -> Option<Plan> {
 fn weight_steps(host: &Host) -> Vec<Step> {
     let values = |guest: &Guest| Some((guest.knobs.number(SHARES)?, shares(host, guest, 1)?.number()?));
     let others = tunable(host).filter(|guest| !is_light(host, guest)).filter_map(values);
-    let (before, after) = others.fold((0, 0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
+    let (before, after) = others.fold((0, 0), |sum, (now, due)| (sum.0 + now, sum.1 + due));
     let by_weight = |guest: &Guest| {
         let (now, by_weight) = values(guest)?;
         let standing = if is_light(host, guest) { now.max(now * after / i64::max(before, 1)) } else { 0 };
@@ -333,14 +334,16 @@ fn waits_for_io(guest: &Guest) -> bool {
 /// The step that gives a guest the shares of one that mostly sleeps, unless it has them.
 fn raise(host: &Host, guest: &Guest) -> Option<Step> {
     let times = if guest.serves() { SERVICE_TIMES } else { SLEEPER_TIMES };
-    step(guest, SHARES, shares(host, guest, times)?).filter(|it| it.to > it.from)
+    step(guest, SHARES, shares(host, guest, times)?).filter(|step| step.to > step.from)
 }
 
 /// The largest boost at once, without and with the weights. Single steps may each be too small to measure, and weights alone can make a
 /// writer wait longer.
 fn io_first(host: &Host) -> Vec<Plan> {
-    let (raised, steps): (Vec<&Guest>, Vec<Step>) =
-        tunable(host).filter(|it| waits_for_io(it)).filter_map(|it| Some((it, raise(host, it)?))).unzip();
+    let (raised, steps): (Vec<&Guest>, Vec<Step>) = tunable(host)
+        .filter(|guest| waits_for_io(guest))
+        .filter_map(|guest| Some((guest, raise(host, guest)?)))
+        .unzip();
     let Some(io) = neediest(raised.into_iter()) else { return Vec::new() };
     let what = format!("the guests that wait on I/O get CPU shares for {SLEEPER_TIMES} times their weight");
     let mut others = weight_steps(host);

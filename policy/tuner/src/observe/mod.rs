@@ -152,7 +152,8 @@ impl Observer {
         features.has_tail = (is_asked && !guest.is_node && !guest.meta.gang) || target_ms.is_some();
         features.misses_target =
             features.stalls.as_ref().zip(target_ms).is_some_and(|(stalls, ms)| 1e3 * stalls.p99_s() > ms);
-        features.spinning = features.overlap().map_or(0.0, |it| guest.coupling().loss_apart() * (1.0 - it));
+        features.spinning =
+            features.overlap().map_or(0.0, |overlap| guest.coupling().loss_apart() * (1.0 - overlap));
         Some(if guest.limited { features.throttling_as_wait() } else { features })
     }
 
@@ -218,9 +219,10 @@ fn is_limited(families: Families, guest: &Guest) -> bool {
 /// Begins the probes for spinning that are due. A guest whose vCPUs do not wait for CPUs is left in peace.
 fn begin_probes(host: &mut Host) {
     let now = host.now;
-    let mut vcpus: u32 = host.present().filter(|it| it.spin.is_probed(now)).map(Guest::known_vcpus).sum();
+    let mut vcpus: u32 =
+        host.present().filter(|guest| guest.spin.is_probed(now)).map(Guest::known_vcpus).sum();
     let mut guests: Vec<&mut Guest> =
-        host.guests.values_mut().filter(|it| !it.is_marked_independent()).collect();
+        host.guests.values_mut().filter(|guest| !guest.is_marked_independent()).collect();
     guests.sort_by_key(|guest| guest.spin.probed);
     for guest in guests {
         let features = &guest.finding.features;

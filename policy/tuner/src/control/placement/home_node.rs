@@ -65,7 +65,8 @@ fn plan(host: &Host, seats: &Seats) -> Option<Plan> {
     }
     let mut strays: Vec<(&Guest, Vec<Step>, f64)> = Vec::new();
     for (id, cpus) in seats.homes(host, &CpuSet::new()) {
-        let guest = host.guests.get(&id).filter(|it| it.is_counted() && host.may_tune(it, FAMILY.name));
+        let guest =
+            host.guests.get(&id).filter(|guest| guest.is_counted() && host.may_tune(guest, FAMILY.name));
         let Some(guest) = guest else { continue };
         let steps = confine(guest, &cpus, &host.cpus());
         let gain = gain(host, &steps);
@@ -99,10 +100,12 @@ fn confine(guest: &Guest, home: &CpuSet, usable: &CpuSet) -> Vec<Step> {
 pub(super) fn gain(host: &Host, steps: &[Step]) -> f64 {
     let mut nearer: BTreeMap<GuestId, f64> = BTreeMap::new();
     let vcpus: Vec<&Step> =
-        steps.iter().filter(|it| role(it.knob).is_some_and(|r| !r.is_service())).collect();
+        steps.iter().filter(|step| role(step.knob).is_some_and(|r| !r.is_service())).collect();
     for alike in vcpus.chunk_by(|a, b| (a.guest, &a.from, &a.to) == (b.guest, &b.from, &b.to)) {
         let step = alike[0];
-        let Some(guest) = host.guests.get(&step.guest).filter(|it| home_node(it).is_some()) else { continue };
+        let Some(guest) = host.guests.get(&step.guest).filter(|guest| home_node(guest).is_some()) else {
+            continue;
+        };
         if guest.finding.role.does_io() || guest.finding.features.counts_instructions {
             let near = |value: &KnobValue| value.cpus().map_or(0.0, |cpus| nearness(host, guest, cpus));
             let vcpus = f64::from(guest.vcpus.unwrap_or(1).max(1));
@@ -135,7 +138,7 @@ fn outgrown<'s>(host: &Host, steps: &[&'s Step]) -> Vec<&'s Step> {
         |step: &Step| homes.get(&step.guest).zip(step.to.cpus()).is_some_and(|(h, to)| to.is_subset(h));
     // After a restart, it takes a while until a guest's memory has been located.
     let is_located = |id: &GuestId| {
-        host.guests.get(id).is_some_and(|it| !it.memory.is_empty() || it.card_node().is_some())
+        host.guests.get(id).is_some_and(|guest| !guest.memory.is_empty() || guest.card_node().is_some())
     };
     let guests: BTreeSet<GuestId> =
         steps.iter().filter(|step| !fits(step)).map(|step| step.guest).filter(is_located).collect();

@@ -113,7 +113,7 @@ impl Controller for Placement {
         let service = service_cores::plan(host, &seats);
         // An admin who has asked for service cores gets those, which follow the load.
         if let Some(partition) =
-            Partition::of(host).filter(|_| service.as_ref().is_none_or(|it| it.steps.len() > limit))
+            Partition::of(host).filter(|_| service.as_ref().is_none_or(|plan| plan.steps.len() > limit))
         {
             for keep in partition.sizes() {
                 plans.extend(partition.shapes(&keep));
@@ -165,7 +165,7 @@ fn keep_near(host: &Host, steps: &mut Vec<Step>) {
 /// The guests that these steps take to a worse place. A guest's vCPUs mostly make the same move, which is looked at once.
 fn strays<'s>(host: &'s Host, steps: &'s [Step]) -> impl Iterator<Item = GuestId> + 's {
     let mut vcpus: Vec<&Step> =
-        steps.iter().filter(|it| role(it.knob).is_some_and(|it| !it.is_service())).collect();
+        steps.iter().filter(|step| role(step.knob).is_some_and(|role| !role.is_service())).collect();
     vcpus.dedup_by(|a, b| (a.guest, &a.from, &a.to) == (b.guest, &b.from, &b.to));
     vcpus.into_iter().filter(|step| is_worse_place(host, step)).map(|step| step.guest)
 }
@@ -195,7 +195,7 @@ fn is_worse_place(host: &Host, step: &Step) -> bool {
 fn reserved(host: &Host, io: &[&Guest]) -> CpuSet {
     let is_spared = |owner: &Guest| {
         !owner.finding.role.is_active()
-            || (host.topology.cpus.len() > 2 && io.iter().all(|it| it.id != owner.id))
+            || (host.topology.cpus.len() > 2 && io.iter().all(|guest| guest.id != owner.id))
     };
     let spared = dedicated(host).into_iter().filter(|(owner, _)| is_spared(owner));
     spared.fold(CpuSet::new(), |all, (_, cpus)| all.or(&cpus))
@@ -236,7 +236,7 @@ impl<'a> Partition<'a> {
     /// The candidates for K: one core, enough for the demand of the I/O, and some of the headroom that its guests are entitled to.
     /// Guests that do I/O without waiting count too, because the kernel sends them to the idle CPUs of K.
     fn sizes(&self) -> Vec<CpuSet> {
-        let does_io = |t: &&Term| t.is_serial || self.io.iter().any(|it| it.id == t.guest);
+        let does_io = |t: &&Term| t.is_serial || self.io.iter().any(|guest| guest.id == t.guest);
         let terms = || self.host.score.terms.iter().filter(does_io);
         let want: f64 = terms().map(|t| t.want).sum();
         let headroom = terms().map(|t| t.entitled.min(t.claim())).sum::<f64>() - want;
@@ -267,7 +267,7 @@ impl<'a> Partition<'a> {
         let io = || self.io.iter().filter(|s| self.host.may_tune(s, FAMILY.name));
         let near = |guest| {
             Some(near_memory(self.host, guest).and(keep))
-                .filter(|it| !it.is_empty())
+                .filter(|cpus| !cpus.is_empty())
                 .unwrap_or_else(|| keep.clone())
         };
         let io_on = || -> Vec<Step> {
@@ -328,9 +328,9 @@ impl<'a> Partition<'a> {
 fn cores(host: &Host, io: &[&Guest]) -> Vec<CpuSet> {
     let reserved = reserved(host, io);
     let of_node = |node: u32| {
-        host.topology.cpus.iter().filter(|it| it.node == node).map(|it| it.cpu).collect::<CpuSet>()
+        host.topology.cpus.iter().filter(|cpu| cpu.node == node).map(|cpu| cpu.cpu).collect::<CpuSet>()
     };
-    let nodes: BTreeSet<u32> = host.topology.cpus.iter().map(|it| it.node).collect();
+    let nodes: BTreeSet<u32> = host.topology.cpus.iter().map(|cpu| cpu.node).collect();
     let nodes: Vec<CpuSet> = nodes.into_iter().map(of_node).collect();
     let confined =
         |value: &KnobValue| value.cpus().filter(|set| !nodes.iter().any(|node| node.is_subset(set))).cloned();
@@ -347,8 +347,9 @@ fn cores(host: &Host, io: &[&Guest]) -> Vec<CpuSet> {
     by_core.retain(|_, core| core.and(&reserved).is_empty());
     let want = |guest: &Guest| host.score.term(guest.id).map_or(0.0, |term| term.want);
     // Without a guest whose memory has been located, one node is filled after the other.
-    let wanted =
-        |node: u32| io.iter().filter(|it| seats::home_node(it) == Some(node)).map(|it| want(it)).sum::<f64>();
+    let wanted = |node: u32| {
+        io.iter().filter(|guest| seats::home_node(guest) == Some(node)).map(|guest| want(guest)).sum::<f64>()
+    };
     let mut taken: BTreeMap<u32, (f64, f64)> = BTreeMap::new();
     let mut cores = Vec::new();
     for ((node, is_new, ..), core) in by_core {

@@ -41,7 +41,7 @@ pub(super) fn vcpu_bounds(guest: &Guest) -> impl Iterator<Item = &CpuSet> {
 /// The node on which a guest runs best: the one with most of its memory, or that of its cards if the memory has not been
 /// located. There is none if the two disagree, or if the guest has several nodes of its own.
 pub(super) fn home_node(guest: &Guest) -> Option<u32> {
-    if guest.definition.as_ref().is_some_and(|it| it.has_several_cells) {
+    if guest.definition.as_ref().is_some_and(|definition| definition.has_several_cells) {
         return None;
     }
     let most = || guest.memory.iter().find(|(_, part)| **part > 0.5).map(|(node, _)| *node);
@@ -88,16 +88,17 @@ impl Seats {
         let due = |guest: &Guest| host.score.term(guest.id).map_or(0.0, |term| term.due(level));
         // Guests on dedicated or isolated CPUs take nothing from the others.
         let shares = |guest: &&Guest| {
-            vcpu_bounds(guest).next().is_none() || vcpu_bounds(guest).any(|it| !it.and(&self.open).is_empty())
+            vcpu_bounds(guest).next().is_none()
+                || vcpu_bounds(guest).any(|bound| !bound.and(&self.open).is_empty())
         };
         let sharing: Vec<&Guest> = host.present().filter(shares).collect();
         let load = sharing.iter().copied().map(due).sum::<f64>() / self.open.minus(aside).len() as f64;
         // A guest that its admin has confined to a node fills it, whether or not that is its home.
         let is_bound = |guest: &Guest, cpus: &CpuSet| {
             vcpu_bounds(guest).next().is_some()
-                && vcpu_bounds(guest).all(|it| it.and(&self.open).is_subset(cpus))
+                && vcpu_bounds(guest).all(|bound| bound.and(&self.open).is_subset(cpus))
         };
-        let bound_to = |cpus| sharing.iter().copied().filter(|it| is_bound(it, cpus)).map(due).sum();
+        let bound_to = |cpus| sharing.iter().copied().filter(|guest| is_bound(guest, cpus)).map(due).sum();
         let mut filled: BTreeMap<u32, f64> =
             nodes.iter().map(|(node, cpus)| (*node, bound_to(cpus))).collect();
         let mut guests: Vec<(&Guest, u32, bool)> = sharing
@@ -141,6 +142,6 @@ fn has_cores(host: &Host, guest: &Guest, cpus: &CpuSet) -> bool {
 
 /// Whether all its vCPUs are confined to this node.
 fn is_on(host: &Host, guest: &Guest, node: u32) -> bool {
-    let far: CpuSet = host.topology.cpus.iter().filter(|it| it.node != node).map(|it| it.cpu).collect();
+    let far: CpuSet = host.topology.cpus.iter().filter(|cpu| cpu.node != node).map(|cpu| cpu.cpu).collect();
     affinities(guest).all(|(_, role, cpus)| role.is_service() || cpus.and(&far).is_empty())
 }

@@ -131,7 +131,7 @@ fn served(host: &Host) -> impl Iterator<Item = &Guest> {
     let is_placed = |guest: &Guest| {
         host.may_tune(guest, FAMILY.name) || guest.knobs.all_held().any(|(knob, _)| role(*knob).is_some())
     };
-    host.present().filter(move |it| it.is_counted() && it.finding.role.does_io() && is_placed(it))
+    host.present().filter(move |guest| guest.is_counted() && guest.finding.role.does_io() && is_placed(guest))
 }
 
 /// The CPU time that the guest's service threads would use if they did not wait.
@@ -162,9 +162,9 @@ fn size(host: &Host, seats: &Seats, load: f64) -> CpuSet {
     let mut cpus = CpuSet::new();
     loop {
         let fill = |(demand, got): &(f64, f64)| demand / got.max(1e-9);
-        let open = nodes
-            .iter_mut()
-            .filter(|(node, it)| fill(it) > load && free.get(node).is_some_and(|cores| cores.len() > 1));
+        let open = nodes.iter_mut().filter(|(node, usage)| {
+            fill(usage) > load && free.get(node).is_some_and(|cores| cores.len() > 1)
+        });
         let Some((node, (_, got))) = open.max_by(|a, b| fill(a.1).total_cmp(&fill(b.1))) else { return cpus };
         let core = free.get_mut(node).and_then(Vec::pop).unwrap_or_default();
         if cpus.len() + core.len() > host.topology.cpus.len() / ONE_IN {

@@ -74,9 +74,9 @@ fn plan(host: &Host) -> Option<Plan> {
     let all = host.cpus();
     let is_free = |guest: &Guest| affinities(guest).all(|(.., cpus)| all.is_subset(cpus));
     let mut changes = 0;
-    let idle = host.present().filter(|it| !it.finding.role.is_active() && !it.is_mpi());
-    let idle = idle.filter(|it| host.may_tune(it, FAMILY.name) && is_free(it)).take_while(|it| {
-        changes += affinities(it).count();
+    let idle = host.present().filter(|guest| !guest.finding.role.is_active() && !guest.is_mpi());
+    let idle = idle.filter(|guest| host.may_tune(guest, FAMILY.name) && is_free(guest)).take_while(|guest| {
+        changes += affinities(guest).count();
         changes <= host.max_changes()
     });
     let mut idle: Vec<&Guest> = idle.collect();
@@ -105,17 +105,17 @@ fn plan(host: &Host) -> Option<Plan> {
 
 /// The CPUs of the `count` least busy cores of each NUMA node.
 fn quietest_cores(host: &Host, allowed: &CpuSet, count: usize) -> CpuSet {
-    let mut cpus: Vec<&Cpu> = host.topology.cpus.iter().filter(|it| allowed.contains(it.cpu)).collect();
+    let mut cpus: Vec<&Cpu> = host.topology.cpus.iter().filter(|cpu| allowed.contains(cpu.cpu)).collect();
     let permille = |core: u32| {
-        let siblings = host.topology.cpus.iter().filter(|it| it.core == core);
-        (1000.0 * siblings.filter_map(|it| host.busy.get(&it.cpu)).sum::<f64>()) as u32
+        let siblings = host.topology.cpus.iter().filter(|cpu| cpu.core == core);
+        (1000.0 * siblings.filter_map(|cpu| host.busy.get(&cpu.cpu)).sum::<f64>()) as u32
     };
-    cpus.sort_by_cached_key(|it| permille(it.core));
+    cpus.sort_by_cached_key(|cpu| permille(cpu.core));
     let mut cores = BTreeSet::new();
     for cpu in &cpus {
         if cores.range((cpu.node, 0)..=(cpu.node, u32::MAX)).count() < count {
             cores.insert((cpu.node, cpu.core));
         }
     }
-    cpus.iter().filter(|it| cores.contains(&(it.node, it.core))).map(|it| it.cpu).collect()
+    cpus.iter().filter(|cpu| cores.contains(&(cpu.node, cpu.core))).map(|cpu| cpu.cpu).collect()
 }

@@ -63,14 +63,14 @@ impl From<Misfit> for NoLayout {
 /// Whether it matters on this host which cores a guest gets.
 pub(crate) fn matters(host: &Host) -> bool {
     let cpus = &host.topology.cpus;
-    cpus.windows(2).any(|it| (it[0].node, it[0].llc) != (it[1].node, it[1].llc))
-        || (cpus.len() >= MANY_THREADS && cpus[1..].iter().any(|it| it.core == cpus[0].core))
+    cpus.windows(2).any(|pair| (pair[0].node, pair[0].llc) != (pair[1].node, pair[1].llc))
+        || (cpus.len() >= MANY_THREADS && cpus[1..].iter().any(|cpu| cpu.core == cpus[0].core))
 }
 
 /// Whether only layouts may choose caches and nodes. Busy threads that never wait stay where a trial has put them, so that it would show
 /// neither a gain nor a harm.
 pub(crate) fn replaces_trials(host: &Host) -> bool {
-    let moves = |it: &Guest| it.finding.role.does_io() || it.finding.waits_for_cpus;
+    let moves = |guest: &Guest| guest.finding.role.does_io() || guest.finding.waits_for_cpus;
     host.config.placement.layout && matters(host) && !host.present().any(moves)
 }
 
@@ -96,26 +96,26 @@ fn busy_from(guest: &Guest) -> f64 {
 impl Demand {
     /// The demand, or why there can be no layout.
     pub(crate) fn of(host: &Host, pages: &BTreeMap<GuestId, Pages>) -> Result<Self, NoLayout> {
-        let is_busy = |it: &&Guest| it.finding.role.is_active() && wanted(it) >= busy_from(it);
+        let is_busy = |guest: &&Guest| guest.finding.role.is_active() && wanted(guest) >= busy_from(guest);
         let mut busy: Vec<&Guest> = host.present().filter(is_busy).collect();
-        if busy.iter().map(|it| it.known_vcpus() as usize).sum::<usize>() > host.topology.cpus.len() {
+        if busy.iter().map(|guest| guest.known_vcpus() as usize).sum::<usize>() > host.topology.cpus.len() {
             return Err(Misfit::Full.into());
         }
-        let used: f64 = busy.iter().map(|it| it.finding.features.run).sum();
+        let used: f64 = busy.iter().map(|guest| guest.finding.features.run).sum();
         let mut others = (host.busy.values().sum::<f64>() - used).min(foreign(host, &busy));
         let undedicated = Seats::of(host).open;
-        busy.retain(|it| {
-            !it.knobs.is_known() || vcpu_bounds(it).any(|cpus| !cpus.and(&undedicated).is_empty())
+        busy.retain(|guest| {
+            !guest.knobs.is_known() || vcpu_bounds(guest).any(|cpus| !cpus.and(&undedicated).is_empty())
         });
-        let open = union(busy.iter().flat_map(|it| vcpu_bounds(it))).and(&undedicated);
+        let open = union(busy.iter().flat_map(|guest| vcpu_bounds(guest))).and(&undedicated);
         let mut nodes: BTreeMap<u32, CpuSet> = BTreeMap::new();
-        for cpu in host.topology.cpus.iter().filter(|it| open.contains(it.cpu)) {
+        for cpu in host.topology.cpus.iter().filter(|cpu| open.contains(cpu.cpu)) {
             nodes.entry(cpu.node).or_default().extend([cpu.cpu]);
         }
         let mut demand = Self { open, ..Self::default() };
         let worked_ms = |guest: &Guest| guest.active_since.map_or(0, |since| host.now.ms_since(since));
-        let is_rival = |it: &&&Guest| wanted(it) >= 1.0 && !host.config.placement.move_memory;
-        let newest_ms = busy.iter().filter(is_rival).map(|it| worked_ms(it)).min().unwrap_or(u64::MAX);
+        let is_rival = |guest: &&&Guest| wanted(guest) >= 1.0 && !host.config.placement.move_memory;
+        let newest_ms = busy.iter().filter(is_rival).map(|guest| worked_ms(guest)).min().unwrap_or(u64::MAX);
         for guest in busy {
             let steady_ms = worked_ms(guest).min(newest_ms);
             let cells = match host.why_forbidden(guest, FAMILY.name) {
@@ -133,12 +133,13 @@ impl Demand {
         }
         let cores = host.topology.cores_in(&demand.open) as f64;
         let closed = (host.topology.cpus.len() - demand.open.len()) as f64;
-        let spare = (cores - demand.cells.iter().map(|it| it.load).sum::<f64>()).max(0.0);
+        let spare = (cores - demand.cells.iter().map(|cell| cell.load).sum::<f64>()).max(0.0);
         if others > spare + closed + 1.0 + NOISE * cores {
             return Err("other processes need the cores, too".to_owned().into());
         }
         // Alone, a guest gains no caches that would make up for a wrong guess about the memory of its cells.
-        let is_early = |it: &Cell| it.is_young && !it.is_placed && host.numa.balances && nodes.len() > 1;
+        let is_early =
+            |cell: &Cell| cell.is_young && !cell.is_placed && host.numa.balances && nodes.len() > 1;
         if demand.guests.len() == 1 && demand.cells.len() > 1 && demand.cells.iter().any(is_early) {
             return Err(
                 "the only busy guest has not worked long enough for the memory of its cells to be moved"
@@ -202,15 +203,15 @@ impl Demand {
 
 /// The CPUs that the host's own processes and the guests without a place use.
 fn foreign(host: &Host, busy: &[&Guest]) -> f64 {
-    let light = host.present().filter(|it| busy.iter().all(|other| other.id != it.id));
+    let light = host.present().filter(|guest| busy.iter().all(|other| other.id != guest.id));
     let all = host.topology.cpus.len() as f64;
-    all - host.usual_capacity.unwrap_or(all) + light.map(|it| it.finding.features.run).sum::<f64>()
+    all - host.usual_capacity.unwrap_or(all) + light.map(|guest| guest.finding.features.run).sum::<f64>()
 }
 
 /// The pins of the guest's service threads, except those that its admin has put elsewhere.
 fn sidecores(guest: &Guest, spare: &CpuSet) -> Vec<(Knob, CpuSet)> {
     let is_free =
-        |knob| guest.knobs.original(knob).and_then(KnobValue::cpus).is_some_and(|it| spare.is_subset(it));
+        |knob| guest.knobs.original(knob).and_then(KnobValue::cpus).is_some_and(|cpus| spare.is_subset(cpus));
     let threads = affinities(guest).filter(|(knob, role, _)| role.is_service() && is_free(*knob));
     threads.map(|(knob, ..)| (knob, spare.clone())).collect()
 }
@@ -230,11 +231,12 @@ fn cells(
     let unread = "its settings have not been read yet";
     let definition = guest.definition.as_deref().filter(|_| guest.knobs.is_known()).ok_or(unread)?;
     let number = |role| if let ThreadRole::Vcpu(n) = role { Some(n) } else { None };
-    let knobs: BTreeMap<u32, Knob> = affinities(guest).filter_map(|it| Some((number(it.1)?, it.0))).collect();
+    let knobs: BTreeMap<u32, Knob> =
+        affinities(guest).filter_map(|(knob, role, _)| Some((number(role)?, knob))).collect();
     let loads = || guest.finding.features.roles.iter();
-    let service: f64 = loads().filter(|it| it.role.is_service()).map(RoleLoad::wanted).sum();
+    let service: f64 = loads().filter(|load| load.role.is_service()).map(RoleLoad::wanted).sum();
     let whole = [VirtualCell { vcpus: knobs.keys().copied().collect(), node: None }];
-    let is_covered = whole[0].vcpus.is_subset(&union(definition.cells.iter().map(|it| &it.vcpus)));
+    let is_covered = whole[0].vcpus.is_subset(&union(definition.cells.iter().map(|cell| &cell.vcpus)));
     let defined = if is_covered { &definition.cells[..] } else { &whole };
     let is_fixed =
         pages.are_stuck || definition.is_pinned || definition.binds_memory || definition.hides_memory;
@@ -250,12 +252,12 @@ fn cells(
         let mut bounds = vcpus.iter().filter_map(|n| guest.knobs.original(knobs[n])?.cpus());
         let Some(bound) = bounds.next() else { continue };
         let barred = || nodes.iter().filter(|(_, cpus)| !cpus.is_subset(bound));
-        if bounds.any(|it| it != bound) || barred().any(|(_, cpus)| !cpus.and(bound).is_empty()) {
+        if bounds.any(|other| other != bound) || barred().any(|(_, cpus)| !cpus.and(bound).is_empty()) {
             return Err("its admin has pinned it to CPUs that it shares");
         }
-        let own = || loads().filter(|it| number(it.role).is_some_and(|n| cell.vcpus.contains(n)));
+        let own = || loads().filter(|load| number(load.role).is_some_and(|n| cell.vcpus.contains(n)));
         let part = vcpus.len() as f64 / knobs.len() as f64;
-        let is_on = |node| guest.memory.get(&node).is_some_and(|it| *it >= HOME * part);
+        let is_on = |node| guest.memory.get(&node).is_some_and(|share| *share >= HOME * part);
         let is_located = match cell.node {
             Some(node) => !definition.prefers_nodes || is_on(node),
             None => !is_fixed || !guest.memory.is_empty(),
@@ -275,7 +277,7 @@ fn cells(
             guest: 0,
             is_placed,
             threads_per_core: definition.threads_per_core.unwrap_or(1) as usize,
-            busy: own().filter(|it| it.wanted() >= busy_from).count().clamp(1, vcpus.len()),
+            busy: own().filter(|load| load.wanted() >= busy_from).count().clamp(1, vcpus.len()),
             load: own().map(RoleLoad::wanted).sum(),
             service: part * service,
             memory: memory(&pages.now),

@@ -40,7 +40,8 @@ impl Evidence {
         if now.keys().ne(self.cpus.keys()) {
             *self = Self::default();
         }
-        let core = |cpu: &u32| host.topology.cpus.iter().find(|it| it.cpu == *cpu).map(|it| it.core);
+        let core =
+            |cpu: &u32| host.topology.cpus.iter().find(|known| known.cpu == *cpu).map(|known| known.core);
         let pairs =
             now.values().zip(self.cpus.values()).flat_map(|(now, then)| now.values().zip(then.values()));
         self.changed.extend(mean(pairs.map(|(now, then)| f64::from(now != then && core(now) != core(then)))));
@@ -56,7 +57,7 @@ impl Evidence {
     /// The figures before and now, if a comparison is due.
     pub(super) fn comparison(&mut self, host: &Host) -> Option<String> {
         let (since, before, done) = self.before?;
-        let minutes = AFTER_MIN.get(done).filter(|it| host.now.ms_since(since) >= 60_000 * **it)?;
+        let minutes = AFTER_MIN.get(done).filter(|minutes| host.now.ms_since(since) >= 60_000 * **minutes)?;
         self.before = Some((since, before, done + 1));
         let each = FIGURES.iter().zip(before).zip(self.figures(host));
         let known = each.filter_map(|(((name, unit), then), now)| {
@@ -69,15 +70,16 @@ impl Evidence {
     fn figures(&self, host: &Host) -> Figures {
         let of = |scale: f64, figure: &dyn Fn(&Guest) -> Option<f64>| {
             let guests = self.cpus.keys().filter_map(|id| host.guests.get(id));
-            mean(guests.flat_map(|it| std::iter::repeat_n(figure(it), it.known_vcpus() as usize)).flatten())
-                .map(|it| scale * it)
+            let of_vcpus = |guest: &Guest| std::iter::repeat_n(figure(guest), guest.known_vcpus() as usize);
+            mean(guests.flat_map(of_vcpus).flatten()).map(|average| scale * average)
         };
         [
-            of(100.0, &|it| local_memory(host, it)),
-            of(100.0, &|it| Some(it.finding.features.shared_cores)),
-            mean(self.changed.iter().map(|it| 100.0 * it)),
-            of(1e6, &|it| {
-                Some(it.finding.features.misses_per_s? / it.finding.features.instructions_per_s?.max(1.0))
+            of(100.0, &|guest| local_memory(host, guest)),
+            of(100.0, &|guest| Some(guest.finding.features.shared_cores)),
+            mean(self.changed.iter().map(|part| 100.0 * part)),
+            of(1e6, &|guest| {
+                let features = &guest.finding.features;
+                Some(features.misses_per_s? / features.instructions_per_s?.max(1.0))
             }),
         ]
     }

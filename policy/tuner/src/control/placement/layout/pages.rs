@@ -37,7 +37,7 @@ pub(crate) struct Pages {
 }
 
 fn cells(guest: &Guest) -> &[VirtualCell] {
-    guest.definition.as_deref().map_or(&[], |it| &it.cells)
+    guest.definition.as_deref().map_or(&[], |definition| &definition.cells)
 }
 
 impl Memory {
@@ -48,9 +48,10 @@ impl Memory {
         let has_homes = parts.iter().take(cells(guest).len()).sum::<f64>() > HOME;
         let weights = |cell: &VirtualCell| {
             let cpus = cell.vcpus.iter().filter_map(|n| guest.last_cpus.get(&n)).filter(|_| has_homes);
-            let seen =
-                Vec::from_iter(cpus.filter_map(|cpu| host.topology.cpus.iter().find(|it| it.cpu == *cpu)));
-            let weight = |node| (seen.iter().filter(|it| it.node == node).count() as f64 + 0.1).powi(2);
+            let seen = Vec::from_iter(
+                cpus.filter_map(|cpu| host.topology.cpus.iter().find(|known| known.cpu == *cpu)),
+            );
+            let weight = |node| (seen.iter().filter(|cpu| cpu.node == node).count() as f64 + 0.1).powi(2);
             guest.memory.keys().map(|node| (*node, weight(*node))).collect()
         };
         Self::fitted(guest, &Vec::from_iter(cells(guest).iter().map(weights)))
@@ -58,19 +59,24 @@ impl Memory {
 
     /// Scales each cell's weights for the nodes until they add up to the whole (iterative proportional fitting).
     fn fitted(guest: &Guest, weights: &[Parts]) -> Self {
-        let on_all = |it: &Parts| {
-            guest.memory.keys().map(|node| (*node, it.get(node).unwrap_or(&0.0).max(1e-3))).collect()
+        let on_all = |parts: &Parts| {
+            guest.memory.keys().map(|node| (*node, parts.get(node).unwrap_or(&0.0).max(1e-3))).collect()
         };
         let mut all: Vec<Parts> = weights.iter().map(on_all).collect();
         for _ in 0..8 {
             for (node, part) in &guest.memory {
-                let sum: f64 =
-                    all.iter().zip(cells(guest)).map(|(it, cell)| it[node] * cell.vcpus.len() as f64).sum();
-                all.iter_mut().filter_map(|it| it.get_mut(node)).for_each(|it| *it *= part / sum.max(1e-12));
+                let sum: f64 = all
+                    .iter()
+                    .zip(cells(guest))
+                    .map(|(parts, cell)| parts[node] * cell.vcpus.len() as f64)
+                    .sum();
+                all.iter_mut()
+                    .filter_map(|parts| parts.get_mut(node))
+                    .for_each(|share| *share *= part / sum.max(1e-12));
             }
             for parts in &mut all {
                 let sum = parts.values().sum::<f64>().max(1e-12);
-                parts.values_mut().for_each(|it| *it /= sum);
+                parts.values_mut().for_each(|part| *part /= sum);
             }
         }
         Self { whole: guest.memory.clone(), cells: all }
@@ -90,15 +96,16 @@ impl Pages {
             self.now = Memory::by_vcpus(host, guest);
         }
         let seen = std::cell::LazyCell::new(|| Memory::by_vcpus(host, guest));
-        let kib = guest.definition.as_ref().and_then(|it| it.memory_kib).unwrap_or(u64::MAX);
+        let kib = guest.definition.as_ref().and_then(|definition| definition.memory_kib).unwrap_or(u64::MAX);
         let busy_ms = f64::from(guest.finding.role.is_active()) * elapsed_ms as f64;
         let most = busy_ms * KIB_PER_MS as f64 * self.now.cells.len() as f64 / kib.max(1) as f64;
         for (at, (cell, parts)) in cells(guest).iter().zip(&mut self.now.cells).enumerate() {
             let pins = union(cell.vcpus.iter().filter_map(|n| guest.knobs.held(vcpu(n))?.lasting().cpus()));
             let reach = BTreeSet::from_iter(
-                host.topology.cpus.iter().filter(|it| pins.contains(it.cpu)).map(|it| it.node),
+                host.topology.cpus.iter().filter(|cpu| pins.contains(cpu.cpu)).map(|cpu| cpu.node),
             );
-            let away: f64 = parts.iter().filter(|it| !reach.contains(it.0)).map(|it| it.1).sum();
+            let away: f64 =
+                parts.iter().filter(|(node, _)| !reach.contains(node)).map(|(_, part)| part).sum();
             for (node, part) in parts {
                 *part += match reach.contains(node) {
                     _ if reach.is_empty() => {

@@ -118,7 +118,8 @@ impl Watch {
 
 impl Seen {
     fn is_stuck(&mut self, host: &Host, guest: &Guest) -> bool {
-        let local = host.numa.balances.then(|| reached_memory(host, guest)).flatten().filter(|it| *it < HOME);
+        let local =
+            host.numa.balances.then(|| reached_memory(host, guest)).flatten().filter(|part| *part < HOME);
         self.local = local.map(|now| {
             self.local.filter(|(then, _)| (now - then).abs() < PROGRESS).unwrap_or((now, host.now))
         });
@@ -128,16 +129,16 @@ impl Seen {
     /// The longest wait of the guest's threads, if it is too long. A quota shows as waiting, but no other CPU would end that.
     fn longest_wait(&mut self, guest: &Guest, elapsed_s: f64) -> Option<f64> {
         let features = &guest.finding.features;
-        let too_long = features.roles.iter().filter(|it| {
-            let sleeps = it.wanted() <= 0.9;
-            let mut limit = WAITING + features.throttled * it.run / features.run.max(1e-9);
-            if sleeps && (it.role.is_service() || guest.finding.role.does_io()) {
-                limit = limit.max(SERVICE_WAITING * it.run);
+        let too_long = features.roles.iter().filter(|load| {
+            let sleeps = load.wanted() <= 0.9;
+            let mut limit = WAITING + features.throttled * load.run / features.run.max(1e-9);
+            if sleeps && (load.role.is_service() || guest.finding.role.does_io()) {
+                limit = limit.max(SERVICE_WAITING * load.run);
             }
-            let excess_s = self.excess_s.entry(it.role).or_default();
-            *excess_s = (*excess_s + (it.wait - limit) * elapsed_s).max(0.0);
-            it.wait >= limit && *excess_s >= if sleeps { SLEEPING_EXCESS_S } else { EXCESS_S }
+            let excess_s = self.excess_s.entry(load.role).or_default();
+            *excess_s = (*excess_s + (load.wait - limit) * elapsed_s).max(0.0);
+            load.wait >= limit && *excess_s >= if sleeps { SLEEPING_EXCESS_S } else { EXCESS_S }
         });
-        too_long.map(|it| it.wait).max_by(f64::total_cmp)
+        too_long.map(|load| load.wait).max_by(f64::total_cmp)
     }
 }

@@ -299,9 +299,10 @@ impl Blocks {
     /// A guest that the change is for, and that has gone over to another program. Blocks of two programs cannot be compared.
     pub(super) fn changed_program(&self, host: &Host) -> Option<&str> {
         let mut gainers =
-            self.subjects.iter().filter(|(_, it)| it.side == Side::Gains && !self.is_by_clock());
-        let (_, subject) = gainers
-            .find(|(id, it)| host.guests.get(id).is_some_and(|guest| guest.spin.program != it.program))?;
+            self.subjects.iter().filter(|(_, subject)| subject.side == Side::Gains && !self.is_by_clock());
+        let (_, subject) = gainers.find(|(id, subject)| {
+            host.guests.get(id).is_some_and(|guest| guest.spin.program != subject.program)
+        })?;
         Some(&subject.name)
     }
 
@@ -315,7 +316,8 @@ impl Blocks {
             let points = || observer.history.points(id, from, host.now);
             let run = mean(points().map(|p| p.run)).filter(|run| *run < STARVING * subject.least)?;
             // One that has ended its work does not wait.
-            let waits = mean(points().map(|p| p.throttled + p.roles.iter().map(|it| it.wait).sum::<f64>()))?;
+            let waits =
+                mean(points().map(|p| p.throttled + p.roles.iter().map(|load| load.wait).sum::<f64>()))?;
             let is_silent = host.guests.get(&id)?.unresponsive_since.is_some();
             let harm = || format!("{} fell to {run:.2} CPU, from {:.2} or more", subject.name, subject.least);
             (waits > STARVING && !is_silent).then(harm)
@@ -331,12 +333,18 @@ impl Blocks {
 
     /// Whether the I/O or the figure of every guest that the change is for has been measured.
     fn has_statistics(&self, host: &Host, observer: &Observer, from: MonoNs, since: MonoNs) -> bool {
-        let gainers = self.subjects.iter().filter(|(_, it)| it.side == Side::Gains);
-        let answers =
-            |id: &GuestId| host.guests.get(id).is_some_and(|it| host.is_present(it) && it.is_counted());
-        gainers.filter(|(id, it)| it.measures[0].unit.is_rare() && answers(id)).all(|(&id, it)| {
-            observer.history.points(id, from, host.now).any(|p| it.measures[0].unit.of(p, since).is_some())
-        })
+        let gainers = self.subjects.iter().filter(|(_, subject)| subject.side == Side::Gains);
+        let answers = |id: &GuestId| {
+            host.guests.get(id).is_some_and(|guest| host.is_present(guest) && guest.is_counted())
+        };
+        gainers.filter(|(id, subject)| subject.measures[0].unit.is_rare() && answers(id)).all(
+            |(&id, subject)| {
+                observer
+                    .history
+                    .points(id, from, host.now)
+                    .any(|p| subject.measures[0].unit.of(p, since).is_some())
+            },
+        )
     }
 
     fn block(&self, host: &Host, observer: &Observer, from: MonoNs, since: MonoNs) -> Block {
@@ -383,8 +391,11 @@ impl Blocks {
             let speeds = off.speeds.iter().zip(&on.speeds).map(|(off, on)| pair(*off, *on));
             // What busier siblings cost is assumed, not measured, so it can only speak against a change.
             let crowding = (on.core_speed / off.core_speed).min(1.0);
-            let worth = |(it, pair): (&Measure, Option<Pair>)| {
-                pair.map(|pair| Pair { on: pair.on * if it.unit.is_time() { crowding } else { 1.0 }, ..pair })
+            let worth = |(measure, pair): (&Measure, Option<Pair>)| {
+                pair.map(|pair| Pair {
+                    on: pair.on * if measure.unit.is_time() { crowding } else { 1.0 },
+                    ..pair
+                })
             };
             let speeds = subject.measures.iter().zip(speeds).map(worth).collect();
             let cpu = CpuTime { off: off.run, on: on.run, entitled: on.entitled, due: on.due };

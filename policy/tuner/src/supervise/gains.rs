@@ -14,7 +14,7 @@ pub(super) struct Outcomes(BTreeMap<GuestId, Tallies>, BTreeMap<GuestId, Tally>)
 impl Outcomes {
     /// Empty tallies for these guests.
     pub(super) fn of(subjects: &Subjects) -> Self {
-        let works = subjects.iter().filter(|(_, it)| it.measures[0].unit != Unit::Promptness);
+        let works = subjects.iter().filter(|(_, subject)| subject.measures[0].unit != Unit::Promptness);
         Self(works.map(|(id, _)| (*id, Tallies::default())).collect(), BTreeMap::new())
     }
 

@@ -243,7 +243,7 @@ fn harm(host: &Host, plan: &Plan, kind: Kind, then: &Prediction, is_share_guarde
         _ => false,
     };
     // Among many guests that compute, a few are always below their floors for some seconds.
-    let is_crowd = is_share_guarded && host.present().filter(|it| is_elastic(it)).count() >= CROWD;
+    let is_crowd = is_share_guarded && host.present().filter(|guest| is_elastic(guest)).count() >= CROWD;
     let harmed = then.harmed(&host.score).filter_map(|id| host.guests.get(&id));
     let harmed = harmed.filter(|guest| !(is_exempt(guest) || (is_crowd && is_elastic(guest))));
     let names: Vec<&str> = harmed.map(|guest| guest.name.as_str()).collect();

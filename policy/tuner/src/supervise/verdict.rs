@@ -86,8 +86,10 @@ impl Case<'_> {
     fn family_alarm(&self) -> Option<String> {
         let verdict = self.family_verdict()?;
         let last = Case { compared: &self.compared[self.compared.len().saturating_sub(1)..], ..*self };
-        let (off, on) =
-            last.throughputs().iter().fold((0.0, 0.0), |sum, it| (sum.0 + it.before, sum.1 + it.after));
+        let (off, on) = last
+            .throughputs()
+            .iter()
+            .fold((0.0, 0.0), |sum, guest| (sum.0 + guest.before, sum.1 + guest.after));
         let net = gain(&last.pairs(|side| side != Side::Beside)).unwrap_or_default();
         if !self.was_kept && (on < (1.0 - SUDDEN_LOSS) * off || net < -SUDDEN_LOSS) {
             return Some("the limits hold the guests far below what they get without".to_owned());
@@ -95,7 +97,7 @@ impl Case<'_> {
         verdict
             .err()
             .filter(|_| self.compared.len() >= FIRST_PAIRS)
-            .map(|it| format!("it does not help: {it}"))
+            .map(|summary| format!("it does not help: {summary}"))
     }
 
     /// Whether the pairs, however few, look as they would if the change no longer helped.
@@ -190,7 +192,11 @@ impl Case<'_> {
             return harm(self.host, self.compared, false_alarms, awaits_samples);
         }
         let mut others = self.compared.to_vec();
-        for guest in others.iter_mut().flat_map(|it| it.guests.values_mut()).filter(|it| self.is_shared(it)) {
+        for guest in others
+            .iter_mut()
+            .flat_map(|compared| compared.guests.values_mut())
+            .filter(|guest| self.is_shared(guest))
+        {
             guest.work = None;
             guest.guards.retain(|(measure, _)| measure.unit.is_tail());
         }
@@ -221,8 +227,8 @@ impl Case<'_> {
             Aim::Energy => self
                 .compared
                 .iter()
-                .filter_map(|it| it.watts)
-                .map(|it| Pair { off: it.on, on: it.off, ..it })
+                .filter_map(|compared| compared.watts)
+                .map(|pair| Pair { off: pair.on, on: pair.off, ..pair })
                 .collect(),
             Aim::Undo => self.pairs(|_| true),
             Aim::Gain | Aim::Floors => self.pairs(|side| side == Side::Gains),
@@ -244,8 +250,8 @@ impl Case<'_> {
         for compared in self.compared {
             let guests = compared.guests.values().filter(|guest| counts(guest.subject.side));
             // What a service may lose is a matter of harm, and what it gains on the way pays for nobody.
-            let guests = guests.filter(|it| {
-                it.subject.side != Side::Beside || it.work.is_none_or(|(by, _)| !by.unit.is_latency())
+            let guests = guests.filter(|guest| {
+                guest.subject.side != Side::Beside || guest.work.is_none_or(|(by, _)| !by.unit.is_latency())
             });
             let works: Vec<(f64, Side, Pair)> = guests
                 .filter_map(|guest| {
@@ -270,7 +276,7 @@ impl Case<'_> {
     /// Each guest's mean speeds without and with the change, by its latest measure.
     fn means(&self) -> BTreeMap<GuestId, (&GuestPair, Measure, Pair)> {
         let mut all: BTreeMap<GuestId, (&GuestPair, Measure, Pair, f64)> = BTreeMap::new();
-        for (id, guest) in self.compared.iter().rev().flat_map(|it| &it.guests) {
+        for (id, guest) in self.compared.iter().rev().flat_map(|compared| &compared.guests) {
             let Some((measure, pair)) = guest.work else { continue };
             let (_, latest, mean, count) = all.entry(*id).or_insert((guest, measure, Pair::default(), 0.0));
             if latest.unit == measure.unit {
@@ -286,8 +292,8 @@ impl Case<'_> {
     /// Each guest's weight, and the mean speeds that reports may claim for it.
     pub(super) fn reported(&self) -> BTreeMap<GuestId, (f64, Pair)> {
         let of = |(id, (guest, ..)): (GuestId, (&GuestPair, Measure, Pair))| {
-            let pairs = || self.compared.iter().filter_map(|it| it.guests.get(&id)?.reported());
-            let (off, on) = (mean(pairs().map(|it| it.off))?, mean(pairs().map(|it| it.on))?);
+            let pairs = || self.compared.iter().filter_map(|compared| compared.guests.get(&id)?.reported());
+            let (off, on) = (mean(pairs().map(|pair| pair.off))?, mean(pairs().map(|pair| pair.on))?);
             Some((id, (f64::from(guest.subject.weight), Pair { off, on, noise: None })))
         };
         self.means().into_iter().filter_map(of).collect()
@@ -317,7 +323,7 @@ impl Case<'_> {
         let of =
             |case: Case<'_>| Evidence::of(&case.own_pairs(), self.host.config.trial.confidence_pct / 100.0);
         let mut compared = self.compared.to_vec();
-        compared.iter_mut().flat_map(|it| it.guests.values_mut()).for_each(GuestPair::tighten);
+        compared.iter_mut().flat_map(|compared| compared.guests.values_mut()).for_each(GuestPair::tighten);
         let own = of(*self)?;
         let tighter = of(Case { compared: &compared, ..*self }).unwrap_or(own);
         let low = if tighter.gain < own.gain { own.low.min(tighter.low) } else { own.low };
@@ -347,7 +353,10 @@ impl Case<'_> {
             .take(MAX_NAMED)
             .map(|(guest, measure, pair)| measure.describe(&guest.subject.name, pair.off, pair.on));
         let named = named.collect::<Vec<_>>().join(", ");
-        if guests.iter().any(|(guest, it, _)| guest.subject.side == Side::Gains && it.unit.is_together()) {
+        if guests
+            .iter()
+            .any(|(guest, measure, _)| guest.subject.side == Side::Gains && measure.unit.is_together())
+        {
             return format!(
                 "{named}, in {pairs}; what time together is worth to the application was not measured"
             );

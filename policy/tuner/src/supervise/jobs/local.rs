@@ -35,7 +35,7 @@ impl Local<'_> {
     pub(super) fn take_back(&mut self, decision: DecisionId, why: &str, blame: Blame) {
         self.decisions.end_trials(
             self.core,
-            |it| it.decision.id == decision,
+            |trial| trial.decision.id == decision,
             &End::Revert { why: why.to_owned(), blame },
         );
         self.probations.dismiss(self.core, self.decisions, decision, why);
@@ -44,7 +44,7 @@ impl Local<'_> {
     /// Ends the trials and checks of these guests.
     pub(super) fn clear(&mut self, guests: &BTreeSet<GuestId>) {
         let end = End::interrupted("a job's hosts begin to measure");
-        self.decisions.end_trials(self.core, |it| !it.affects.is_disjoint(guests), &end);
+        self.decisions.end_trials(self.core, |trial| !trial.affects.is_disjoint(guests), &end);
         self.probations.end_checks_of(self.core, guests);
     }
 }

@@ -48,11 +48,11 @@ impl Members {
             self.changed = now;
         }
         if stays {
-            self.hearsay.extend(report.hosts.iter().take(MAX_HOSTS).filter(|it| !self.all.contains_key(it)));
+            self.hearsay.extend(report.hosts.iter().take(MAX_HOSTS).filter(|id| !self.all.contains_key(id)));
             // No report arrives before it was sent, so of two hosts the one that is behind finds out.
             let ahead_ms = report.sent.0.saturating_sub(wall.0);
             let ahead = (ahead_ms > CLOCKS_APART_MS).then_some((ahead_ms, now));
-            let ahead = ahead.or(before.as_ref().and_then(|it| it.ahead));
+            let ahead = ahead.or(before.as_ref().and_then(|member| member.ahead));
             self.all.insert(from, Member { name, heard: now, report, ahead });
         }
         stays && before.is_none()
@@ -61,12 +61,12 @@ impl Members {
     /// Forgets what is out of date.
     pub(super) fn expire(&mut self, now: MonoNs) {
         let count = self.all.len();
-        self.all.retain(|_, it| now.ms_since(it.heard) < FORGET_MS);
+        self.all.retain(|_, member| now.ms_since(member.heard) < FORGET_MS);
         if self.all.len() < count {
             self.changed = now;
         }
-        for it in self.all.values_mut() {
-            it.ahead.take_if(|(_, seen)| now.ms_since(*seen) >= APART_FOR_MS);
+        for member in self.all.values_mut() {
+            member.ahead.take_if(|(_, seen)| now.ms_since(*seen) >= APART_FOR_MS);
         }
     }
 
@@ -80,7 +80,7 @@ impl Members {
 
     /// The latest report of each.
     pub(super) fn reports(&self) -> impl Iterator<Item = &Report> {
-        self.all.values().map(|it| &it.report)
+        self.all.values().map(|member| &member.report)
     }
 
     /// Why these hosts cannot act as one now. In a `round`, each has to have reported within three fifths of a block.
@@ -89,11 +89,13 @@ impl Members {
             return Some(format!("the job runs on more than {MAX_HOSTS} hosts"));
         }
         let silent_ms = round.map_or(SILENT_MS, |round| u64::from(round.block_ms) * 3 / 5);
-        self.all.values().find_map(|it| match it.ahead {
-            Some((ms, _)) => Some(format!("the clock of {} is {ms} ms or more ahead", it.name)),
-            None if now.ms_since(it.heard) > silent_ms => Some(format!("{} has fallen silent", it.name)),
-            None if it.report.hosts.len() != self.all.len() => {
-                Some(format!("{} does not know the same hosts of the job", it.name))
+        self.all.values().find_map(|member| match member.ahead {
+            Some((ms, _)) => Some(format!("the clock of {} is {ms} ms or more ahead", member.name)),
+            None if now.ms_since(member.heard) > silent_ms => {
+                Some(format!("{} has fallen silent", member.name))
+            }
+            None if member.report.hosts.len() != self.all.len() => {
+                Some(format!("{} does not know the same hosts of the job", member.name))
             }
             None => None,
         })
@@ -101,11 +103,11 @@ impl Members {
 
     /// Why a host has left the round or declined it, and whether the change has failed there.
     pub(super) fn ending(&self, round: Round) -> Option<(String, bool)> {
-        let ended = |it: &Member| {
-            let ending = it.report.ended.as_ref().filter(|ending| ending.round == round)?;
+        let ended = |member: &Member| {
+            let ending = member.report.ended.as_ref().filter(|ending| ending.round == round)?;
             let why: String = ending.why.chars().filter(|c| !c.is_control()).collect();
             // Those that only follow pass on where it began.
-            let why = if why.starts_with("on ") { why } else { format!("on {}: {why}", it.name) };
+            let why = if why.starts_with("on ") { why } else { format!("on {}: {why}", member.name) };
             Some((why, ending.is_failure))
         };
         self.all.values().filter_map(ended).max_by_key(|(_, is_failure)| *is_failure)
@@ -113,11 +115,11 @@ impl Members {
 
     /// Names a host with a node that needs turns and cannot have them.
     pub(super) fn lacking_turns(&self) -> Option<&str> {
-        self.all.values().find(|it| it.report.lacks_turns).map(|it| it.name.as_str())
+        self.all.values().find(|member| member.report.lacks_turns).map(|member| member.name.as_str())
     }
 
     /// Names a host that is not in this round.
     pub(super) fn outsider(&self, round: Round) -> Option<&str> {
-        self.all.values().find(|it| it.report.round != Some(round)).map(|it| it.name.as_str())
+        self.all.values().find(|member| member.report.round != Some(round)).map(|member| member.name.as_str())
     }
 }

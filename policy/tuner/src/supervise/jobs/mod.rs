@@ -70,7 +70,7 @@ impl Job {
     /// The letter that is due at this tick, if any.
     fn letter(&mut self, key: JobKey, host: &Host) -> Option<Letter> {
         let now = host.now;
-        let is_active = |id| host.guests.get(id).is_some_and(|it| it.finding.role.is_active());
+        let is_active = |id| host.guests.get(id).is_some_and(|guest| guest.finding.role.is_active());
         let is_announced = now >= self.announce_at && self.nodes.iter().any(is_active);
         if is_announced {
             let pause_ms = now.ms_since(self.members.changed) / SEARCH_PART;
@@ -90,10 +90,10 @@ impl Job {
             has_nodes: !self.nodes.is_empty(),
             hosts,
             block_ms: clock_block_ms(host),
-            round: self.part.as_ref().map(|it| it.round),
-            has_change: self.part.as_ref().is_some_and(|it| it.decision.is_some()),
-            is_for: self.part.as_ref().is_some_and(|it| it.is_for),
-            check: self.part.as_ref().and_then(|it| it.check).map(|it| it.start),
+            round: self.part.as_ref().map(|part| part.round),
+            has_change: self.part.as_ref().is_some_and(|part| part.decision.is_some()),
+            is_for: self.part.as_ref().is_some_and(|part| part.is_for),
+            check: self.part.as_ref().and_then(|part| part.check).map(|check| check.start),
             ended: self.ended.clone(),
             lacks_turns: self.lacks_turns,
         };
@@ -159,8 +159,8 @@ impl Jobs {
         for job in self.all.values().filter(|job| job.has_several_nodes()) {
             let decision = job.part.as_ref().and_then(|part| decisions.find(part.decision?));
             let turns = decision
-                .filter(|it| local.core.families.kind_of(it).is_some_and(Kind::coschedules))
-                .map_or(&[][..], |it| &it.changes);
+                .filter(|decision| local.core.families.kind_of(decision).is_some_and(Kind::coschedules))
+                .map_or(&[][..], |decision| &decision.changes);
             for id in &job.nodes {
                 let Some(guest) = host.guests.get_mut(id) else { continue };
                 (guest.is_node, guest.takes_turns) = (true, turns.iter().any(|step| step.guest == *id));
@@ -169,7 +169,7 @@ impl Jobs {
     }
 
     fn part_of(&mut self, decision: DecisionId) -> Option<&mut Part> {
-        self.all.values_mut().filter_map(|job| job.part.as_mut()).find(|it| it.decision == Some(decision))
+        self.all.values_mut().filter_map(|job| job.part.as_mut()).find(|part| part.decision == Some(decision))
     }
 
     fn of_node(&self, guest: GuestId) -> Option<(JobKey, &Job)> {
@@ -218,7 +218,7 @@ impl Supervisor {
             0 => "this host".to_owned(),
             others => format!("{} hosts", others + 1),
         };
-        let state = match job.part.as_ref().map(|it| (it.stage, it.decision)) {
+        let state = match job.part.as_ref().map(|part| (part.stage, part.decision)) {
             Some((Stage::Called, _)) => "a trial is about to begin".to_owned(),
             Some((Stage::Tried, _)) => "a change is being tried".to_owned(),
             Some((Stage::Kept, Some(id))) => format!("a change is kept, here by decision {id}"),

@@ -48,9 +48,9 @@ impl Jobs {
                 .nodes
                 .iter()
                 .filter_map(|id| host.guests.get(id))
-                .filter(|it| it.is_node && !it.takes_turns);
+                .filter(|guest| guest.is_node && !guest.takes_turns);
             let lacks =
-                nodes.any(|it| (!may_act || gang::is_barred(host, it)) && gang::needs_turns(host, it));
+                nodes.any(|node| (!may_act || gang::is_barred(host, node)) && gang::needs_turns(host, node));
             if std::mem::replace(&mut job.lacks_turns, lacks) != lacks {
                 job.report_at = MonoNs::default();
             }
@@ -62,9 +62,9 @@ impl Jobs {
         let near = reach::around(&core.host, job.nodes.clone(), &[]);
         let spins_near = |id: &GuestId| near.contains(id) && core.host.guests[id].is_always_busy();
         let reaches_further =
-            |other: &Job| other.members.ids().any(|id| job.members.ids().all(|it| it != id));
+            |other: &Job| other.members.ids().any(|id| job.members.ids().all(|member| member != id));
         let mut others = self.all.values().filter(|_| is_turns(core, proposal));
-        let other = others.find(|it| reaches_further(it) && it.nodes.iter().any(spins_near))?;
+        let other = others.find(|other| reaches_further(other) && other.nodes.iter().any(spins_near))?;
         Some(format!(
             "would stall job {}, which shares a cache with it here and runs on other hosts, too",
             other.name
@@ -81,14 +81,16 @@ impl Jobs {
         let Proposals { mut safe, mut rejected } = propose(host, &core.controllers, &[]);
         let is_turns = |proposal: &Proposal| is_turns(core, proposal);
         if self.all.get(&key).and_then(Job::why_no_turns).is_some() {
-            safe.retain(|it| !is_turns(it));
-            rejected.retain(|it| !is_turns(&it.proposal));
+            safe.retain(|proposal| !is_turns(proposal));
+            rejected.retain(|rejected| !is_turns(&rejected.proposal));
         }
-        let is_for_job = |it: &Proposal| self.job_of_proposal(core, it) == Some(key);
+        let is_for_job = |proposal: &Proposal| self.job_of_proposal(core, proposal) == Some(key);
         safe.retain(is_for_job);
-        let barred = rejected.iter().find(|it| is_turns(&it.proposal) && is_for_job(&it.proposal));
-        let rest =
-            |it: &Proposal| core.chooser.knowledge.backoff_until(&it.profile, &it.plan.recipe, host.now);
+        let barred =
+            rejected.iter().find(|rejected| is_turns(&rejected.proposal) && is_for_job(&rejected.proposal));
+        let rest = |proposal: &Proposal| {
+            core.chooser.knowledge.backoff_until(&proposal.profile, &proposal.plan.recipe, host.now)
+        };
         let rests_until = safe.iter().filter_map(rest).min();
         let (cores, others) = safe.into_iter().partition(|offer| reach::moves_threads(&offer.plan.steps));
         let pick =
@@ -103,7 +105,7 @@ impl Jobs {
                     None => Ok(Some(offer)),
                 }
             }
-            (None, None) => barred.map_or(Ok(None), |it| Err(format!("its change {}", it.why))),
+            (None, None) => barred.map_or(Ok(None), |rejected| Err(format!("its change {}", rejected.why))),
         }
     }
 }

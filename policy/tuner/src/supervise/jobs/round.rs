@@ -130,16 +130,17 @@ fn stands(host: &Host, kept: &Kept) -> bool {
 impl Jobs {
     /// Reverts the changes for a node that no round has decided: they are from before a restart, or before the other nodes were known.
     pub(super) fn drop_lone_changes(&mut self, local: &mut Local<'_>) {
-        let tried = local.decisions.open.iter().filter(|it| it.aim != Aim::Undo).map(|it| &it.decision);
+        let tried =
+            local.decisions.open.iter().filter(|trial| trial.aim != Aim::Undo).map(|trial| &trial.decision);
         let all = tried.chain(local.decisions.kept.values().map(|kept| &kept.decision));
         // Until its knobs have been read, a change cannot be taken back.
         let is_known =
-            |step: &Step| local.core.host.guests.get(&step.guest).is_none_or(|it| it.knobs.is_known());
-        let for_jobs = all.filter(|it| {
-            self.job_of(local.core, it.knob, &it.recipe, it.guest).is_some()
-                && it.changes.iter().all(is_known)
+            |step: &Step| local.core.host.guests.get(&step.guest).is_none_or(|guest| guest.knobs.is_known());
+        let for_jobs = all.filter(|decision| {
+            self.job_of(local.core, decision.knob, &decision.recipe, decision.guest).is_some()
+                && decision.changes.iter().all(is_known)
         });
-        for id in for_jobs.map(|it| it.id).collect::<Vec<_>>() {
+        for id in for_jobs.map(|decision| decision.id).collect::<Vec<_>>() {
             if self.part_of(id).is_none() {
                 local.take_back(
                     id,
@@ -172,7 +173,7 @@ impl Jobs {
                 job.ended
                     .as_ref()
                     .filter(|_| now < job.calls_at)
-                    .map(|it| format!("the last try has ended: {}", it.why))
+                    .map(|ending| format!("the last try has ended: {}", ending.why))
             })?,
         };
         Some(format!("waits for all hosts of job {} ({why})", job.name))
@@ -189,7 +190,7 @@ impl Jobs {
     pub(in crate::supervise) fn call_round(&mut self, local: &mut Local<'_>, key: JobKey) {
         self.leave(local, key, HAS_COME_TO_WAIT, false);
         let Some(job) = self.all.get(&key) else { return };
-        let needs = job.members.reports().map(|it| it.block_ms);
+        let needs = job.members.reports().map(|report| report.block_ms);
         let block_ms = needs.fold(clock_block_ms(&local.core.host), u32::max).min(BLOCK_MAX_MS);
         self.join(local.core, key, Round { start: in_ms(&local.core.host, block_ms.into()), block_ms });
     }
@@ -232,7 +233,7 @@ impl Jobs {
             return Some(ending);
         }
         let mut nodes = job.nodes.iter().filter_map(|id| host.guests.get(id));
-        let has_turns = nodes.clone().any(|it| it.takes_turns);
+        let has_turns = nodes.clone().any(|node| node.takes_turns);
         let drift_ms = part.at(host.wall.0).0.abs_diff(host.sampled_at.0) / 1_000_000;
         let is_undone = |id| {
             local.decisions.find(id).is_none()
@@ -240,7 +241,8 @@ impl Jobs {
         };
         let why = if job.nodes != part.nodes || !job.members.ids().eq(part.hosts.iter().copied()) {
             "a node of the job has come, gone or moved".to_owned()
-        } else if let Some(why) = nodes.find_map(|it| Some(format!("{}: {}", it.name, it.obstacle()?))) {
+        } else if let Some(why) = nodes.find_map(|node| Some(format!("{}: {}", node.name, node.obstacle()?)))
+        {
             why
         } else if let Some(why) = job.why_no_turns().filter(|_| has_turns) {
             why
@@ -274,12 +276,13 @@ impl Jobs {
     fn answer_call(&mut self, core: &Core, key: JobKey) {
         let Some(job) = self.all.get(&key) else { return };
         let is_new = |round: &Round| {
-            job.ended.as_ref().is_none_or(|it| it.round != *round)
-                && job.part.as_ref().is_none_or(|it| *round < it.round)
+            job.ended.as_ref().is_none_or(|ending| ending.round != *round)
+                && job.part.as_ref().is_none_or(|part| *round < part.round)
                 && job.members.ending(*round).is_none()
         };
-        let called = job.members.reports().filter_map(|it| it.round);
-        let Some(round) = called.filter(|it| is_new(it) && is_ahead(&core.host, it.start)).min() else {
+        let called = job.members.reports().filter_map(|report| report.round);
+        let Some(round) = called.filter(|round| is_new(round) && is_ahead(&core.host, round.start)).min()
+        else {
             return;
         };
         let refusal = job.members.why_not_one(core.host.now, None).or_else(|| {
@@ -340,7 +343,7 @@ impl Jobs {
         let Some(Job { part: Some(Part { decision: None, nodes, .. }), .. }) = self.all.get(&key) else {
             return false;
         };
-        nodes.iter().filter_map(|id| core.host.guests.get(id)).any(|it| it.finding.waits_for_cpus)
+        nodes.iter().filter_map(|id| core.host.guests.get(id)).any(|node| node.finding.waits_for_cpus)
             && matches!(self.offer(core, key), Ok(Some(offer)) if is_turns(core, &offer))
     }
 
@@ -358,7 +361,9 @@ impl Jobs {
             return;
         }
         let decision = outsider.map_or_else(|| self.offer(local.core, key), Err).and_then(|offer| {
-            offer.map(|it| local.start(&it, clock).map_err(|why| format!("its change {why}"))).transpose()
+            offer
+                .map(|proposal| local.start(&proposal, clock).map_err(|why| format!("its change {why}")))
+                .transpose()
         });
         match (decision, self.all.get_mut(&key).and_then(|job| job.part.as_mut())) {
             (Ok(decision), Some(part)) => (part.stage, part.decision) = (Stage::Tried, decision),
@@ -369,18 +374,18 @@ impl Jobs {
 
     fn count_votes(&mut self, local: &mut Local<'_>, key: JobKey) {
         let Some(Job { name, members, part: Some(part), .. }) = self.all.get_mut(&key) else { return };
-        let trial = local.decisions.open.iter().find(|it| Some(it.decision.id) == part.decision);
-        part.is_for = trial.is_none_or(|it| it.vote.is_some());
-        if !part.is_for || !members.reports().all(|it| it.is_for) {
+        let trial = local.decisions.open.iter().find(|trial| Some(trial.decision.id) == part.decision);
+        part.is_for = trial.is_none_or(|trial| trial.vote.is_some());
+        if !part.is_for || !members.reports().all(|report| report.is_for) {
             return;
         }
         let hosts = members.ids().len() + 1;
         let agreed =
             if hosts > 1 { format!("; all {hosts} hosts of job {name} agree") } else { String::new() };
-        match (trial.map(|it| it.decision.id), part.decision) {
+        match (trial.map(|trial| trial.decision.id), part.decision) {
             (Some(id), _) => local.carry(id, &agreed),
             (None, Some(_)) => part.stage = Stage::Kept,
-            (None, None) if !members.reports().any(|it| it.has_change) => {
+            (None, None) if !members.reports().any(|report| report.has_change) => {
                 self.leave(local, key, "no host has had a change to try", false);
             }
             (None, None) => {
@@ -399,16 +404,18 @@ impl Jobs {
         let host = &local.core.host;
         let Some(Job { members, part: Some(part), .. }) = self.all.get_mut(&key) else { return };
         let block_ms = u64::from(part.round.block_ms);
-        let asked = members.reports().filter_map(|it| it.check).filter(|start| is_ahead(host, *start));
+        let asked =
+            members.reports().filter_map(|report| report.check).filter(|start| is_ahead(host, *start));
         let own = (std::mem::take(&mut part.wants_check) && host.now >= part.asks_at)
             .then(|| in_ms(host, block_ms));
         if let (Some(start), Ok(guests)) = (asked.chain(own).min(), guests)
-            && part.check.is_none_or(|it| !it.has_begun && start < it.start)
+            && part.check.is_none_or(|check| !check.has_begun && start < check.start)
         {
             (part.check, part.guests) = (Some(Check { start, has_begun: false }), guests);
         }
         let Some(Check { start, has_begun }) = part.check else { return };
-        let (is_due, is_agreed) = (host.wall.0 >= start, members.reports().all(|it| it.check == Some(start)));
+        let (is_due, is_agreed) =
+            (host.wall.0 >= start, members.reports().all(|report| report.check == Some(start)));
         if host.sampled_at >= part.at(start).after_ms(2 * block_ms + host.tick_ms()) {
             part.check = None;
         } else if !has_begun {

@@ -109,7 +109,7 @@ impl Probation {
         let guest = host.present().filter(has_lost).find(|guest| self.tallies.loss(guest) > COSTLY)?;
         let loss = 100.0 * self.tallies.loss(guest);
         let why = format!("it costs {} {loss:.0} %, which has paid enough for others", guest.name);
-        decisions.iter().any(|it| it.verdict != Verdict::Accepted).then_some(why)
+        decisions.iter().any(|decision| decision.verdict != Verdict::Accepted).then_some(why)
     }
 
     /// Adds a pair, and returns why the change has to go, if so, and what it is worth.
@@ -433,7 +433,8 @@ fn saves_energy(core: &Core, decision: &Decision) -> bool {
 /// Whether a decision saves energy, or one of the guests that it is for works.
 fn is_needed(core: &Core, decision: &Decision) -> bool {
     let host = &core.host;
-    let works = |id: GuestId| host.guests.get(&id).is_some_and(|it| host.is_present(it) && it.is_counted());
+    let works =
+        |id: GuestId| host.guests.get(&id).is_some_and(|guest| host.is_present(guest) && guest.is_counted());
     saves_energy(core, decision)
         || works(decision.guest)
         || gainers(host, core.families, decision).into_iter().any(works)
@@ -442,11 +443,15 @@ fn is_needed(core: &Core, decision: &Decision) -> bool {
 /// Whether a guest that these decisions are not for is among those that have long been below their floors. An accepted decision has
 /// its family's goal instead of floors.
 fn is_payer_below(core: &Core, decisions: &[&Decision]) -> bool {
-    let is_for =
-        || decisions.iter().flat_map(|it| gainers(&core.host, core.families, it)).collect::<BTreeSet<_>>();
+    let is_for = || {
+        decisions
+            .iter()
+            .flat_map(|decision| gainers(&core.host, core.families, decision))
+            .collect::<BTreeSet<_>>()
+    };
     core.chooser.is_long_below(core.host.now)
-        && decisions.iter().any(|it| it.verdict != Verdict::Accepted)
-        && !core.host.score.below().map(|it| it.guest).collect::<BTreeSet<_>>().is_subset(&is_for())
+        && decisions.iter().any(|decision| decision.verdict != Verdict::Accepted)
+        && !core.host.score.below().map(|term| term.guest).collect::<BTreeSet<_>>().is_subset(&is_for())
 }
 
 /// Says so if, under the present load, the model expects the change to cost a guest that may be spinning, or pins to leave one of many
@@ -463,7 +468,8 @@ fn model_objection(core: &Core, kind: Kind, decisions: &[&Decision]) -> Option<S
         return None;
     }
     let undone = |step: &Step| Some(Step { to: host.held(step)?.original.clone(), ..step.clone() });
-    let back: Vec<Step> = decisions.iter().flat_map(|it| &it.changes).filter_map(undone).collect();
+    let back: Vec<Step> =
+        decisions.iter().flat_map(|decision| &decision.changes).filter_map(undone).collect();
     let baseline = Baseline::of(host);
     if pins && let Some(guest) = baseline.kept_short(host, &back) {
         return Some(format!("under the present load it leaves {} less than it is entitled to", guest.name));

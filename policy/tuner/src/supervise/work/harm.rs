@@ -89,21 +89,27 @@ fn series<'p>(
     awaits_samples: bool,
 ) -> BTreeMap<(GuestId, Unit, bool), Series<'p>> {
     let mut all = BTreeMap::new();
-    for (id, guest) in compared.iter().flat_map(|it| &it.guests) {
+    for (id, guest) in compared.iter().flat_map(|compared| &compared.guests) {
         let is_early = awaits_samples && !guest.spins();
-        let measures =
-            || guest.work.iter().chain(&guest.guards).filter(|it| !(is_early && it.0.unit.is_together()));
+        let measures = || {
+            guest
+                .work
+                .iter()
+                .chain(&guest.guards)
+                .filter(|(measure, _)| !(is_early && measure.unit.is_together()))
+        };
         let is_stalled =
             |(measure, pair): &(Measure, Pair)| measure.unit.is_together() && pair.off.max(pair.on) < STALLED;
         let is_any_stalled = measures().any(is_stalled);
-        let has_target = measures().any(|it| matches!(it.0.unit, Unit::Tail { target_us: Some(_) }));
-        for &(measure, pair) in measures().filter(|it| !is_stalled(it)) {
+        let has_target =
+            measures().any(|(measure, _)| matches!(measure.unit, Unit::Tail { target_us: Some(_) }));
+        for &(measure, pair) in measures().filter(|measured| !is_stalled(measured)) {
             let stands_in = is_any_stalled && measure.unit.is_cpu();
             let is_spinning = guest.spins() && measure.unit.is_cpu() && !stands_in;
             if is_spinning || (has_target && measure.unit == Unit::Latency) {
                 continue;
             }
-            let is_owed = host.guests.get(id).is_some_and(|it| it.is_owed);
+            let is_owed = host.guests.get(id).is_some_and(|guest| guest.is_owed);
             let (pairs, run, due, work) = Default::default();
             let new = Series { guest, measure, stands_in, is_owed, pairs, run, due, work };
             let series = all.entry((*id, measure.unit, stands_in)).or_insert(new);
@@ -147,7 +153,9 @@ pub(in crate::supervise) fn harm(
             Side::Pays => true,
             Side::Beside => is_together || unit.is_latency(),
             // Time together is worth nothing to a guest that turns out not to spin.
-            Side::Gains => unit.is_cpu() && series.guest.work.is_some_and(|(it, _)| it.unit.is_together()),
+            Side::Gains => {
+                unit.is_cpu() && series.guest.work.is_some_and(|(measure, _)| measure.unit.is_together())
+            }
         };
         if is_at_risk {
             // Nobody's tail makes up for another's.
@@ -156,7 +164,8 @@ pub(in crate::supervise) fn harm(
         }
     }
     // Equal guests trade CPU time for seconds on end, which their mean does not show.
-    let too_little = margins.values().filter(|each| mean(each.iter().map(|it| it.0)) < Some(0.0));
+    let too_little =
+        margins.values().filter(|each| mean(each.iter().map(|(margin, ..)| *margin)) < Some(0.0));
     let worst = too_little.flatten().min_by(|a, b| a.0.total_cmp(&b.0));
     doubt.or_else(|| worst.map(|(_, series, e)| series.describe(e))).map_or(Harm::None, Harm::Doubtful)
 }

@@ -49,7 +49,7 @@ impl Unit {
         let io = |rate: Option<f64>| rate.filter(|_| p.stats_from.is_none_or(|from| from >= since));
         match self {
             Self::Own(kind) => {
-                let value = p.figure.filter(|it| it.kind == kind && it.from >= since)?.value;
+                let value = p.figure.filter(|figure| figure.kind == kind && figure.from >= since)?.value;
                 Some(as_speed(kind, value))
             }
             Self::Latency => p.wait_per_slice_s.map(service::speed),

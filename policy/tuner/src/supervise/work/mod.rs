@@ -72,7 +72,7 @@ pub(super) type Subjects = BTreeMap<GuestId, Subject>;
 
 /// The guests that a decision is for.
 pub(super) fn gainers(host: &Host, families: Families, decision: &Decision) -> BTreeSet<GuestId> {
-    let speeds = decision.guests.iter().map(|it| (it.guest, it.before, it.expected));
+    let speeds = decision.guests.iter().map(|guest| (guest.guest, guest.before, guest.expected));
     let of = |kind| propose::gainers(host, decision.guest, kind, &decision.changes, speeds);
     families.kind_of(decision).map_or_else(|| [decision.guest].into(), of)
 }
@@ -87,7 +87,7 @@ pub(super) fn subjects(
 ) -> Subjects {
     let guests = || affected.iter().filter_map(|id| host.guests.get(id));
     let (resource, moves_threads) =
-        (kind.family.resource, reach::moves_threads(decisions.iter().flat_map(|it| &it.changes)));
+        (kind.family.resource, reach::moves_threads(decisions.iter().flat_map(|decision| &decision.changes)));
     if decisions
         .iter()
         .filter_map(|decision| families.kind_of(decision))
@@ -101,9 +101,12 @@ pub(super) fn subjects(
     }
     let gain: BTreeSet<GuestId> =
         decisions.iter().flat_map(|decision| gainers(host, families, decision)).collect();
-    let lose = decisions.iter().flat_map(|it| &it.guests).filter(|it| it.expected <= it.before - MIN_SPEEDUP);
-    let changed = decisions.iter().flat_map(|it| &it.changes).map(|step| step.guest);
-    let pay: BTreeSet<GuestId> = lose.map(|it| it.guest).chain(changed).collect();
+    let lose = decisions
+        .iter()
+        .flat_map(|decision| &decision.guests)
+        .filter(|guest| guest.expected <= guest.before - MIN_SPEEDUP);
+    let changed = decisions.iter().flat_map(|decision| &decision.changes).map(|step| step.guest);
+    let pay: BTreeSet<GuestId> = lose.map(|guest| guest.guest).chain(changed).collect();
     let side = |guest: &Guest| match (gain.contains(&guest.id), pay.contains(&guest.id)) {
         (true, _) => Side::Gains,
         // A service's latency is a limit for the change, and is not weighed against the others' work.
@@ -123,12 +126,14 @@ pub(super) fn subjects(
     });
     let subject = |guest: &Guest| {
         let term = host.score.term(guest.id)?;
-        let is_watched = spinners.iter().any(|it| it.id == guest.id);
+        let is_watched = spinners.iter().any(|spinner| spinner.id == guest.id);
         let together = spins(guest).then(|| together(guest, is_watched, moves_threads));
         let mut measures = measures(host, guest, resource, together);
         if let Some(work) = by_traffic(guest, resource, side(guest)) {
             // Spinning ranks may well get further with less CPU time.
-            measures.retain(|it| it.unit != work.unit && (it.unit.is_io() || side(guest) != Side::Gains));
+            measures.retain(|measure| {
+                measure.unit != work.unit && (measure.unit.is_io() || side(guest) != Side::Gains)
+            });
             measures.insert(0, work);
         } else if kind.coschedules() && side(guest) == Side::Gains {
             guard_traffic(guest, &mut measures);
@@ -166,7 +171,7 @@ impl Subject {
 
     /// Whether the overlap of its vCPUs has to be measured.
     pub(super) fn is_watched(&self) -> bool {
-        self.measures.iter().any(|it| matches!(it.unit, Unit::Together { is_watched: true, .. }))
+        self.measures.iter().any(|measure| matches!(measure.unit, Unit::Together { is_watched: true, .. }))
     }
 }
 
@@ -180,7 +185,8 @@ fn add_latency_and_figure(guest: &Guest, measures: &mut Vec<Measure>) {
     if features.answers && features.busy_vcpus() == 0 {
         measures.push(Measure { unit: Unit::Latency, scale: 1.0 });
     }
-    let tells = |it: &Figure| it.value > 0.0 && (it.kind == FigureKind::Latency || !guest.serves());
+    let tells =
+        |figure: &Figure| figure.value > 0.0 && (figure.kind == FigureKind::Latency || !guest.serves());
     if let Some((figure, speed)) = features.figure.filter(tells).zip(guest.finding.speed) {
         measures.insert(
             0,
@@ -201,7 +207,7 @@ fn tail(guest: &Guest) -> Option<Measure> {
 /// A gang's traffic may be logs and files at any rate, so turns need not raise it. But it may also be the messages of a job whose other
 /// nodes are not known, so they must not lower it.
 fn guard_traffic(guest: &Guest, measures: &mut Vec<Measure>) {
-    measures.retain(|it| it.unit != Unit::Network);
+    measures.retain(|measure| measure.unit != Unit::Network);
     let sent =
         guest.finding.features.sent_bps.filter(|bps| *bps > 0.0 && guest.traffic.packets >= PROGRESS_PER_S);
     measures.extend(sent.map(|bps| Measure { unit: Unit::Progress, scale: 1.0 / bps }));
@@ -209,7 +215,7 @@ fn guard_traffic(guest: &Guest, measures: &mut Vec<Measure>) {
 
 fn together(guest: &Guest, is_watched: bool, is_placed: bool) -> Measure {
     let features = &guest.finding.features;
-    let pace = features.instructions_per_s.filter(|_| is_placed).map(|it| it / features.vcpu().0);
+    let pace = features.instructions_per_s.filter(|_| is_placed).map(|per_s| per_s / features.vcpu().0);
     let pace = pace.filter(|pace| pace.is_normal());
     Measure {
         unit: Unit::Together { is_watched, by_instructions: pace.is_some() },
@@ -241,8 +247,8 @@ fn measures(host: &Host, guest: &Guest, resource: Resource, together: Option<Mea
     };
     let bytes = |bps: Option<f64>| bps.unwrap_or_default() / (config.io_min_kib_per_s * 1024.0);
     let disk = bytes(features.disk_bps).max(features.ops_per_s.unwrap_or_default() / config.io_min_ops_per_s);
-    let is_incidental =
-        features.busy_vcpus() > 0 && features.in_flight.is_some_and(|it| it < INCIDENTAL_IN_FLIGHT);
+    let is_incidental = features.busy_vcpus() > 0
+        && features.in_flight.is_some_and(|requests| requests < INCIDENTAL_IN_FLIGHT);
     let io = if bytes(features.net_bps) > disk {
         measure(Unit::Network, features.net_bps)
     } else if is_incidental && resource == Resource::Cpu {

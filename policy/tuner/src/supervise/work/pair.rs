@@ -55,8 +55,8 @@ impl GuestPair {
     fn choose_work(&mut self, believes_figure: bool) {
         let Subject { coupling, side, ref measures, .. } = self.subject;
         let mut all: Vec<_> = measures.iter().copied().zip(self.speeds.iter().copied()).collect();
-        let is_own = |it: &(Measure, Option<Pair>)| matches!(it.0.unit, Unit::Own(_));
-        all.retain(|it| !is_own(it) || (believes_figure && it.1.is_some()));
+        let is_own = |(measure, _): &(Measure, Option<Pair>)| matches!(measure.unit, Unit::Own(_));
+        all.retain(|measured| !is_own(measured) || (believes_figure && measured.1.is_some()));
         if coupling == Coupling::Independent || all.iter().any(is_own) {
             all.retain(|(measure, _)| !measure.unit.is_together());
         }
@@ -83,14 +83,15 @@ impl GuestPair {
     /// Whether it is known to spin, so that its CPU time is not its work.
     pub(in crate::supervise) fn spins(&self) -> bool {
         matches!(self.subject.coupling, Coupling::Spinning(_))
-            && self.subject.measures.iter().any(|it| it.unit.is_together())
+            && self.subject.measures.iter().any(|measure| measure.unit.is_together())
     }
 
     /// Its work if it spins as much as it may, and as little.
     pub(in crate::supervise) fn bounds(&self) -> Option<[Pair; 2]> {
-        let (measure, work) = self.work.filter(|(it, _)| it.unit != Unit::Promptness)?;
-        let guard =
-            |is: fn(Unit) -> bool| self.guards.iter().find(|it| is(it.0.unit)).map_or(work, |it| it.1);
+        let (measure, work) = self.work.filter(|(measure, _)| measure.unit != Unit::Promptness)?;
+        let guard = |is: fn(Unit) -> bool| {
+            self.guards.iter().find(|(measure, _)| is(measure.unit)).map_or(work, |(_, pair)| *pair)
+        };
         Some(match measure.unit {
             unit if unit.is_together() => [work, guard(Unit::is_cpu)],
             unit if unit.is_cpu() => [guard(Unit::is_together), work],
@@ -125,12 +126,14 @@ fn mix(loss: f64, together: Pair, cpu: Pair) -> Pair {
 /// An application's figure is not believed where it could win or keep CPU time beyond the guest's entitlement.
 pub(in crate::supervise) fn revise(host: &Host, compared: &mut [Compared]) {
     let mut sums: BTreeMap<GuestId, (f64, f64, f64)> = BTreeMap::new();
-    for (id, GuestPair { cpu, .. }) in compared.iter().flat_map(|it| &it.guests) {
+    for (id, GuestPair { cpu, .. }) in compared.iter().flat_map(|compared| &compared.guests) {
         let sum = sums.entry(*id).or_default();
         *sum = (sum.0 + cpu.off, sum.1 + cpu.on, sum.2 + cpu.entitled);
     }
-    for (id, pair) in compared.iter_mut().flat_map(|it| &mut it.guests) {
-        if let Some(now) = host.guests.get(id).map(Guest::coupling).filter(|it| *it != Coupling::Unknown) {
+    for (id, pair) in compared.iter_mut().flat_map(|compared| &mut compared.guests) {
+        if let Some(now) =
+            host.guests.get(id).map(Guest::coupling).filter(|coupling| *coupling != Coupling::Unknown)
+        {
             pair.subject.coupling = now;
         }
         let (off, on, entitled) = sums[id];

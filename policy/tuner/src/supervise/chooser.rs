@@ -200,8 +200,10 @@ impl Chooser {
         controllers: &Controllers,
     ) -> (Option<Proposal>, Vec<(Proposal, Rejection)>) {
         let Proposals { safe, rejected } = proposals;
-        let mut rejected: Vec<_> =
-            rejected.into_iter().map(|it| (it.proposal, Rejection::Because(it.why))).collect();
+        let mut rejected: Vec<_> = rejected
+            .into_iter()
+            .map(|rejected| (rejected.proposal, Rejection::Because(rejected.why)))
+            .collect();
         let mut offers = Vec::new();
         for proposal in safe {
             match self.why_rejected(&proposal, host, controllers.families) {
@@ -222,8 +224,9 @@ impl Chooser {
         // A service waits for the plans for other guests only if one of them includes what it needs.
         let steps = offers.iter().filter(|p| !serves(p)).flat_map(|p| &p.plan.steps);
         let included: BTreeSet<_> = steps.map(|step| (step.guest, step.knob)).collect();
-        let waits =
-            |p: &Proposal| serves(p) && p.plan.steps.iter().any(|it| included.contains(&(it.guest, it.knob)));
+        let waits = |p: &Proposal| {
+            serves(p) && p.plan.steps.iter().any(|step| included.contains(&(step.guest, step.knob)))
+        };
         let kind = |p: &Proposal| (self.restores_floors(p, host), !waits(p), proven(p));
         let first = offers.iter().map(kind).max();
         let (mut offers, mut others): (Vec<_>, Vec<_>) =
@@ -233,8 +236,9 @@ impl Chooser {
         let taken = safest_of_best(&promises, share * host.config.arbiter.min_gain_pct / 100.0);
         let mut taken = taken.map(|taken| offers.swap_remove(taken));
         others.append(&mut offers);
-        if let Some(taken) = taken.as_mut().filter(|it| !serves(it) && !self.restores_floors(it, host))
-            && let Some(help) = others.iter_mut().find(|it| is_left_out(it, taken, host))
+        if let Some(taken) =
+            taken.as_mut().filter(|taken| !serves(taken) && !self.restores_floors(taken, host))
+            && let Some(help) = others.iter_mut().find(|other| is_left_out(other, taken, host))
         {
             std::mem::swap(taken, help);
         }
@@ -269,8 +273,9 @@ impl Chooser {
                 || speeds.is_some_and(|(now, then)| then.speed >= now.speed + MIN_SPEEDUP)
         };
         let mut changed = p.plan.steps.iter().filter_map(|step| host.guests.get(&step.guest));
-        let guest =
-            changed.find(|it| it.is_owed && it.finding.role.does_io() && !gains(it.id) && !p.plan.undoes)?;
+        let guest = changed.find(|guest| {
+            guest.is_owed && guest.finding.role.does_io() && !gains(guest.id) && !p.plan.undoes
+        })?;
         let failures =
             self.knowledge.recent_failures(&p.plan.recipe, host.now, host.config.arbiter.backoff_max_ms);
         (failures >= OWED_FAILURES).then_some(guest)

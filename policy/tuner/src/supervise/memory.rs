@@ -80,6 +80,6 @@ impl Memory {
 
     /// Forgets what concerns a guest whose process has ended.
     pub(super) fn forget(&mut self, guest: GuestId) {
-        self.0.retain(|_, (it, _)| it.guest != guest && !it.guarded.contains_key(&guest));
+        self.0.retain(|_, (setting, _)| setting.guest != guest && !setting.guarded.contains_key(&guest));
     }
 }

@@ -157,8 +157,9 @@ impl Trial {
     /// Whether the knobs have the values of the present block, as far as they still exist.
     pub(super) fn is_applied(&self, host: &Host) -> bool {
         let is_on = self.blocks.arm == Arm::On;
-        let is_written =
-            |step: &Step| host.guests.get(&step.guest).is_some_and(|it| it.knobs.goal(step.knob).is_none());
+        let is_written = |step: &Step| {
+            host.guests.get(&step.guest).is_some_and(|guest| guest.knobs.goal(step.knob).is_none())
+        };
         let is_there = |step: &Step| {
             let value = host.guests.get(&step.guest).and_then(|guest| guest.knobs.values.get(&step.knob));
             !is_on || value.is_none_or(|value| *value == step.to)
@@ -223,12 +224,13 @@ impl Trial {
         }
         // Without one of its knobs, only a part of the plan is in force. One that was reset may disappear.
         let is_lost = |step: &&Step| {
-            host.guests.get(&step.guest).is_some_and(|it| !it.knobs.values.contains_key(&step.knob))
+            host.guests.get(&step.guest).is_some_and(|guest| !guest.knobs.values.contains_key(&step.knob))
         };
         if let Some(step) = self.decision.changes.iter().find(is_lost).filter(|_| self.aim != Aim::Undo) {
             return Some(End::interrupted(format!("{} has no {} any more", step.guest_name, step.knob)));
         }
-        let mut gainers = self.blocks.subjects.iter().filter(|(_, it)| it.side == Side::Gains).peekable();
+        let mut gainers =
+            self.blocks.subjects.iter().filter(|(_, subject)| subject.side == Side::Gains).peekable();
         let rests = |id: &GuestId| host.guests.get(id).is_none_or(|guest| !guest.finding.role.is_active());
         (self.aim != Aim::Undo && gainers.peek().is_some() && gainers.all(|(id, _)| rests(id))).then(|| {
             let why = format!("{} stopped working while measuring", self.decision.guest_name);

@@ -68,7 +68,7 @@ impl<'h> Budget<'h> {
     /// The crowded ones among these gangs and those that take turns already.
     pub(super) fn with<'g>(&'g self, gangs: &[&'g Guest]) -> Vec<&'g Guest> {
         let mut all: Vec<&Guest> =
-            self.gangs.iter().chain(gangs).copied().filter(|it| self.is_crowded(it)).collect();
+            self.gangs.iter().chain(gangs).copied().filter(|gang| self.is_crowded(gang)).collect();
         all.sort_by_key(|guest| guest.id);
         all.dedup_by_key(|guest| guest.id);
         all
@@ -89,7 +89,7 @@ impl<'h> Budget<'h> {
                 && !protected.contains(&guest.id)
                 && all.iter().all(|gang| gang.id != guest.id)
         };
-        let lacks = |it: &Guest| Some(self.fair.get(&it.id)? - it.finding.features.run);
+        let lacks = |guest: &Guest| Some(self.fair.get(&guest.id)? - guest.finding.features.run);
         let lacking = host.present().filter(pays).filter_map(lacks).reduce(|sum, cpus| sum + cpus);
         let Some((given, lacking)) = all.iter().map(given).sum::<Option<f64>>().zip(lacking) else {
             return self.cost;
@@ -107,16 +107,17 @@ impl<'h> Budget<'h> {
     /// single busy vCPU beside a host-wide gang would drop from a full CPU to half of one. At worst, all turns coincide.
     pub(super) fn affordable(&self, all: &[&Guest], keep: f64) -> f64 {
         let host = self.host;
-        let others = host.score.terms.iter().filter(|term| all.iter().all(|it| it.id != term.guest));
-        let (light, others): (Vec<_>, Vec<_>) =
-            others.partition(|it| host.guests.get(&it.guest).is_some_and(|it| priority::is_light(host, it)));
-        let capacity = shared_capacity(host) - light.iter().map(|it| it.want).sum::<f64>();
-        let width = all.iter().map(|it| ranks(it)).sum::<f64>().min(capacity);
+        let others = host.score.terms.iter().filter(|term| all.iter().all(|gang| gang.id != term.guest));
+        let (light, others): (Vec<_>, Vec<_>) = others.partition(|term| {
+            host.guests.get(&term.guest).is_some_and(|guest| priority::is_light(host, guest))
+        });
+        let capacity = shared_capacity(host) - light.iter().map(|term| term.want).sum::<f64>();
+        let width = all.iter().map(|gang| ranks(gang)).sum::<f64>().min(capacity);
         let [during, after] =
             [capacity - width, capacity].map(|cpus| share_out(host, others.iter().copied(), cpus));
         let longest =
             |(id, after): (&GuestId, &f64)| (after - keep * self.fair[id]) / (after - during[id]).max(1e-9);
-        let entitled: f64 = all.iter().map(|it| self.fair[&it.id]).sum();
+        let entitled: f64 = all.iter().map(|gang| self.fair[&gang.id]).sum();
         after.iter().filter(|(id, after)| **after > during[*id]).map(longest).fold(1.0, f64::min) * width
             / entitled.max(1e-9)
     }
@@ -148,7 +149,8 @@ impl<'h> Budget<'h> {
                 // The samples miss some spinning. A trial will show how much, so only turns without hope are ruled out.
                 let work = |overlap: f64| 1.0 - f64::midpoint(known.loss_apart(), 1.0) * (1.0 - overlap);
                 // Untouched, a guest of low weight has more than its entitlement. Turns have to beat that.
-                let without = self.untouched.get(&guest.id).map_or(0.0, |cpus| cpus / ranks).max(self.part(guest));
+                let without =
+                    self.untouched.get(&guest.id).map_or(0.0, |cpus| cpus / ranks).max(self.part(guest));
                 let by_chance = without * work(without.powf(ranks - 1.0));
                 (ease * fraction * self.part(guest) * work(OVERLAP_IN_TURNS) > by_chance).then_some(fraction)
             }

@@ -70,7 +70,9 @@ impl Controller for Gang {
     fn propose(&self, host: &Host) -> Vec<Plan> {
         let mut waiting: Vec<&Guest> = host
             .present()
-            .filter(|it| it.finding.waits_for_cpus && !is_held(it) && is_gang(it) && may_tune(host, it))
+            .filter(|guest| {
+                guest.finding.waits_for_cpus && !is_held(guest) && is_gang(guest) && may_tune(host, guest)
+            })
             .collect();
         if waiting.is_empty() {
             return Vec::new();
@@ -109,7 +111,7 @@ impl Controller for Gang {
             plan(TRY_TURNS, budget.fitting(&unknown), "vCPUs that may be spinning run at the same time"),
         ];
         // Without messages no trial could show a gain.
-        let nodes = || nodes.iter().copied().filter(|it| it.shows_progress() && it.is_always_busy());
+        let nodes = || nodes.iter().copied().filter(|node| node.shows_progress() && node.is_always_busy());
         let of_job = |job: &str| {
             let nodes = nodes().filter(|guest| guest.job() == Some(job)).collect();
             plan(JOB_TURNS, nodes, &format!("all nodes of job {job} run at the same time"))
@@ -133,7 +135,9 @@ impl Controller for Gang {
             return wants;
         }
         let (mut gangs, mut ended) = (in_turns(host), BTreeSet::new());
-        for (decision, why) in situation.kept.iter().filter_map(|it| Some((it, why_outdated(host, it)?))) {
+        for (decision, why) in
+            situation.kept.iter().filter_map(|kept| Some((kept, why_outdated(host, kept)?)))
+        {
             ended.extend(decision.changes.iter().map(|step| step.guest));
             wants.push(Want::end(decision, why));
         }
@@ -142,7 +146,7 @@ impl Controller for Gang {
         let Turns { steps, protected } = budget.turns(&gangs, |guest| may_tune(host, guest));
         self.cost = budget.measured_cost(&protected);
         let is_other =
-            |guest: &&Guest| !ended.contains(&guest.id) && gangs.iter().all(|it| it.id != guest.id);
+            |guest: &&Guest| !ended.contains(&guest.id) && gangs.iter().all(|gang| gang.id != guest.id);
         // Turns go on while their gang cannot be reached, as during a backup.
         let is_stuck = members.iter().any(|guest| is_limited(guest) && !host.may_tune(guest, FAMILY.name));
         let is_protected = |guest: &Guest| {
@@ -281,9 +285,9 @@ fn is_gang(guest: &Guest) -> bool {
 fn why_no_gang(guest: &Guest) -> Option<&'static str> {
     if guest.meta.gang || guest.is_node {
         None
-    } else if guest.definition.as_ref().is_some_and(|it| it.has_own_device) {
+    } else if guest.definition.as_ref().is_some_and(|definition| definition.has_own_device) {
         Some("it may reach other hosts by a device of its own")
-    } else if guest.definition.as_ref().is_some_and(|it| it.has_locked_memory) {
+    } else if guest.definition.as_ref().is_some_and(|definition| definition.has_locked_memory) {
         Some("its memory is locked, so it may be a real-time guest")
     } else {
         (!may_have_quota(guest)).then_some("its quota is needed to try further vCPUs")
@@ -299,7 +303,10 @@ fn is_held(guest: &Guest) -> bool {
 }
 
 fn is_limited(guest: &Guest) -> bool {
-    guest.knobs.all_held().any(|(knob, _)| Form::of_knob(*knob).is_some_and(|it| it.limit(guest).is_some()))
+    guest
+        .knobs
+        .all_held()
+        .any(|(knob, _)| Form::of_knob(*knob).is_some_and(|form| form.limit(guest).is_some()))
 }
 
 fn may_tune(host: &Host, guest: &Guest) -> bool {
@@ -335,9 +342,12 @@ pub(crate) fn needs_turns(host: &Host, node: &Guest) -> bool {
 /// The working gangs that take turns, or rest from them.
 fn in_turns(host: &Host) -> Vec<&Guest> {
     // Turns would hide whether a new program spins.
-    let is_new =
-        |it: &Guest| !it.is_node && it.coupling() == Coupling::Unknown && it.spin.may_yet_tell(host.now);
-    let works = |it: &&Guest| it.finding.role.is_active() && it.is_node == it.takes_turns && !is_new(it);
+    let is_new = |guest: &Guest| {
+        !guest.is_node && guest.coupling() == Coupling::Unknown && guest.spin.may_yet_tell(host.now)
+    };
+    let works = |guest: &&Guest| {
+        guest.finding.role.is_active() && guest.is_node == guest.takes_turns && !is_new(guest)
+    };
     host.present()
         .filter(|guest| Form::held(guest).is_some() && is_gang(guest) && may_tune(host, guest))
         .filter(works)

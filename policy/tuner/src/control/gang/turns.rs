@@ -72,7 +72,7 @@ impl<'h> Budget<'h> {
     /// may be spinning also have to fit on the CPUs at once, unless a moment is enough to sample one.
     pub(super) fn fitting(&self, guests: &[&'h Guest]) -> Vec<&'h Guest> {
         let is_unknown = |guest: &Guest| guest.coupling() == Coupling::Unknown;
-        let has_room = |all: &[&Guest]| all.iter().map(|it| ranks(it)).sum::<f64>() <= self.cpus();
+        let has_room = |all: &[&Guest]| all.iter().map(|gang| ranks(gang)).sum::<f64>() <= self.cpus();
         let mut chosen = Vec::new();
         for &guest in guests {
             chosen.push(guest);
@@ -83,8 +83,9 @@ impl<'h> Budget<'h> {
                 chosen.pop();
             }
         }
-        let may_be_first = |it: &&Guest| {
-            !is_unknown(it) || if it.spin.is_sampled { has_room(&[it]) } else { has_room(&self.with(&[it])) }
+        let may_be_first = |guest: &&Guest| {
+            !is_unknown(guest)
+                || if guest.spin.is_sampled { has_room(&[guest]) } else { has_room(&self.with(&[guest])) }
         };
         if chosen.is_empty() {
             guests.iter().copied().find(may_be_first).into_iter().collect()
@@ -98,7 +99,7 @@ impl<'h> Budget<'h> {
         let (host, all) = (self.host, self.with(gangs));
         let mut crowded = self.fractions(gangs);
         crowded.retain(|(guest, ..)| self.is_crowded(guest));
-        let alone = gangs.iter().filter(|guest| crowded.iter().all(|(it, ..)| it.id != guest.id));
+        let alone = gangs.iter().filter(|guest| crowded.iter().all(|(gang, ..)| gang.id != guest.id));
         let mut steps: Vec<Step> = alone.flat_map(|guest| rest(guest)).collect();
         let raise = |guest: &Guest, times| step(guest, SHARES, priority::shares(host, guest, times)?);
         let mut protected = Vec::new();
@@ -125,7 +126,8 @@ impl<'h> Budget<'h> {
             return BTreeMap::new();
         };
         let near = reach::around(host, gangs.iter().map(|(guest, ..)| guest.id).collect(), &[]);
-        let light = host.present().filter(|it| near.contains(&it.id) && priority::is_light(host, it));
+        let light =
+            host.present().filter(|guest| near.contains(&guest.id) && priority::is_light(host, guest));
         let reserved = gangs.iter().filter(|(_, form, _)| *form == Form::Reservation);
         let reserved: Vec<&Guest> = reserved.map(|(guest, ..)| *guest).collect();
         let busy = reserved.iter().flat_map(|gang| exposed(host, gang));
@@ -161,18 +163,19 @@ impl<'h> Budget<'h> {
     /// of L on each CPU, a rank is displaced for n L / W of the time and stalls n - 1 others, so W has to grow with the square of n.
     fn times(&self, guest: &Guest, all: &[&Guest]) -> u32 {
         let host = self.host;
-        let rivals = host.score.terms.iter().filter(|it| it.guest != guest.id && !it.serves && !it.is_serial);
-        let per_cpu = rivals.map(|it| f64::from(it.weight)).sum::<f64>() / self.cpus();
+        let rivals =
+            host.score.terms.iter().filter(|term| term.guest != guest.id && !term.serves && !term.is_serial);
+        let per_cpu = rivals.map(|term| f64::from(term.weight)).sum::<f64>() / self.cpus();
         let needed =
             ranks(guest) * (ranks(guest) - 1.0) * per_cpu / STALLED_RANKS / f64::from(guest.weight().max(1));
         let most = priority::most_times(host, guest).max(SHARES_TIMES);
         let base = (needed as u32).clamp(SHARES_TIMES, most).next_power_of_two();
         // With equal shares, the turns of gangs that do not fit on the host at once would interleave.
-        let others = || all.iter().filter(|it| !it.is_node);
-        if guest.is_node || others().map(|it| ranks(it)).sum::<f64>() <= self.cpus() {
+        let others = || all.iter().filter(|gang| !gang.is_node);
+        if guest.is_node || others().map(|gang| ranks(gang)).sum::<f64>() <= self.cpus() {
             return base;
         }
-        let level = others().filter(|it| it.id < guest.id).count().min(LEVELS_MAX);
+        let level = others().filter(|gang| gang.id < guest.id).count().min(LEVELS_MAX);
         let is_top = level == LEVELS_MAX || level + 1 == others().count();
         (base * SHARES_TIMES.pow(level as u32)).min(if is_top {
             u32::MAX

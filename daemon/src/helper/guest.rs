@@ -34,7 +34,11 @@ fn read(dir: &OwnedFd, name: &str) -> String {
 /// `None` for a file or a process that does not exist.
 pub(super) fn unless_absent<T>(found: io::Result<T>) -> io::Result<Option<T>> {
     match found {
-        Err(error) if error.kind() == io::ErrorKind::NotFound || error.raw_os_error() == Some(libc::ESRCH) => Ok(None),
+        Err(error)
+            if error.kind() == io::ErrorKind::NotFound || error.raw_os_error() == Some(libc::ESRCH) =>
+        {
+            Ok(None)
+        }
         found => found.map(Some),
     }
 }

@@ -130,8 +130,11 @@ impl ControlLoop {
         }
     }
 
+    /// Whoever uses a CPU while the guest stands at its admin's limit is not the cause.
     fn wait_cause(&self, guest: &Guest) -> Option<CauseRecord> {
-        let (id, part) = guest.finding.features.stalls.as_ref().filter(|it| it.p99_s() > 0.0)?.cause()?;
+        let features = &guest.finding.features;
+        let stalls = features.stalls.as_ref().filter(|stalls| stalls.p99_s() > 0.0);
+        let (id, part) = stalls.filter(|_| features.throttled <= features.wait)?.cause()?;
         Some(CauseRecord { guest_name: self.guests.get(&id)?.next.name.clone(), guest: id.to_string(), part })
     }
 

@@ -4,9 +4,10 @@ use super::stage::{SOON, quick};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::time::Duration;
+use trimtab_tests::outcome::can_migrate;
 use trimtab_tests::testbed::wait_for;
 use trimtab_tests::trimtab::{Start, Trimtab};
-use trimtab_tests::{Guest, GuestSpec, Host, Site, live, promise_eq};
+use trimtab_tests::{Guest, GuestSpec, Host, Process, Site, live, promise_eq};
 
 fn spec(name: &str) -> GuestSpec {
     GuestSpec { linux: false, ..GuestSpec::new(name) }
@@ -99,24 +100,50 @@ const HOLDER: &str = r#"use IO::Socket::UNIX; $| = 1; $pid = `cat /run/libvirt/q
         select undef, undef, undef, .05;
     }"#;
 
+/// The number of the guest's threads under `SCHED_DEADLINE`.
+fn reserved(guest: &Guest) -> usize {
+    let is_reserved = |stat: &String| stat.rsplit_once(") ").unwrap().1.split(' ').nth(38) == Some("6");
+    of_threads(guest, "stat").into_iter().filter(is_reserved).count()
+}
+
+fn holder(host: &Host) -> Process {
+    host.give("trimtab", "700", "/run/asked".as_ref()).unwrap();
+    let mut command = host.command_as("trimtab", None, "perl");
+    command.args(["-e", HOLDER]);
+    host.spawn(command, &host.dir().join("log/holder.out")).unwrap()
+}
+
+fn reserve(guest: &Guest, holder: &Process, vcpus: usize) {
+    guest.host().exec(&["touch", "/run/asked/again"]).unwrap();
+    let is_whole = || (reserved(guest) == vcpus).then_some(()).ok_or_else(|| holder.output());
+    wait_for("a reservation", SOON, is_whole).unwrap();
+}
+
+/// On two CPUs, the kernel would not admit the second reservation if the first had kept its bandwidth.
+#[test]
+fn live_a_reservation_of_eight_vcpus_stays_behind_in_a_migration() {
+    let site = live!(can_migrate(), Site::of(2));
+    let mut guest = site
+        .host(0)
+        .guest(&GuestSpec { vcpus: 8, max_vcpus: 8, disk: None, iothreads: 0, ..spec("job") })
+        .unwrap();
+    for (from, to) in [(site.host(0), site.host(1)), (site.host(1), site.host(0))] {
+        let holder = holder(from);
+        reserve(&guest, &holder, 8);
+        from.virsh(&[&format!("migrate job --live --p2p qemu+tcp://{}/system", to.name())]).unwrap();
+        guest = guest.on(to);
+        promise_eq!(reserved(&guest), 0);
+        assert_eq!(to.virsh(&["domstate job"]).unwrap().trim(), "running");
+    }
+}
+
 #[test]
 fn live_a_reservation_yields_to_a_pin_and_outlives_neither_its_holder_nor_the_helper() {
     let site = live!(Site::of(1));
     let host = site.host(0);
     let guest = host.guest(&GuestSpec { max_vcpus: 3, ..spec("job") }).unwrap();
-    let policy = |stat: &String| stat.rsplit_once(") ").unwrap().1.split(' ').nth(38) == Some("6");
-    let reserved = || of_threads(&guest, "stat").into_iter().filter(policy).count();
-    host.give("trimtab", "700", "/run/asked".as_ref()).unwrap();
-    let mut command = host.command_as("trimtab", None, "perl");
-    command.args(["-e", HOLDER]);
-    let mut holder = host.spawn(command, &host.dir().join("log/holder.out")).unwrap();
-    let reserve = |vcpus: usize| {
-        host.exec(&["touch", "/run/asked/again"]).unwrap();
-        wait_for("a reservation", SOON, || {
-            (reserved() == vcpus).then_some(()).ok_or_else(|| holder.output())
-        })
-        .unwrap();
-    };
+    let mut holder = holder(host);
+    let (reserve, reserved) = (|vcpus| reserve(&guest, &holder, vcpus), || reserved(&guest));
     reserve(2);
     host.virsh(&["setvcpus job 3 --live"]).unwrap();
     until("a reservation for the new vCPU", SOON, || reserved() == 3);

@@ -247,9 +247,15 @@ impl Features {
     pub fn service(&self) -> (f64, f64) {
         self.sum(|r| r.role.is_service())
     }
-    /// Largest run + wait of one vCPU.
+    /// The part of the time in which each vCPU is runnable or throttled.
+    fn awake(&self) -> impl Iterator<Item = f64> {
+        let (vcpus, throttled) =
+            (self.roles.iter().filter(|load| !load.role.is_service()), self.throttled_per_run());
+        vcpus.map(move |load| load.run + load.wait + throttled * load.run)
+    }
+    /// The largest such part.
     pub fn busiest_vcpu(&self) -> f64 {
-        self.roles.iter().filter(|r| !r.role.is_service()).map(|r| r.run + r.wait).fold(0.0, f64::max)
+        self.awake().fold(0.0, f64::max)
     }
     /// The throttled time of a vCPU for each second that it runs.
     fn throttled_per_run(&self) -> f64 {
@@ -257,9 +263,7 @@ impl Features {
     }
     /// The number of vCPUs that are runnable or throttled nearly all the time.
     pub fn busy_vcpus(&self) -> u32 {
-        let (vcpus, throttled) =
-            (self.roles.iter().filter(|r| !r.role.is_service()), self.throttled_per_run());
-        vcpus.filter(|r| r.run + r.wait + throttled * r.run >= ALWAYS_BUSY).count() as u32
+        self.awake().filter(|part| *part >= ALWAYS_BUSY).count() as u32
     }
     /// Whether it is a service: it answers at its clients' rate, and rests in between. Only its latency then shows how well it does.
     pub fn serves(&self) -> bool {
@@ -367,5 +371,21 @@ impl History {
         let start = now.before_ms(window_ms).max(since);
         let points: Vec<&Point> = self.points(id, start, now).collect();
         Features::mean(&points)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A job that sends log lines looks like this under its admin's quota.
+    #[test]
+    fn a_guest_that_rests_only_because_it_is_throttled_is_no_service() {
+        let serves = |throttled| {
+            let roles = [0, 1].map(|n| RoleLoad { role: ThreadRole::Vcpu(n), run: 0.44, wait: 0.2 }).into();
+            Features { roles, throttled, answers: true, wait_per_slice_s: Some(1e-3), ..Features::default() }
+                .serves()
+        };
+        assert_eq!([0.0, 0.72].map(serves), [true, false]);
     }
 }

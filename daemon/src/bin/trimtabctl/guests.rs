@@ -113,7 +113,10 @@ fn summary(g: &GuestRecord, counters: &BTreeMap<String, f64>) -> Vec<(&'static s
         ("CPU", format!("{} CPUs", number(g.cpu_cores, 2))),
         ("CPU time", cpu_time(counters)),
         ("Run delay", format!("{} % of the CPU time it wanted", percent(g.run_delay))),
-        ("Wait", format!("{} ms for a CPU before each time slice", number(g.wait_per_slice_ms, 2))),
+        (
+            "Wait",
+            or_absent(g.wait_per_slice_ms.map(|ms| format!("{ms:.2} ms for a CPU before each time slice"))),
+        ),
         ("Wait p99", tail(g)),
         ("Target", or_absent(g.latency_target_ms.map(|ms| target(ms, g.wait_p99_ms)))),
         (
@@ -214,7 +217,7 @@ fn speed(g: &GuestRecord) -> String {
     if g.is_speed_unknown() {
         return "not known: it may be spinning while it waits".to_owned();
     }
-    format!("{} % of running alone (estimated)", percent(g.speed))
+    or_absent(g.speed.map(|_| format!("{} % of running alone (estimated)", percent(g.speed))))
 }
 
 /// What the guest loses to each resource, the most first. Without its speed, these are lower bounds.

@@ -50,7 +50,7 @@ pub(super) fn job(host: &Host) -> Result<()> {
             guest: JOB,
             counter: Counter::Steps,
             unit: "steps/s",
-            least: 1.25,
+            least: 1.5,
             burner: Bound::AtLeast(0.95),
         },
     )

@@ -1,4 +1,4 @@
-//! Whether pins leave a guest too little. Unlike a prediction, this rests on no measurement of the guest's CPU time, which on a full
+//! Whether a change leaves a guest too little. Unlike a prediction, this rests on no measurement of the guest's CPU time, which on a full
 //! host scatters by more than it may lose.
 
 use super::spread::Spread;

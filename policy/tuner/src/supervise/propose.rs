@@ -141,7 +141,7 @@ fn judge(
         .or_else(|| stalls(host, &plan, &prediction).filter(|_| !kind.coschedules()))
         .or_else(|| overdraws(host, &plan, &prediction))
         .or_else(|| backfires(host, &plan, &prediction).filter(|_| !kind.coschedules()))
-        .or_else(|| pins.then(|| shortchanges(host, baseline, &plan))?);
+        .or_else(|| (!plan.undoes && !kind.coschedules()).then(|| shortchanges(host, baseline, &plan))?);
     let expected = match plan.gain {
         Gain::Modelled(more) => prediction.gain(&host.score) + more / host.score.worth().max(1e-9),
         Gain::Estimated(gain) => gain / host.score.worth().max(1e-9),
@@ -254,7 +254,8 @@ fn harm(host: &Host, plan: &Plan, kind: Kind, then: &Prediction, is_share_guarde
     }
 }
 
-/// Says so if pins would leave a guest less than a trial allows. Among many guests, a short trial may not see that.
+/// Says so if the plan would leave a guest less than a trial allows. The guest would pay until the trial has proved that, and among many
+/// guests a short one may never.
 fn shortchanges(host: &Host, baseline: &Baseline, plan: &Plan) -> Option<String> {
     let guest = baseline.shortchanged(host, &plan.steps, host.config.arbiter.kept_part())?;
     Some(format!("would leave {} less than it is entitled to", guest.name))

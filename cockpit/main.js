@@ -180,7 +180,7 @@ function drawWarnings({ Libvirt, Store, Paused, Health, Signs = [] }) {
     const found = [
         ...Signs.filter(sign => !sign.silenced).map(({ text, strong, since }) =>
             [text, `A ${strong ? "strong" : "weak"} sign of failure since ${localTime(since)}; ${Health}.`]),
-        Libvirt !== "connected" && ["libvirt cannot be reached", `${Libvirt}. Start libvirtd and libvirt-dbus; trimtabd finds them by itself.`],
+        !/^(connected$|not used)/.test(Libvirt) && ["libvirt cannot be reached", `${Libvirt}. Start libvirtd and libvirt-dbus; trimtabd finds them by itself.`],
         Store !== "ok" && ["The journal has lost something", `${Store}. What is shown of the past may have gaps.`],
         Paused && ["Decisions are paused", "trimtabctl resume, as root, lets Trimtab decide again."],
         !daemon.allowed && ["You may look, but not change anything", NO_RIGHTS],

@@ -215,7 +215,8 @@ impl World {
     /// libvirt is there, with every guest.
     fn begin(&mut self) {
         let mut work = self.counted(|control| control.on_libvirt(MonoNs(0), LibvirtEvent::Connected));
-        let all = self.guests.iter().map(|g| GuestRef { id: g.id, name: g.name.clone() }).collect();
+        let all =
+            self.guests.iter().map(|g| GuestRef { id: g.id, name: g.name.clone(), pid: None }).collect();
         work.extend(self.counted(|control| control.on_guests(Ok(all))));
         self.answer(work);
     }

@@ -4,6 +4,7 @@
 
 mod absent;
 pub mod actuators;
+pub mod backends;
 pub mod check;
 pub mod checkup;
 pub mod cli;
@@ -14,12 +15,14 @@ pub mod dbus;
 pub mod figures;
 pub mod handle;
 pub mod helper;
+mod host;
 pub mod inspection;
 pub mod journal;
 pub mod libvirt;
 mod local_time;
 pub mod machine;
 pub mod moves;
+mod qemu;
 pub mod recording;
 pub mod restore;
 pub mod run;

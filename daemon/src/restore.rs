@@ -4,9 +4,10 @@
 //! Used when the service has failed for good, when the package is removed, and on hosts without a daemon that receive a tuned guest.
 
 use crate::actuators::Actuator;
+use crate::backends::Backends;
 use crate::cli::{Cli, RestoreScope};
 use crate::config::Config;
-use crate::libvirt::{Hypervisor as _, LibvirtDbus, LibvirtEvent, remains};
+use crate::libvirt::{Hypervisor as _, LibvirtEvent, remains};
 use crate::run::Clock;
 use crate::sensors::cpu_groups;
 use crate::setup::{Registry, libvirt_config, store_options, unfinished_work, with_cli_overrides};
@@ -34,15 +35,19 @@ pub async fn restore(
     scope: RestoreScope,
     registry: &Registry,
 ) -> anyhow::Result<()> {
-    let config = with_cli_overrides(cli, config)?;
+    let mut config = with_cli_overrides(cli, config)?;
+    // Root needs no helper's socket, and may have to put back what was set before the helper was turned off.
+    config.sensors.helper |= rustix::process::geteuid().is_root();
     let address: Bus = config.dbus.bus.parse()?;
     let bus = address.builder().build().await.context("cannot reach the bus")?;
     let names = zbus::fdo::DBusProxy::new(&bus).await?;
     if names.name_has_owner(NAME.try_into()?).await? {
         bail!("trimtabd is running: ask it, with trimtabctl restore --all");
     }
-    let libvirt = Arc::new(LibvirtDbus::start(libvirt_config(&config)?, registry.knobs));
-    let connected = async { while libvirt.next_event().await != LibvirtEvent::Connected {} };
+    let libvirt = Arc::new(Backends::start(libvirt_config(&config)?, registry.knobs));
+    let connected = async {
+        while !matches!(libvirt.next_event().await, LibvirtEvent::Connected | LibvirtEvent::Absent) {}
+    };
     let timeout = if scope == RestoreScope::All { CONNECT_TIMEOUT } else { CONNECT_TIMEOUT_AT_EXIT };
     tokio::time::timeout(timeout, connected).await.context("libvirt does not answer")?;
     let actuator = Actuator::new(libvirt.clone(), "/sys".into()).with_groups(cpu_groups());

@@ -1,6 +1,7 @@
 //! Builds the daemon from its components and starts it.
 
 use crate::actuators::Actuator;
+use crate::backends::{Backends, running_guests};
 use crate::cli::Cli;
 use crate::cluster::addresses;
 use crate::cluster::member::{Host, Member, MemberFiles as _, real_hostname};
@@ -15,7 +16,7 @@ use crate::helper::{Helper, Place};
 use crate::inspection::Inspector;
 use crate::journal;
 use crate::libvirt::knobs::{KNOB_IO, KnobIo, nice};
-use crate::libvirt::{Hypervisor as _, LibvirtConfig, LibvirtDbus, running_guests};
+use crate::libvirt::{Hypervisor as _, LibvirtConfig};
 use crate::machine::Machine;
 use crate::moves::Mover;
 use crate::run::{Clock, ClusterParts, MoveParts, Parts, run, save_files};
@@ -102,7 +103,7 @@ pub async fn run_daemon(cli: Cli, config: Config, registry: Registry) -> anyhow:
     let sensors = sensors.with_sources(registry.sources);
     let libvirt = libvirt_config(&config)?;
     let pid_dir = libvirt.pid_dir.clone();
-    let hypervisor = Arc::new(LibvirtDbus::start(libvirt, registry.knobs));
+    let hypervisor = Arc::new(Backends::start(libvirt, registry.knobs));
 
     let (view, seen) = watch::channel(Arc::new(View::default()));
     let (requests, asked) = mpsc::channel(REQUESTS);
@@ -160,7 +161,7 @@ pub(crate) fn loop_options(config: &Config, pid_dir: PathBuf) -> LoopOptions {
     }
 }
 
-async fn count_guests(libvirt: Arc<LibvirtDbus>) -> Result<usize, String> {
+async fn count_guests(libvirt: Arc<Backends>) -> Result<usize, String> {
     libvirt.guests().await.map(|active| active.len()).map_err(|error| error.to_string())
 }
 

@@ -17,8 +17,8 @@ Release: 1
 Summary: Keeps virtualised HPC hosts in trim
 License: MIT OR Apache-2.0
 # rpmbuild adds the versioned dependency on glibc.
-Requires: dbus, libvirt-dbus, polkit, systemd >= 252
-Recommends: libvirt-daemon-kvm, udisks2
+Requires: dbus, polkit, systemd >= 252
+Recommends: (libvirt-dbus if libvirt-daemon-driver-qemu), udisks2
 
 %description
 On a KVM/libvirt host trimtabd senses where guests lose time, turns one small knob, measures whether that helped, and keeps the change or

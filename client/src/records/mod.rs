@@ -39,8 +39,10 @@ record! {
         pub lowered_from: Option<String>,
         /// Whether the admin has paused tuning. Sampling continues.
         pub paused: bool,
-        /// connected, or why libvirt is unreachable.
+        /// connected, or why libvirt is unreachable or not used.
         pub libvirt: String,
+        /// The number of guests of each platform, such as libvirt, OpenStack Nova, Proxmox or Incus.
+        pub platforms: Option<BTreeMap<String, u32>>,
         /// ok, or what the journal has lost and why.
         pub store: String,
         /// Configuration keys that have changed but only take effect when the daemon restarts.
@@ -124,8 +126,14 @@ record! {
     /// A guest at the last tick: the properties of `org.trimtab1.Guest`.
     #[dbus(rename_all = "PascalCase")]
     pub struct GuestRecord {
-        /// Current name of the domain.
+        /// Current name of the domain. A guest of Nova's is called PROJECT/NAME, and one of Proxmox's NUMBER/NAME.
         pub name: String,
+        /// The other name of such a guest: libvirt's name, or Proxmox's number. Missing for other guests.
+        pub alias: Option<String>,
+        /// The manager that owns it, or libvirt; missing until the guest has been read.
+        pub platform: Option<String>,
+        /// The families that have no knob on its platform; missing unless it is tuned on the host instead of through libvirt.
+        pub untunable: Option<Vec<String>>,
         /// UUID of the domain, which survives a rename.
         #[emits_changed_signal = "const"]
         pub uuid: String,

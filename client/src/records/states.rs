@@ -19,6 +19,9 @@ use serde::de::value::{Error, StrDeserializer};
 /// How the error begins when a change of the membership is in force, but could not be written.
 pub const UNSAVED: &str = "done, but only until trimtabd is started again";
 
+/// libvirt's state on a host without libvirt-dbus.
+pub const LIBVIRT_UNUSED: &str = "not used, since libvirt-dbus is not installed";
+
 /// The variant of this name.
 fn variant<'a, T: Deserialize<'a>>(name: &'a str) -> Option<T> {
     T::deserialize(StrDeserializer::<Error>::new(name)).ok()
@@ -38,6 +41,11 @@ impl ManagerRecord {
     /// Whether the daemon is connected to libvirt.
     pub fn has_libvirt(&self) -> bool {
         LibvirtState::from(self.libvirt.as_str()) == LibvirtState::Connected
+    }
+
+    /// Whether the daemon needs libvirt and cannot reach it.
+    pub fn lacks_libvirt(&self) -> bool {
+        !self.has_libvirt() && self.libvirt != LIBVIRT_UNUSED
     }
 
     /// Whether the journal is being written and has lost nothing.

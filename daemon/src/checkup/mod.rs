@@ -1,13 +1,8 @@
 //! A look at a host without a daemon: the daemon's sensors, engine and advice, but nothing that could write (docs/guide/CHECKUP.md).
 
-mod command_line;
 mod commands;
-mod domain;
 mod examination;
-mod options;
 mod processes;
-#[cfg(test)]
-mod tests;
 mod watch;
 
 pub use commands::withhold_outdated;

@@ -1,6 +1,6 @@
 //! The host's processes: which are guests, and which others take CPU time.
 
-use super::command_line::CommandLine;
+use crate::qemu::{self, CommandLine};
 use crate::sensors::parse;
 use std::collections::{BTreeMap, BTreeSet};
 use trimtab_base::units::MonoNs;
@@ -28,17 +28,7 @@ fn command(pid: i32) -> String {
 
 /// Every qemu that runs a guest.
 pub(super) fn qemus() -> Vec<(i32, CommandLine)> {
-    pids().filter_map(|pid| Some((pid, CommandLine::parse(&read(pid, "cmdline"))?))).collect()
-}
-
-/// Whether a qemu surely runs without KVM, whatever it has asked for. If it names its vCPUs, their names end with the accelerator.
-pub(super) fn lacks_kvm(pid: i32) -> bool {
-    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
-    let mut names = threads.filter_map(|it| std::fs::read_to_string(it.path().join("comm")).ok());
-    match names.find(|it| it.ends_with("/KVM\n") || it.ends_with("/TCG\n")) {
-        Some(name) => name.ends_with("/TCG\n"),
-        None => !std::path::Path::new("/sys/class/misc/kvm").exists(),
-    }
+    pids().filter_map(|pid| Some((pid, qemu::command_line(pid)?))).collect()
 }
 
 pub(super) fn has_libvirt() -> bool {

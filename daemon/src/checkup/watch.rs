@@ -1,11 +1,11 @@
 //! Samples the guests that run when a checkup begins. Their definitions and knobs are read once.
 
-use super::command_line::CommandLine;
 use super::examination::{Examination, Report};
-use super::{domain, processes};
+use super::processes;
 use crate::control_loop::guests::TrackedGuest;
 use crate::libvirt::knobs::defined;
 use crate::libvirt::{GuestStats, held, metadata, online_cpus, qemu_pid, virsh};
+use crate::qemu::{self, CommandLine};
 use crate::recording::Header;
 use crate::sensors::{Sensors, SensorsConfig, SensorsError, cpu_groups, source};
 use std::collections::BTreeMap;
@@ -44,15 +44,16 @@ impl Guest {
     /// `defined` has its name and its XML, if libvirt has given them.
     fn new(id: GuestId, pid: i32, line: &CommandLine, defined: Option<(String, String)>) -> Option<Self> {
         let (is_of_libvirt, groups) = (defined.is_some(), cpu_groups());
-        let (name, xml) = defined
-            .unwrap_or_else(|| (line.name().unwrap_or_else(|| format!("qemu-{pid}")), domain::xml(line)));
-        let (mut found, mut knobs) = (metadata::of_domain(&xml).ok()?, BTreeMap::new());
-        if is_of_libvirt {
-            knobs.extend(defined::limits(roxmltree::Document::parse(&xml).ok()?.root_element(), groups));
-        } else {
-            found.definition.origin = line.origin();
-            found.definition.is_kvm &= !processes::lacks_kvm(pid);
-        }
+        let mut knobs = BTreeMap::new();
+        let (name, mut found) = match defined {
+            Some((name, xml)) => {
+                knobs.extend(defined::limits(roxmltree::Document::parse(&xml).ok()?.root_element(), groups));
+                (name, metadata::of_domain(&xml).ok()?)
+            }
+            None => (line.name().unwrap_or_else(|| format!("qemu-{pid}")), qemu::describe(pid, line)?),
+        };
+        // The cures' commands need libvirt's name.
+        found.shown_name = None;
         let saved = held::read(
             id,
             &name,
@@ -64,10 +65,10 @@ impl Guest {
         tracked.apply_metadata(Ok((found, saved)));
         (tracked.next.pid, tracked.next.state) = (Some(pid), GuestState::Running);
         let meta = std::sync::Arc::make_mut(&mut tracked.next.meta);
-        // trimtabd could not tune it.
+        // Its knobs have not been read.
         meta.excluded |= !is_of_libvirt;
-        // A recording does not keep the manager, which rules pins out.
-        meta.excluded_knobs.extend(meta.rules.manager.take().map(|_| Knob::new("placement")));
+        // A recording does not keep the manager.
+        meta.rules.manager = None;
         Some(Self { pid, tracked, knobs, is_of_libvirt })
     }
 }

@@ -36,7 +36,7 @@ impl ControlLoop {
 
     fn read_files(&mut self, scan: &Scan, now: Moment) {
         for (id, guest) in &mut self.guests {
-            let named = scan.by_name.get(&guest.next.name).filter(|_| guest.is_named_by_admin());
+            let named = scan.by_name.get(guest.listed_name()).filter(|_| guest.is_named_by_admin());
             let file = scan.by_uuid.get(id).or(named);
             guest.feed.take_if(|feed| feed.path() != file.map(|file| file.path.as_str()));
             if let Some(file) = file {

@@ -3,7 +3,7 @@
 use crate::figures::Feed;
 use crate::libvirt::held::Saved;
 use crate::libvirt::metadata;
-use crate::libvirt::{GuestRef, GuestStats, LibvirtError, Metadata, trace_volumes};
+use crate::libvirt::{Backend, GuestRef, GuestStats, LibvirtError, Metadata, trace_volumes};
 use crate::sensors::GuestReading;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -39,6 +39,8 @@ pub struct TrackedGuest {
     pub next: GuestSample,
     /// Whether its metadata was read; until then it is treated as excluded.
     pub is_known: bool,
+    /// The backend that tunes it, once its metadata has been read.
+    pub backend: Backend,
     /// Knob values read since the last tick. They are delayed by one tick so that they are never newer than the host sample: otherwise an
     /// affinity narrowed by CPUs going offline would look like an admin's change.
     pub fresh_knobs: Option<BTreeMap<Knob, KnobValue>>,
@@ -72,10 +74,22 @@ impl TrackedGuest {
         Self { next, wanted: GuestQuery::ALL.into(), ..Self::default() }
     }
 
+    /// The name that libvirt has for it, or Proxmox's number.
+    pub fn listed_name(&self) -> &str {
+        self.next.meta.alias.as_deref().unwrap_or(&self.next.name)
+    }
+
+    fn set_listed_name(&mut self, name: String) {
+        match &self.next.meta.alias {
+            None => self.next.name = name,
+            Some(alias) if *alias == name => {}
+            Some(_) => Arc::make_mut(&mut self.next.meta).alias = Some(name),
+        }
+    }
+
     /// Resets the state for a new qemu process, whose knobs and metadata may all differ.
     pub fn restarted(&mut self, pid: i32) {
-        let name = std::mem::take(&mut self.next.name);
-        *self = Self::new(name);
+        *self = Self::new(self.listed_name().to_owned());
         self.next.pid = Some(pid);
     }
 
@@ -100,8 +114,8 @@ impl TrackedGuest {
     /// Applies bulk statistics received at `at`. A busy domain reports no disks; its other counters are then ignored as well.
     pub fn apply_stats(&mut self, stats: GuestStats, at: MonoNs) {
         self.resident_kib = stats.resident_kib.or(self.resident_kib);
+        self.set_listed_name(stats.name);
         let next = &mut self.next;
-        next.name = stats.name;
         next.state = stats.state;
         let Some(blocks) = stats.blocks else { return };
         let paths: BTreeMap<_, _> =
@@ -152,7 +166,15 @@ impl TrackedGuest {
                 let mut meta = parse_settings(&self.next.name, metadata.settings.as_deref());
                 meta.rules.manager = metadata.manager;
                 meta.is_named_by_user = metadata.is_named_by_user;
-                self.next.meta = Arc::new(meta);
+                if let Some(why) = metadata.hands_off {
+                    (meta.excluded, meta.unclear) = (true, Some(why.to_owned()));
+                }
+                let listed = self.listed_name().to_owned();
+                (self.next.name, meta.alias) = match metadata.shown_name {
+                    Some(shown) => (shown, Some(listed)),
+                    None => (listed, None),
+                };
+                (self.next.meta, self.backend) = (Arc::new(meta), metadata.backend);
                 self.places = metadata.disks;
                 self.next.disks = trace_volumes(&self.places, &self.paths).into();
                 self.next.definition = Some(Arc::new(metadata.definition));
@@ -217,9 +239,9 @@ pub fn reconcile(
         table.remove(id);
     }
     let mut new = Vec::new();
-    for GuestRef { id, name } in active {
+    for GuestRef { id, name, .. } in active {
         match table.get_mut(&id) {
-            Some(guest) => guest.next.name = name,
+            Some(guest) => guest.set_listed_name(name),
             None => {
                 table.insert(id, TrackedGuest::new(name));
                 new.push(id);

@@ -45,6 +45,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use trimtab_base::units::{GuestId, MonoNs, UnixMs};
+use trimtab_client::records::states::LIBVIRT_UNUSED;
 use trimtab_cluster::controller::Event;
 use trimtab_cluster::state::LibvirtState;
 use trimtab_tuner::config::OnStop;
@@ -301,6 +302,11 @@ impl ControlLoop {
                 for (&id, guest) in &mut self.guests {
                     self.query_queue.enqueue(id, guest, GuestQuery::ALL);
                 }
+                self.list_guests(&mut work);
+            }
+            LibvirtEvent::Absent => {
+                tracing::info!("libvirt-dbus is not installed; all guests are tuned on the host");
+                self.libvirt = LibvirtState::Away(LIBVIRT_UNUSED.to_owned());
                 self.list_guests(&mut work);
             }
             LibvirtEvent::Disconnected(why) => {

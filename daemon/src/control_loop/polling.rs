@@ -2,12 +2,13 @@
 
 use super::guests::{GuestMetadata, GuestQuery, TrackedGuest, reconcile};
 use super::{ControlLoop, Work};
-use crate::libvirt::{GuestRef, GuestStats, LibvirtError, manager_by_agent};
+use crate::libvirt::{GuestRef, GuestStats, LibvirtError, manager_by_agent, qemu_pid};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use trimtab_base::units::{GuestId, MonoNs, UnixMs};
+use trimtab_client::records::states::LIBVIRT_UNUSED;
 use trimtab_cluster::controller::Event;
 use trimtab_cluster::state::LibvirtState;
 use trimtab_tuner::knob::{Knob, KnobValue};
@@ -66,6 +67,7 @@ impl ControlLoop {
             }
         };
         self.is_listed = true;
+        let pids: BTreeMap<_, _> = active.iter().filter_map(|guest| Some((guest.id, guest.pid?))).collect();
         let (new, gone) = reconcile(&mut self.guests, active);
         work.extend(self.legacy.retain(|id| self.guests.contains_key(id)));
         for id in gone {
@@ -76,17 +78,19 @@ impl ControlLoop {
             tracing::info!(guest = %id, name = self.guests[id].next.name, "guest found");
         }
         for (&id, guest) in &mut self.guests {
-            let pid = crate::libvirt::qemu_pid(&self.options.pid_dir, &guest.next.name);
+            let pid = pids.get(&id).copied().or_else(|| qemu_pid(&self.options.pid_dir, guest.listed_name()));
             if let Some(pid) = pid.filter(|_| pid != guest.next.pid) {
                 guest.restarted(pid);
                 self.query_queue.mark_stale(id);
             }
-            guest.is_incoming = self.cluster.expects(&guest.next.name);
+            guest.is_incoming = self.cluster.expects(guest.listed_name());
             // Pacemaker can take over a running guest without any event in libvirt.
-            if let Some(manager) = manager_by_agent(Path::new("/"), &guest.next.name) {
-                Arc::make_mut(&mut guest.next.meta).rules.manager.get_or_insert(manager);
+            let is_plain = guest.next.meta.rules.manager.is_none();
+            let manager = manager_by_agent(Path::new("/"), guest.listed_name()).filter(|_| is_plain);
+            if manager.is_some() {
+                Arc::make_mut(&mut guest.next.meta).rules.manager = manager;
             }
-            self.query_queue.enqueue(id, guest, []);
+            self.query_queue.enqueue(id, guest, manager.map(|_| GuestQuery::Metadata));
         }
         self.send_queries(&mut work);
         work
@@ -228,8 +232,16 @@ impl ControlLoop {
         work
     }
 
+    /// Whether queries about guests can be answered.
+    pub(super) fn can_ask(&self) -> bool {
+        match &self.libvirt {
+            LibvirtState::Away(why) => why == LIBVIRT_UNUSED,
+            state => *state == LibvirtState::Connected,
+        }
+    }
+
     pub(super) fn list_guests(&mut self, work: &mut Vec<Work>) {
-        if self.list_wanted && !self.list_in_flight && self.libvirt == LibvirtState::Connected {
+        if self.list_wanted && !self.list_in_flight && self.can_ask() {
             self.list_wanted = false;
             self.list_in_flight = true;
             work.push(Work::ListGuests);
@@ -238,7 +250,7 @@ impl ControlLoop {
 
     /// Queues the periodic queries, staggered across ticks by each guest's index.
     pub(super) fn schedule_queries(&mut self, work: &mut Vec<Work>) {
-        if self.libvirt != LibvirtState::Connected {
+        if !self.can_ask() {
             return;
         }
         if self.tick.is_multiple_of(self.options.ticks(RESYNC_MS)) {
@@ -248,7 +260,7 @@ impl ControlLoop {
         let least_ms = (self.guests.len() as u64).div_ceil(GUESTS_PER_S) * 1000;
         let every = |ms: u64| self.options.ticks(ms.max(least_ms));
         for (slot, (&id, guest)) in self.guests.iter_mut().enumerate() {
-            guest.is_incoming = self.cluster.expects(&guest.next.name);
+            guest.is_incoming = self.cluster.expects(guest.listed_name());
             let phase = self.tick + slot as u64;
             let may_be_turned =
                 self.readback_time < SLOW_READBACK && phase.is_multiple_of(every(READBACK_TURNED_MS));

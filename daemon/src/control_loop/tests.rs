@@ -73,7 +73,7 @@ impl Rig {
             w,
             Work::ListGuests
         )));
-        let found = Ok(vec![GuestRef { id: A, name: "a".to_owned() }]);
+        let found = Ok(vec![GuestRef { id: A, name: "a".to_owned(), pid: None }]);
         assert_eq!(asked(&self.control.on_guests(found)), GuestQuery::ALL.map(|query| (A, query)));
     }
 }
@@ -322,7 +322,8 @@ fn requests_are_answered() {
 fn a_crowd_is_read_guest_by_guest() {
     let mut rig = Rig::new();
     rig.control.on_libvirt(MonoNs(0), LibvirtEvent::Connected);
-    let crowd = (0..50).map(|n| GuestRef { id: GuestId([n; 16]), name: format!("g{n}") }).collect();
+    let crowd =
+        (0..50).map(|n| GuestRef { id: GuestId([n; 16]), name: format!("g{n}"), pid: None }).collect();
     let (mut out, mut order) = (rig.control.on_guests(Ok(crowd)), Vec::new());
     while !out.is_empty() {
         assert!(out.len() <= 3, "{out:?}");
@@ -350,7 +351,7 @@ fn who_wants_much_stands_in_line_and_who_is_gone_keeps_a_place() {
     let mut rig = Rig::new();
     rig.connect();
     let b = GuestId([2; 16]);
-    let named = |id, name: &str| GuestRef { id, name: name.to_owned() };
+    let named = |id, name: &str| GuestRef { id, name: name.to_owned(), pid: None };
     assert!(rig.control.on_guests(Ok(vec![named(A, "a"), named(b, "b")])).is_empty(), "three are out");
     assert!(rig.control.on_libvirt(MonoNs(0), LibvirtEvent::Tunable(A)).is_empty());
     let next = rig.control.on_knobs(A, Ok(BTreeMap::new()));

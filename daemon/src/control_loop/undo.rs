@@ -8,7 +8,6 @@ use super::{ControlLoop, Work};
 use crate::handle::{Reply, RequestError};
 use std::collections::{BTreeMap, BTreeSet};
 use trimtab_base::units::{GuestId, MonoNs, UnixMs};
-use trimtab_cluster::state::LibvirtState;
 use trimtab_tuner::control::Families;
 use trimtab_tuner::decision::{Holdings, Step};
 use trimtab_tuner::engine::Command;
@@ -204,7 +203,7 @@ impl ControlLoop {
     /// The likely reason why a guest's knobs are not restored yet.
     fn obstacle(&self, id: GuestId) -> &'static str {
         match self.guests.get(&id) {
-            _ if self.libvirt != LibvirtState::Connected => "libvirt is away",
+            _ if !self.can_ask() => "libvirt is away",
             None => "libvirt does not list it",
             Some(guest) if guest.next.unresponsive => "does not answer",
             Some(guest) if guest.next.job_active => "a libvirt job is active",

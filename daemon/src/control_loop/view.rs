@@ -3,6 +3,7 @@
 use super::ControlLoop;
 use super::guests::TrackedGuest;
 use crate::handle::View;
+use crate::libvirt::Backend;
 use crate::records::{CauseRecord, GuestRecord, ManagerRecord, OffRecord, OriginalRecord, SignRecord};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use trimtab_cluster::health::{Severity, Sign, Standing};
 use trimtab_cluster::view::HostOff;
 use trimtab_store::SampleRow;
 use trimtab_tuner::advice::{may_be_job, spinning};
+use trimtab_tuner::control::Family;
 use trimtab_tuner::decision::HeldKnob;
 use trimtab_tuner::host::Guest;
 use trimtab_tuner::knob::Knob;
@@ -38,6 +40,7 @@ impl ControlLoop {
             lowered_from: self.lowered_from().map(|mode| mode.to_string()),
             paused: self.engine.is_paused(),
             libvirt: self.libvirt.to_string(),
+            platforms: Some(self.platforms()),
             store: self.store_health.clone(),
             sensors: self.sensor_status(machine.drives),
             cpus: host.cpus.keys().copied().collect::<CpuSet>().to_string(),
@@ -64,6 +67,22 @@ impl ControlLoop {
             cluster: self.cluster.view(),
         };
         self.view.send_replace(Arc::new(view));
+    }
+
+    fn platforms(&self) -> BTreeMap<String, u32> {
+        let mut counts = BTreeMap::new();
+        for name in self.guests.values().filter_map(platform) {
+            *counts.entry(name.to_owned()).or_default() += 1;
+        }
+        counts
+    }
+
+    /// The families of which the host backend has no knob for this guest.
+    fn untunable(&self, guest: &TrackedGuest, known: &Guest) -> Option<Vec<String>> {
+        let has_knob = |family: &&Family| known.knobs.values.keys().any(|knob| (family.owns)(*knob));
+        let missing = self.families().iter().filter(|family| !has_knob(family));
+        (guest.backend == Backend::Host && known.knobs.is_known())
+            .then(|| missing.map(|family| family.name.to_string()).collect())
     }
 
     /// What is being watched and what is not, by sensor.
@@ -94,6 +113,9 @@ impl ControlLoop {
         GuestRecord {
             uuid: id.to_string(),
             name: guest.next.name.clone(),
+            alias: guest.next.meta.alias.clone(),
+            platform: platform(guest).map(str::to_owned),
+            untunable: known.and_then(|known| self.untunable(guest, known)),
             state: guest.next.state.to_string(),
             pid: guest.next.pid,
             vcpus: guest.next.vcpus,
@@ -156,6 +178,10 @@ impl ControlLoop {
         };
         self.rates.guests.iter().map(row).collect()
     }
+}
+
+fn platform(guest: &TrackedGuest) -> Option<&'static str> {
+    guest.is_known.then(|| guest.next.meta.rules.manager.unwrap_or("libvirt"))
 }
 
 /// What is known of the spinning of a guest without a job, and how to mark it if it may be a node of one.

@@ -60,11 +60,22 @@ pub(super) fn find_guest(view: &View, text: &str) -> Result<GuestId, Error> {
     if let Some(id) = text.parse().ok().filter(|id| view.guests.contains_key(id)) {
         return Ok(id);
     }
-    let named = view.guests.iter().find(|(_, guest)| guest.name == text);
-    named.map(|(id, _)| *id).ok_or_else(|| {
-        let yet = if view.status.has_libvirt() { "" } else { " is known yet: libvirt does not answer" };
-        Error::NotFound(format!("no guest '{text}' on this host{yet}"))
-    })
+    let named =
+        view.guests.iter().filter(|(_, guest)| guest.name == text || guest.alias.as_deref() == Some(text));
+    match &named.map(|(id, _)| *id).collect::<Vec<_>>()[..] {
+        [id] => Ok(*id),
+        [] => {
+            let yet = if view.status.lacks_libvirt() { " is known yet: libvirt does not answer" } else { "" };
+            Err(Error::NotFound(format!("no guest '{text}' on this host{yet}")))
+        }
+        several => {
+            let uuids: Vec<String> = several.iter().map(GuestId::to_string).collect();
+            Err(Error::InvalidArgs(format!(
+                "several guests are called '{text}'; give one of {}",
+                uuids.join(", ")
+            )))
+        }
+    }
 }
 
 /// Like [`find_guest`], but also finds stopped guests: accepts any UUID, and looks names up in recent decisions.

@@ -3,8 +3,11 @@
 //! An open directory of /proc stays bound to its process or thread, even if the number is used again. So a thread is always found through
 //! the directory of its guest, and that was opened before the process was checked.
 
+use super::group::{self, CpuGroup};
+use super::starters::{guests_without_libvirt, unless_absent};
+use super::wire::Setting;
 use rustix::fs::{Access, AtFlags, CWD, Dir, Mode, OFlags, accessat, openat};
-use rustix::process::Pid;
+use rustix::process::{Pid, getpriority_process, setpriority_process};
 use rustix::thread::{sched_getaffinity, sched_setaffinity};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -31,18 +34,6 @@ fn read(dir: &OwnedFd, name: &str) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// `None` for a file or a process that does not exist.
-pub(super) fn unless_absent<T>(found: io::Result<T>) -> io::Result<Option<T>> {
-    match found {
-        Err(error)
-            if error.kind() == io::ErrorKind::NotFound || error.raw_os_error() == Some(libc::ESRCH) =>
-        {
-            Ok(None)
-        }
-        found => found.map(Some),
-    }
-}
-
 fn exists(dir: &OwnedFd) -> bool {
     accessat(dir, "stat", Access::EXISTS, AtFlags::empty()).is_ok()
 }
@@ -55,7 +46,7 @@ pub(super) struct Guests {
 }
 
 impl Guests {
-    /// Those that libvirt's pid files name.
+    /// Those that libvirt's pid files name, and those of Proxmox and Incus.
     pub(super) fn of_libvirt(pid_dir: &Path) -> Self {
         Self { pid_dir: Some(pid_dir.to_owned()), known: BTreeMap::new() }
     }
@@ -76,6 +67,12 @@ impl Guests {
                 guests.extend(unless_absent(std::fs::read(file))?.and_then(guest));
             }
         }
+        // They are listed again once they are open, so that no number can have gone to another process in between.
+        let opened: Vec<_> =
+            guests_without_libvirt()?.into_keys().filter_map(|pid| Guest::open(pid).ok()).collect();
+        let still = guests_without_libvirt()?;
+        let others = opened.into_iter().filter(|guest| still.contains_key(&guest.pid));
+        guests.extend(others.map(|guest| (guest.pid, Arc::new(guest))));
         Ok(guests)
     }
 
@@ -120,6 +117,49 @@ impl Guest {
             name.starts_with("CPU ") && names.insert(name)
         };
         self.threads().filter(is_vcpu).collect()
+    }
+
+    pub(super) fn set(&self, setting: &Setting) -> io::Result<()> {
+        let group = || CpuGroup::of(&read(&self.dir, "cgroup")).ok_or_else(group::none);
+        match setting {
+            Setting::Shares(shares) => group()?.set_shares(*shares),
+            Setting::Quota(us) => group()?.set_quota(*us),
+            Setting::Nice { from, to } => {
+                let renice = |tid| match getpriority_process(Pid::from_raw(tid))? {
+                    nice if nice == *from => Ok(setpriority_process(Pid::from_raw(tid), *to)?),
+                    _ => Ok(()),
+                };
+                // The daemon does not read the main thread, so that must never be the only one that is nicer.
+                let mut threads: Vec<Thread> = self.threads().collect();
+                if to > from {
+                    threads.reverse();
+                }
+                threads.iter().try_for_each(|thread| thread.change(renice))
+            }
+            Setting::Pin(vcpu, cpus) => {
+                let mut mask = rustix::thread::CpuSet::new();
+                let cpus = cpus.iter().map(|cpu| *cpu as usize);
+                cpus.filter(|cpu| *cpu < rustix::thread::CpuSet::MAX_CPU).for_each(|cpu| mask.set(cpu));
+                let is_it = |thread: &Thread| read(&thread.dir, "comm").starts_with(&format!("CPU {vcpu}/"));
+                let thread =
+                    self.threads().find(is_it).ok_or_else(|| io::Error::other("it has no such vCPU"))?;
+                thread.change(|tid| Ok(sched_setaffinity(Pid::from_raw(tid), &mask)?))
+            }
+        }
+    }
+
+    /// The kernel names a tap device in the `fdinfo` of each of its queues (`tun_chr_show_fdinfo`).
+    pub(super) fn taps(&self) -> Vec<String> {
+        let Ok(dir) = open_dir(&self.dir, "fdinfo") else { return Vec::new() };
+        let entries = Dir::read_from(&dir).into_iter().flatten().map_while(Result::ok);
+        let tap = |entry: rustix::fs::DirEntry| {
+            let text = read(&dir, entry.file_name().to_str().ok()?);
+            text.lines()
+                .find_map(|line| line.strip_prefix("iff:\t"))
+                .filter(|name| !name.is_empty())
+                .map(str::to_owned)
+        };
+        entries.filter_map(tap).collect::<BTreeSet<_>>().into_iter().collect()
     }
 
     /// libvirt sets the affinity of only the main thread, and leaves the other threads of its cgroup to the cpuset. But since Linux 6.2 a

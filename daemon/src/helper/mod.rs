@@ -1,25 +1,30 @@
-//! All that takes a capability: opening perf events, and setting the guests' threads. docs/reference/TRUST.md has the promises.
+//! All that takes a capability: opening perf events, and setting the guests' threads and cgroups. docs/reference/TRUST.md has the promises.
 //!
 //! `service` does it, in `trimtabd --helper` for the packaged daemon, and else in the caller's own process as far as that is allowed.
 //! [`Helper`] is the caller's end of both. Must not: use another module of the daemon, or take an event or a policy from the caller.
 
 mod deadline;
+pub mod group;
 mod guest;
 mod link;
 pub mod perf;
 mod reservations;
 mod server;
 mod service;
+mod starters;
+mod status;
 #[cfg(test)]
 mod tests;
 mod wire;
 
 pub use server::{end_reservations, serve};
+pub use starters::{Starter, guests_without_libvirt};
+pub use wire::Setting;
 
 use link::Link;
 use perf::{Found, Group, TraceFormat};
 use service::Service;
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Seek as _};
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -98,6 +103,20 @@ impl Helper {
         }
     }
 
+    /// How long a call waits.
+    pub fn patience(&self) -> Duration {
+        self.patience
+    }
+
+    /// Whether it is meant to change other users' processes, whether or not it answers now.
+    pub fn is_privileged(&self) -> bool {
+        match self.place {
+            Place::Socket(_) => true,
+            Place::Here => rustix::process::geteuid().is_root(),
+            Place::Off => false,
+        }
+    }
+
     /// Its state for `trimtabctl status`, as of the last call.
     pub fn status(&self) -> String {
         const LOST: &str = "no reservations for gangs, and qemu's own threads may stay pinned";
@@ -149,6 +168,27 @@ impl Helper {
     /// Gives the affinity of qemu's main thread to those of its companions that still have the one that it had `before`.
     pub fn follow_emulator(&self, pid: i32, before: &CpuSet) -> io::Result<()> {
         self.ask(&Request::Follow { pid, before: before.to_string() }).map(drop)
+    }
+
+    /// Changes a setting of the guest. If that fails with `TimedOut` or the helper [`is_away`], it may have changed all the same.
+    pub fn set(&self, pid: i32, setting: Setting) -> io::Result<()> {
+        self.ask(&Request::Set { pid, setting }).map(drop)
+    }
+
+    /// The names of the tap devices that the guest's qemu has open.
+    pub fn taps(&self, pid: i32) -> io::Result<Vec<String>> {
+        match self.ask(&Request::Taps { pid })? {
+            (Answer::Taps(names), _) => Ok(names),
+            _ => Err(unexpected()),
+        }
+    }
+
+    /// libvirt's `<domstatus>` of the guest `name`, without passwords.
+    pub fn libvirt_status(&self, pid: i32, name: String) -> io::Result<String> {
+        let mut file =
+            std::fs::File::from(self.ask(&Request::Status { pid, name })?.1.pop().ok_or_else(unexpected)?);
+        file.rewind()?;
+        io::read_to_string(file)
     }
 
     /// The guest's reservation in microseconds for each vCPU: `Some(None)` if it has none, and `None` if it cannot have one either.

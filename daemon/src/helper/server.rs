@@ -6,6 +6,7 @@
 use super::guest::Guests;
 use super::reservations;
 use super::service::Service;
+use super::status::PID_DIR;
 use super::wire::{self, Answer};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::{SocketFlags, accept_with, sockopt};
@@ -15,8 +16,6 @@ use std::path::Path;
 
 /// The only user whose connections are answered.
 const USER: &str = "trimtab";
-/// Where the system's libvirt names its qemu processes. Only root can write there.
-const PID_DIR: &str = "/run/libvirt/qemu";
 /// A daemon has two connections.
 const MAX_CLIENTS: usize = 16;
 

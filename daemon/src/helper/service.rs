@@ -1,8 +1,10 @@
 //! Carries out the requests.
 
-use super::guest::{Guests, unless_absent};
+use super::guest::Guests;
 use super::perf::{self, Found};
 use super::reservations::{self, Reservations};
+use super::starters::unless_absent;
+use super::status::{self, PID_DIR};
 use super::wire::{Answer, Reply, Request};
 use std::io;
 use std::os::fd::RawFd;
@@ -18,7 +20,7 @@ pub(super) struct Service {
 }
 
 impl Service {
-    /// Serves other processes, for the guests that have a pid file in this directory.
+    /// Serves other processes, for the guests that have a pid file in this directory, and those of Proxmox and Incus.
     pub(super) fn of_libvirt(pid_dir: &Path) -> Self {
         Self { guests: Guests::of_libvirt(pid_dir), found: None, reservations: Some(Reservations::new()) }
     }
@@ -47,6 +49,12 @@ impl Service {
             Request::Follow { pid, ref before } => {
                 let before = before.parse().map_err(|_| io::Error::other("that is no list of CPUs"))?;
                 self.guests.get(pid)?.follow_main_thread(&before).map(|()| Answer::Done)?
+            }
+            Request::Set { pid, ref setting } => self.guests.get(pid)?.set(setting).map(|()| Answer::Done)?,
+            Request::Taps { pid } => Answer::Taps(self.guests.get(pid)?.taps()),
+            Request::Status { pid, ref name } => {
+                self.guests.get(pid)?;
+                return Ok((Answer::Done, vec![status::open(Path::new(PID_DIR), name, pid)?]));
             }
             Request::Reservation { pid } => self.reservation(pid)?,
             Request::Reserve { pid, runtime_us } => {

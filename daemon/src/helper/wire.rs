@@ -27,6 +27,27 @@ pub(super) enum Request {
     Reservation { pid: i32 },
     Reserve { pid: i32, runtime_us: u64 },
     Release { pid: i32 },
+    Set { pid: i32, setting: Setting },
+    Taps { pid: i32 },
+    Status { pid: i32, name: String },
+}
+
+/// A setting of a guest that ends with its process.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Setting {
+    /// The shares or the weight of its cgroup.
+    Shares(u64),
+    /// The quota of its cgroup, in microseconds for each 100 ms.
+    Quota(Option<u64>),
+    /// The nice value of those of its threads that have this one. Any other is the admin's.
+    Nice {
+        /// The value that they have.
+        from: i32,
+        /// The value that they get.
+        to: i32,
+    },
+    /// The affinity of the vCPU with this number.
+    Pin(u32, Vec<u32>),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -36,6 +57,7 @@ pub(super) enum Answer {
     Counters(Vec<Event>),
     Format(TraceFormat),
     Scales(Vec<f64>),
+    Taps(Vec<String>),
     Reserved(u64),
     Reservable,
     Unreservable,

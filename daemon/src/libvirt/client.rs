@@ -66,6 +66,18 @@ impl LibvirtDbus {
         Self { link, task, knobs }
     }
 
+    /// A client for a host without libvirt-dbus. Its only event is `Absent`, and all calls fail with `Away`.
+    pub fn absent(config: LibvirtConfig) -> Self {
+        let link = Arc::new(Link::new(config));
+        link.give_up();
+        Self { link, task: tokio::spawn(async {}), knobs: &[] }
+    }
+
+    /// The PID of the guest's qemu, if it has one.
+    pub(crate) async fn pid(&self, id: GuestId) -> Result<Option<i32>, LibvirtError> {
+        Ok(super::qemu_pid(&self.link.config.pid_dir, &self.name(id).await?))
+    }
+
     /// Returns a function that wraps the guest's proxy in the `Target` on which knobs operate.
     fn target(&self, id: GuestId) -> impl FnOnce(DomainProxy<'static>) -> Target + Send + use<> {
         let (name, pid_dir) = (self.link.names.label(id), self.link.config.pid_dir.clone());
@@ -242,7 +254,7 @@ impl Hypervisor for LibvirtDbus {
         let mut guests = Vec::with_capacity(paths.len());
         for id in paths.iter().filter_map(|path| guest_of(path.as_str())) {
             match self.name(id).await {
-                Ok(name) => guests.push(GuestRef { id, name }),
+                Ok(name) => guests.push(GuestRef { id, name, pid: None }),
                 Err(LibvirtError::Gone(_) | LibvirtError::Refused { .. }) => {}
                 Err(error) => return Err(error),
             }

@@ -10,14 +10,14 @@ use tokio::sync::Notify;
 
 /// The pending events.
 #[derive(Debug, Default)]
-pub(super) struct EventSet {
+pub(crate) struct EventSet {
     pending: Mutex<BTreeSet<LibvirtEvent>>,
     arrived: Notify,
 }
 
 impl EventSet {
     /// Adds an event without blocking.
-    pub(super) fn push(&self, event: LibvirtEvent) {
+    pub(crate) fn push(&self, event: LibvirtEvent) {
         use LibvirtEvent::{Connected, Disconnected};
         let mut pending = self.lock();
         match event {
@@ -30,7 +30,7 @@ impl EventSet {
     }
 
     /// Waits for the next event. Cancellation-safe.
-    pub(super) async fn next(&self) -> LibvirtEvent {
+    pub(crate) async fn next(&self) -> LibvirtEvent {
         loop {
             if let Some(event) = self.take() {
                 return event;

@@ -235,7 +235,12 @@ impl World {
 impl Hypervisor for FakeHypervisor {
     async fn guests(&self) -> Result<Vec<GuestRef>, LibvirtError> {
         self.check_connected()?;
-        Ok(self.world().guests.iter().map(|(&id, guest)| GuestRef { id, name: guest.name.clone() }).collect())
+        Ok(self
+            .world()
+            .guests
+            .iter()
+            .map(|(&id, guest)| GuestRef { id, name: guest.name.clone(), pid: None })
+            .collect())
     }
 
     async fn bulk_stats(&self) -> Result<Vec<GuestStats>, LibvirtError> {

@@ -75,6 +75,12 @@ impl Link {
         }
     }
 
+    /// Says that there will be no connection.
+    pub(super) fn give_up(&self) {
+        "libvirt-dbus is not installed".clone_into(&mut self.lock().why);
+        self.events.push(LibvirtEvent::Absent);
+    }
+
     /// The connection for calls.
     pub(super) fn calls(&self) -> Result<Connection, LibvirtError> {
         let state = self.lock();

@@ -1,7 +1,8 @@
 //! Detects guests that another management system, such as OpenStack or Pacemaker, starts and stops.
 //!
-//! If such a guest were migrated away, its manager would start a second instance on the same disk.
+//! Their definitions are the manager's. And if such a guest were migrated away, its manager would start a second instance on the same disk.
 
+use super::child;
 use std::path::Path;
 
 /// Prefixes of the metadata namespaces that identify each manager.
@@ -39,6 +40,16 @@ fn by_xml(domain: roxmltree::Node<'_, '_>) -> Option<&'static str> {
         node.descendants().any(|node| node.text().is_some_and(|text| text.contains(CLOUDSTACK_MAKE)))
     };
     by_metadata.or_else(|| child("sysinfo").is_some_and(is_cloudstacks).then_some(CLOUDSTACK))
+}
+
+/// `PROJECT/NAME` of a guest of Nova's (`LibvirtConfigGuestMetaNovaInstance`). Its owner has chosen the second part.
+pub(super) fn shown_name(domain: roxmltree::Node<'_, '_>) -> Option<String> {
+    let is_novas = |node: &roxmltree::Node<'_, '_>| {
+        node.tag_name().namespace().is_some_and(|namespace| namespace.starts_with(NAMESPACES[0].0))
+    };
+    let instance = child(domain, "metadata")?.children().find(is_novas)?;
+    let project = child(child(instance, "owner")?, "project")?.text()?;
+    Some(format!("{project}/{}", child(instance, "name")?.text()?))
 }
 
 /// Detects a manager by the files of its agent on this host.

@@ -35,9 +35,11 @@ pub fn of_domain(xml: &str) -> Result<Metadata, roxmltree::Error> {
         held: element(super::held::NAMESPACE),
         mark: find(MARK_NAMESPACE).and_then(|node| node.text()?.parse().ok()),
         manager,
+        shown_name: managers::shown_name(document.root_element()),
         is_named_by_user: find(NODE_NAMESPACE).is_some_and(|node| node.has_attribute(NAMED_BY_USER)),
         disks: disks::places(document.root_element()),
         definition: Definition { origin, ..definition::parse(document.root_element()) },
+        ..Metadata::default()
     })
 }
 

@@ -9,7 +9,7 @@ pub mod config;
 mod definition;
 pub(crate) mod disks;
 mod errors;
-mod events;
+pub(crate) mod events;
 pub mod fake;
 pub mod fake_lookups;
 pub mod held;
@@ -61,6 +61,8 @@ pub struct GuestRef {
     pub id: GuestId,
     /// Current name.
     pub name: String,
+    /// Its qemu, if libvirt's pid files do not name that.
+    pub pid: Option<i32>,
 }
 
 /// One domain's part of `GetAllDomainStats`. Values that libvirt did not report are `None`.
@@ -141,6 +143,16 @@ pub enum LibvirtError {
     Away(String),
 }
 
+/// The way to a guest's knobs, and the place of its record.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Backend {
+    /// libvirt-dbus, which changes the live definition.
+    #[default]
+    Libvirt,
+    /// The host's cgroups and threads.
+    Host,
+}
+
 /// What Trimtab extracts from a domain's live XML.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Metadata {
@@ -152,6 +164,12 @@ pub struct Metadata {
     pub mark: Option<Mark>,
     /// The management system that owns the guest, if any.
     pub manager: Option<&'static str>,
+    /// The name by which its manager's admins know it.
+    pub shown_name: Option<String>,
+    /// The backend that tunes it.
+    pub backend: Backend,
+    /// Why its backend wants its knobs back, and no new change for now.
+    pub hands_off: Option<&'static str>,
     /// It is a node of a user's virtual cluster.
     pub is_named_by_user: bool,
     /// Its writable disks.
@@ -172,6 +190,12 @@ pub struct Found {
     target: Option<Arc<knobs::Target>>,
 }
 
+impl From<KnobValues> for Found {
+    fn from(values: KnobValues) -> Self {
+        Self { values, target: None }
+    }
+}
+
 /// A notification from libvirt. Pending events are delivered in the order of these variants, so a stopped guest is not queried first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LibvirtEvent {
@@ -179,6 +203,8 @@ pub enum LibvirtEvent {
     Disconnected(String),
     /// The connection is up. Events may have been missed, so everything has to be read again.
     Connected,
+    /// libvirt-dbus is not installed, so there will be no connection. The guests can be listed without it.
+    Absent,
     /// A domain was started, stopped, paused, resumed or renamed.
     Lifecycle(GuestId),
     /// A domain's metadata or devices have changed.
@@ -208,7 +234,7 @@ pub trait Hypervisor: lookups::Lookups {
         id: GuestId,
         _wanted: &[Knob],
     ) -> impl Future<Output = Result<Found, LibvirtError>> + Send {
-        async move { Ok(Found { values: self.knobs(id).await?, target: None }) }
+        async move { self.knobs(id).await.map(Found::from) }
     }
     /// Changes one knob of the running guest, never its persistent definition. `found` is what has just been read of that guest.
     fn set_knob(

@@ -52,7 +52,7 @@ pub(crate) async fn expire_inherited(
     };
     let [live, stored] =
         [current, stored].map(|xml| Some(recorded_knobs(Document::parse(&xml).ok()?.root_element())));
-    if live.is_some() && live == stored {
+    if live.as_ref().is_some_and(|knobs| !knobs.is_empty()) && live == stored {
         tracing::warn!(
             "{name}: its definition was taken from a tuned guest, so its knobs are put back at each start"
         );

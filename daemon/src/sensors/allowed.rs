@@ -14,8 +14,8 @@ use trimtab_base::topology::{CpuSet, Topology};
 use trimtab_client::host::parse::cpu_list;
 use trimtab_client::host::topology;
 
-/// libvirt's partition for guests: under systemd, and without.
-const PARTITIONS: [&str; 2] = ["machine.slice", "machine"];
+/// The partition for guests: Proxmox's, and libvirt's under systemd and without.
+const PARTITIONS: [&str; 3] = ["qemu.slice", "machine.slice", "machine"];
 /// CPUs taken from the scheduler at boot (`isolcpus=`), below the sysfs root.
 const ISOLATED: &str = "devices/system/cpu/isolated";
 

@@ -6,6 +6,7 @@
 
 use super::host::Pressure;
 use crate::absent::has_cpu_limit;
+use crate::helper::group::{machine_level, membership};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use trimtab_tuner::sample::{CpuGroups, PsiSet};
@@ -172,7 +173,7 @@ impl GuestGroup {
 }
 
 /// Whether a group has a CPU quota in `cpu.cfs_quota_us` (v1) or `cpu.max` (v2).
-fn has_quota(dir: &Path) -> bool {
+pub(crate) fn has_quota(dir: &Path) -> bool {
     let read = |name: &str| std::fs::read_to_string(dir.join(name)).ok();
     let limit = read("cpu.cfs_quota_us").or_else(|| read("cpu.max"));
     limit.is_some_and(|text| has_cpu_limit(&text))
@@ -215,34 +216,4 @@ pub(super) fn group_dir(proc_root: &Path, pid: i32, root: &Path, controller: &st
 
 fn memberships(proc_root: &Path, pid: i32) -> String {
     std::fs::read_to_string(proc_root.join(format!("{pid}/cgroup"))).unwrap_or_default()
-}
-
-/// Finds the path for a v1 `controller`, or the v2 path if that is empty, in `/proc/PID/cgroup`. Lines are `ID:CONTROLLERS:PATH`.
-fn membership<'a>(text: &'a str, controller: &str) -> Option<&'a str> {
-    text.lines().find_map(|line| {
-        let (number, rest) = line.split_once(':')?;
-        let (controllers, path) = rest.split_once(':')?;
-        let is_v2 = number == "0" && controllers.is_empty();
-        let wanted =
-            if controller.is_empty() { is_v2 } else { controllers.split(',').any(|c| c == controller) };
-        wanted.then_some(path)
-    })
-}
-
-/// Truncates a cgroup path to the machine-level group of libvirt or Proxmox. `None` if it has none or lies outside our cgroup namespace.
-pub(super) fn machine_level(path: &str) -> Option<&str> {
-    let mut end = 0;
-    for part in path.split('/') {
-        end += part.len();
-        if part == ".." {
-            return None;
-        }
-        let by_systemd = part.starts_with("machine-qemu") && part.ends_with(".scope");
-        let by_proxmox = part.ends_with(".scope") && path[..end - part.len()].ends_with("/qemu.slice/");
-        if by_systemd || by_proxmox || part.ends_with(".libvirt-qemu") {
-            return path.get(..end);
-        }
-        end += 1;
-    }
-    None
 }

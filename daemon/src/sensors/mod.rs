@@ -26,6 +26,7 @@ mod together;
 mod tuners;
 mod vhost;
 
+pub(crate) use cgroup::has_quota;
 pub use energy::Energy;
 pub use hardware::Hardware;
 pub use stalls::{StallsFor, count_events};

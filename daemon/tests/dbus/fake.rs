@@ -1,24 +1,23 @@
 //! A scripted control loop behind a `Handle`: two guests, three decisions, and every request noted.
 
+mod cluster;
 mod layout;
 mod rates;
 
+use cluster::{cluster, moves};
 use rates::rates;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use tokio::sync::{mpsc, watch};
 use trimtab_base::units::{GuestId, UnixMs};
-use trimtab_cluster::peer::HostId;
-use trimtab_cluster::plan::{self, Constraints, Guest, Host};
-use trimtab_cluster::summary::{Admission, Summary};
-use trimtab_cluster::version::Version;
+use trimtab_cluster::plan::{self, Host};
 use trimtab_tuner::advice::Advice;
 use trimtab_tuner::control::placement::{self, EMULATOR, vcpu};
 use trimtab_tuner::control::priority::{self, SHARES};
 use trimtab_tuner::decision::{Decision, GuestSpeed, Step, Verdict};
 use trimtab_tuner::knob::{Knob, KnobValue};
 use trimtab_tuner::model::{CpuLoad, CpuUse};
-use trimtabd::handle::{ClusterView, Filter, Handle, MoveView, PeerView, Request, RequestError, View};
+use trimtabd::handle::{Filter, Handle, Request, RequestError, View};
 use trimtabd::records::{
     CauseRecord, FigureRecord, GainRecord, GuestRecord, LostRecord, ManagerRecord, NoteRecord, OffRecord,
     OriginalRecord, SpeedRecord,
@@ -271,6 +270,7 @@ fn first_view() -> View {
             text: "DIMM A1 (mc0/dimm0): 12 corrected errors".to_owned(),
             ..Default::default()
         }]),
+        platforms: Some([("Proxmox".to_owned(), 1), ("libvirt".to_owned(), 1)].into()),
         awaits_restart: Some(vec!["dbus.group".to_owned()]),
     };
     View {
@@ -285,66 +285,14 @@ fn first_view() -> View {
     }
 }
 
-/// One other host, and a guest that should go there.
-fn cluster() -> ClusterView {
-    let guest = |name: &str| Guest {
-        name: name.to_owned(),
-        cores: 1.5,
-        memory_mib: 512,
-        used_mib: None,
-        disks_mib: 0,
-        rules: Constraints { stay: name == "writer", ..Constraints::default() },
-        hold: None,
-    };
-    let own =
-        Host::new("hosta".to_owned(), Some(2.0), Some(16 << 10), vec![guest("burner"), guest("writer")]);
-    let other = Host::new("hostb".to_owned(), Some(8.0), Some(64 << 10), Vec::new());
-    let peer = PeerView {
-        address: ([10, 0, 0, 2], 7246).into(),
-        summary: Some(Summary { version: Some(Version(0, 1, 0)), ..other.summary.clone() }),
-        reason: None,
-        outsider: None,
-    };
-    ClusterView {
-        copy_mib_per_s: None,
-        state: "ok".into(),
-        address: Some(([10, 0, 0, 1], 7246).into()),
-        peers: [(HostId(0xb), peer)].into(),
-        plan: Arc::new(plan::whole(vec![own, other], 0)),
-        admission: Admission::Open,
-        moves: moves(),
-        ..ClusterView::default()
-    }
-}
-
-/// One under way, and one that is over.
-fn moves() -> Vec<MoveView> {
-    vec![
-        MoveView {
-            state: "copying, 120 MiB left".into(),
-            why: "hosta is short of CPU: 2.5 cores wanted of 2".to_owned(),
-            expected_s: Some(3.2),
-            ..moved("1-1-2", "burner", "hosta", "hostb")
-        },
-        MoveView {
-            state: "moved".into(),
-            seconds: Some(1.25),
-            downtime_s: Some(0.31),
-            ..moved("b-4-1", "writer", "hostb", "hosta")
-        },
-    ]
-}
-
-fn moved(id: &str, guest: &str, from: &str, to: &str) -> MoveView {
-    let [id, guest, from, to] = [id, guest, from, to].map(str::to_owned);
-    MoveView { id, guest, from, to, began: UnixMs(NOON), ..MoveView::default() }
-}
-
 /// The writer as first seen.
 pub(crate) fn writer() -> GuestRecord {
     GuestRecord {
         name: "writer".to_owned(),
         uuid: WRITER.to_owned(),
+        alias: Some("100".to_owned()),
+        platform: Some("Proxmox".to_owned()),
+        untunable: Some(vec!["disk".to_owned(), "memory".to_owned()]),
         state: "running".to_owned(),
         pid: Some(4711),
         vcpus: Some(1),
@@ -382,15 +330,14 @@ pub(crate) fn writer() -> GuestRecord {
         bottleneck: "io-service".to_owned(),
         profile: "w1-io".to_owned(),
         anomaly: Some("waits for CPUs 4.2 times as much as such a load usually does".to_owned()),
-        not_tuned: None,
         knobs: Arc::new(BTreeMap::from([
             ("emulator.affinity".to_owned(), "0".to_owned()),
             ("iothread1.affinity".to_owned(), "0-1".to_owned()),
             ("vcpu0.affinity".to_owned(), "1".to_owned()),
         ])),
-        why_nothing: None,
         originals: vec![held(EMULATOR, "0"), held(vcpu(0), "1")],
         going_back: [(vcpu(0).to_string(), "0-1".to_owned())].into(),
+        ..GuestRecord::default()
     }
 }
 

@@ -1,6 +1,15 @@
   <interface name="org.trimtab1.Guest">
     <property name="Name" type="s" access="read">
-      <annotation name="org.gtk.GDBus.DocString" value="Current name of the domain."/>
+      <annotation name="org.gtk.GDBus.DocString" value="Current name of the domain. A guest of Nova's is called PROJECT/NAME, and one of Proxmox's NUMBER/NAME."/>
+    </property>
+    <property name="Alias" type="s" access="read">
+      <annotation name="org.gtk.GDBus.DocString" value="The other name of such a guest: libvirt's name, or Proxmox's number. Missing for other guests."/>
+    </property>
+    <property name="Platform" type="s" access="read">
+      <annotation name="org.gtk.GDBus.DocString" value="The manager that owns it, or libvirt; missing until the guest has been read."/>
+    </property>
+    <property name="Untunable" type="as" access="read">
+      <annotation name="org.gtk.GDBus.DocString" value="The families that have no knob on its platform; missing unless it is tuned on the host instead of through libvirt."/>
     </property>
     <property name="Uuid" type="s" access="read">
       <annotation name="org.freedesktop.DBus.Property.EmitsChangedSignal" value="const"/>

@@ -122,7 +122,10 @@
       <annotation name="org.gtk.GDBus.DocString" value="Whether the admin has paused tuning. Sampling continues."/>
     </property>
     <property name="Libvirt" type="s" access="read">
-      <annotation name="org.gtk.GDBus.DocString" value="connected, or why libvirt is unreachable."/>
+      <annotation name="org.gtk.GDBus.DocString" value="connected, or why libvirt is unreachable or not used."/>
+    </property>
+    <property name="Platforms" type="a{su}" access="read">
+      <annotation name="org.gtk.GDBus.DocString" value="The number of guests of each platform, such as libvirt, OpenStack Nova, Proxmox or Incus."/>
     </property>
     <property name="Store" type="s" access="read">
       <annotation name="org.gtk.GDBus.DocString" value="ok, or what the journal has lost and why."/>

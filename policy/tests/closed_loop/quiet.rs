@@ -48,7 +48,7 @@ fn excluded_guests_and_families_are_never_turned() {
 }
 
 #[test]
-fn guests_of_a_manager_are_pinned_only_while_the_admin_asks_for_it() {
+fn guests_of_a_manager_are_pinned_only_while_the_admin_allows_it() {
     let (mut w, ..) = World::neighbours(2048, Mode::Enforce, 1);
     for guest in w.host.guests.values_mut() {
         let mut meta = GuestMeta { excluded_knobs: [PRIORITY].into(), ..GuestMeta::clone(&guest.meta) };

@@ -223,6 +223,9 @@ pub struct GuestMeta {
     pub is_move_pending: bool,
     /// It is a node of a virtual cluster, whose user has chosen its name. The admin's rules do not see that name.
     pub is_named_by_user: bool,
+    /// A second name that rules match: libvirt's, or Proxmox's number, where the guest is shown by its manager's name. Not recorded.
+    #[serde(skip)]
+    pub alias: Option<String>,
 }
 
 /// The weight of a guest with default settings.

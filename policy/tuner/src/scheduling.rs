@@ -55,8 +55,9 @@ impl Scheduling {
     ) -> Self {
         let value = |knob| guest.knobs.values.get(&knob).map(|value| changed(knob).unwrap_or(value));
         let number = |knob| value(knob)?.number();
-        // Without cgroups each thread is scheduled on its own, so the weight grows with the vCPU count.
-        let threads = if host.cpu_groups == CpuGroups::None { guest.known_vcpus() } else { 1 };
+        // Without a cgroup of the guest's own, each thread is scheduled on its own, so the weight grows with the vCPU count.
+        let has_no_group = host.cpu_groups == CpuGroups::None || number(NICE).is_some();
+        let threads = if has_no_group { guest.known_vcpus() } else { 1 };
         let by_nice = || f64::from(threads) * NICE_STEP.powf(-number(NICE).unwrap_or(0) as f64);
         let shares = number(SHARES).zip(shares_range(host.cpu_groups));
         let mut cpus = Vec::new();

@@ -11,6 +11,7 @@ cp trimtab.rules trimtab-vc.rules /run/polkit/rules.d
 cp org.trimtab1.conf org.trimtab1.vcluster.conf trimtab-moves.conf /etc/dbus-1/system.d
 for file in passwd group; do mount --bind "/run/users/etc/$file" "/etc/$file"; done
 for dir in actions rules.d; do [ ! -d "/usr/share/polkit-1/$dir" ] || mount --bind "/run/polkit/$dir" "/usr/share/polkit-1/$dir"; done
+install -d -m 750 -o trimtab -g trimtab /run/trimtab/held
 # The services' users may not be allowed to reach the build directory.
 mount --bind "$2" /run/programs
 busctl call org.freedesktop.DBus /org/freedesktop/DBus org.freedesktop.DBus ReloadConfig

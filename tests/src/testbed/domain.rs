@@ -123,6 +123,15 @@ impl GuestSpec {
     pub fn independent(self) -> Self {
         self.setting("<trimtab:vcpus independent='yes'/>")
     }
+    /// Gives it the metadata by which OpenStack Nova marks its guests.
+    #[must_use]
+    pub fn of_nova(mut self, project: &str, name: &str) -> Self {
+        self.metadata += &format!(
+            "<nova:instance xmlns:nova='http://openstack.org/xmlns/libvirt/nova/1.1'><nova:name>{name}</nova:name>\
+             <nova:owner><nova:project uuid='0'>{project}</nova:project></nova:owner></nova:instance>"
+        );
+        self
+    }
     /// Adds an element to Trimtab's metadata.
     fn setting(mut self, element: &str) -> Self {
         const END: &str = "</trimtab:guest>";

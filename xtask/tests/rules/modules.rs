@@ -21,6 +21,7 @@ const MAY_SEE: &[(&str, Option<&[&str]>)] = &[
             "libvirt::knobs",
             "libvirt::metadata",
             "libvirt::virsh",
+            "qemu",
             "recording",
             "records",
             "sensors",
@@ -40,6 +41,25 @@ const MAY_SEE: &[(&str, Option<&[&str]>)] = &[
     ("handle", Some(&[])),
     ("helper", Some(&[])),
     ("libvirt", Some(&["absent", "helper"])),
+    ("qemu", Some(&["libvirt", "libvirt::metadata"])),
+    (
+        "host",
+        Some(&["absent", "helper", "libvirt", "libvirt::knobs", "libvirt::metadata", "qemu", "sensors"]),
+    ),
+    (
+        "backends",
+        Some(&[
+            "helper",
+            "host",
+            "libvirt",
+            "libvirt::events",
+            "libvirt::held",
+            "libvirt::knobs",
+            "libvirt::lookups",
+            "libvirt::moving",
+            "qemu",
+        ]),
+    ),
     ("sensors", Some(&["absent", "helper", "libvirt"])),
     ("actuators", Some(&["libvirt", "libvirt::held"])),
     ("turns", Some(&["libvirt"])),
@@ -158,7 +178,8 @@ fn a_forbidden_view_is_found() {
 /// Knob families that only a few files may name: their own, the fake libvirt, the translation of shares between cgroup versions, and the
 /// advice.
 const FAMILIES: [&str; 2] = ["placement", "priority"];
-const NAME_FAMILIES: [&str; 7] = [
+const NAME_FAMILIES: [&str; 8] = [
+    "daemon/src/host/knobs.rs",
     "policy/tuner/src/advice/",
     "policy/tuner/src/control/",
     "daemon/src/libvirt/knobs/",

@@ -26,7 +26,7 @@ pub(crate) async fn list(client: &Client, output: &Output) -> Result<(), Failure
     let json: Vec<_> = guests.iter().map(json::guest).collect();
     let status = client.status().await?;
     output.print(&json, |output| match guests.is_empty() {
-        true if status.has_libvirt() => "No guests.".to_owned(),
+        true if !status.lacks_libvirt() => "No guests.".to_owned(),
         true => format!("No guests are known yet (libvirt: {}).", status.libvirt),
         false => table(&guests).render(output),
     })
@@ -91,11 +91,22 @@ pub(crate) async fn show(client: &Client, output: &Output, name: &str) -> Result
     output.print(&(), |output| render(&guest, &counters, &recent, output))
 }
 
+/// Who owns the guest, and what cannot be tuned there.
+fn platform(g: &GuestRecord) -> String {
+    let mut text = or_absent(g.platform.clone());
+    text.extend(g.alias.iter().map(|alias| format!(" ({alias})")));
+    text.extend(
+        g.untunable.iter().map(|families| format!("; tuned on the host, without {}", families.join(", "))),
+    );
+    text
+}
+
 /// The lines at the top of `guest`, each with its label.
 fn summary(g: &GuestRecord, counters: &BTreeMap<String, f64>) -> Vec<(&'static str, String)> {
     let gain = g.gain.as_ref().map(|it| gains::describe(it).join(&format!("\n{:14}", "")));
     vec![
         ("UUID", g.uuid.clone()),
+        ("Platform", platform(g)),
         ("State", g.state.clone()),
         ("Process", or_absent(g.pid)),
         ("vCPUs", or_absent(g.vcpus)),

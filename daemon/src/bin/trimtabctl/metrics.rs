@@ -96,7 +96,9 @@ impl Families {
         let info = [("version", status.version.clone()), ("mode", status.mode.clone())];
         all.add("trimtab_info", "The daemon and its mode.", info.into(), 1.0);
         let connected = f64::from(u8::from(status.has_libvirt()));
-        all.add("trimtab_libvirt_connected", "Whether libvirt answers the daemon.", [].into(), connected);
+        if status.has_libvirt() || status.lacks_libvirt() {
+            all.add("trimtab_libvirt_connected", "Whether libvirt answers the daemon.", [].into(), connected);
+        }
         let about = "Times that the daemon has sensed its host.";
         all.add("trimtab_ticks_total", about, [].into(), status.ticks as f64);
         for sign in status.signs.iter().flatten() {

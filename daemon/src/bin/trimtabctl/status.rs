@@ -52,15 +52,15 @@ fn render(
     let objective = number(status.objective, 3);
     let mut lines = vec![
         ("Mode", mode),
-        ("libvirt", good(&status.libvirt, status.has_libvirt())),
+        ("libvirt", good(&status.libvirt, !status.lacks_libvirt())),
         ("Journal", good(&status.store, status.is_journal_whole())),
-        ("Guests", status.guest_count.to_string()),
+        ("Guests", guests(status)),
         ("Objective", format!("{objective} (0 to 1, last interval)")),
         (
             "Host",
             match status.last_tick {
                 None => "not measured yet".to_owned(),
-                Some(_) if status.cpus.is_empty() && !status.has_libvirt() => {
+                Some(_) if status.cpus.is_empty() && status.lacks_libvirt() => {
                     "not measured without libvirt".to_owned()
                 }
                 Some(_) if status.cpus.is_empty() => {
@@ -107,6 +107,17 @@ fn render(
         let _ = writeln!(text, "{name:>11}: {value}");
     }
     text
+}
+
+/// The number of guests, in all and on each platform.
+fn guests(status: &ManagerRecord) -> String {
+    let each: Vec<String> =
+        status.platforms.iter().flatten().map(|(name, count)| format!("{count} of {name}")).collect();
+    if each.is_empty() {
+        status.guest_count.to_string()
+    } else {
+        format!("{} ({})", status.guest_count, each.join(", "))
+    }
 }
 
 /// The mode, in green while tuning is active and in yellow otherwise.

@@ -11,7 +11,7 @@ pub(super) fn guest(id: GuestId, guest: &TrackedGuest) -> GuestFacts<'_> {
     let (sample, meta) = (&guest.next, &guest.next.meta);
     GuestFacts {
         id,
-        name: &sample.name,
+        name: guest.listed_name(),
         rules: &meta.rules,
         is_excluded: meta.excluded,
         stays_because: meta.stays_because.as_deref(),

@@ -125,7 +125,7 @@ fn of_a_guest_that_is_expected_only_the_metadata_is_read() {
     let needs = Needs { copy: true, ..Needs::new_guest(Guest::new("a", 0.1, 128)) };
     hear(&mut rig, Message::Ask(Question::Reserve(MARK.id, needs)));
     rig.control.on_libvirt(NOW, LibvirtEvent::Connected);
-    let asked = rig.control.on_guests(Ok(vec![GuestRef { id: A, name: "a".to_owned() }]));
+    let asked = rig.control.on_guests(Ok(vec![GuestRef { id: A, name: "a".to_owned(), pid: None }]));
     // Any other query would block until the guest has come.
     assert!(matches!(asked[..], [Work::QueryGuest(_, _, GuestQuery::Metadata)]), "{asked:?}");
     rig.now = NOW.after_ms(10_000).0;

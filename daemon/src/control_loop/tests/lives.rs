@@ -32,7 +32,7 @@ impl Drop for Qemu {
 }
 
 fn present() -> Result<Vec<GuestRef>, LibvirtError> {
-    Ok(vec![GuestRef { id: A, name: "a".to_owned() }])
+    Ok(vec![GuestRef { id: A, name: "a".to_owned(), pid: None }])
 }
 
 fn shares(shares: i64) -> Result<BTreeMap<Knob, KnobValue>, LibvirtError> {

@@ -112,8 +112,9 @@ impl Running {
         let mut queue = std::collections::VecDeque::from(work);
         while let Some(item) = queue.pop_front() {
             queue.extend(match item {
-                Work::ListGuests => control
-                    .on_guests(Ok(GUESTS.map(|(id, name, _)| GuestRef { id, name: name.to_owned() }).into())),
+                Work::ListGuests => control.on_guests(Ok(GUESTS
+                    .map(|(id, name, _)| GuestRef { id, name: name.to_owned(), pid: None })
+                    .into())),
                 Work::BulkStats => {
                     let stats = GuestStats {
                         state: GuestState::Running,

@@ -19,7 +19,7 @@ struct Pinned {
 impl Pinned {
     fn new(each: u32) -> Self {
         let mut two = Self { rig: Rig::in_mode(Mode::Enforce), out: Vec::new() };
-        let named = [(A, "a"), (B, "b")].map(|(id, name)| GuestRef { id, name: name.to_owned() });
+        let named = [(A, "a"), (B, "b")].map(|(id, name)| GuestRef { id, name: name.to_owned(), pid: None });
         two.rig.control.on_libvirt(MonoNs(0), LibvirtEvent::Connected);
         two.rig.control.on_guests(Ok(named.into()));
         let held = |n| format!("<knob name=\"vcpu{n}.affinity\" original=\"cpus:0-1\" set=\"cpus:0\"/>");
@@ -168,7 +168,8 @@ fn while_knobs_are_written_only_guests_that_are_unknown_are_read() {
     let mut two = Pinned::new(1);
     let (control, new) = (&mut two.rig.control, GuestId([3; 16]));
     control.options.max_queries = 100;
-    let named = [(A, "a"), (B, "b"), (new, "c")].map(|(id, name)| GuestRef { id, name: name.to_owned() });
+    let named =
+        [(A, "a"), (B, "b"), (new, "c")].map(|(id, name)| GuestRef { id, name: name.to_owned(), pid: None });
     control.on_guests(Ok(named.into()));
     two.tick();
     let _answer = two.restore(None);

@@ -27,6 +27,14 @@ pub(crate) fn affinities(pid: i32, threads: &[ThreadSample]) -> impl Iterator<It
     })
 }
 
+/// The affinities of the vCPUs of the process `pid`.
+pub(crate) fn vcpu_affinities(pid: i32) -> impl Iterator<Item = (Knob, KnobValue)> {
+    placement::affinities(Path::new("/proc"), pid).into_iter().filter_map(|(role, cpus)| match role {
+        ThreadRole::Vcpu(n) => Some((vcpu(n), KnobValue::Cpus(cpus))),
+        _ => None,
+    })
+}
+
 /// The CPU shares, and the limits on CPU time, disks and NICs.
 pub(crate) fn limits(domain: Node<'_, '_>, groups: CpuGroups) -> Vec<(Knob, KnobValue)> {
     let tune =

@@ -112,7 +112,7 @@ fn corrected(
 
 /// The kernel's affinity for each thread role; qemu's main thread represents the emulator. If qemu does not name its
 /// threads, they are identified by their libvirt cgroup.
-fn affinities(proc_root: &Path, pid: i32) -> BTreeMap<ThreadRole, CpuSet> {
+pub(super) fn affinities(proc_root: &Path, pid: i32) -> BTreeMap<ThreadRole, CpuSet> {
     let process = proc_root.join(pid.to_string());
     let tasks = std::fs::read_dir(process.join("task"));
     let nameless = std::fs::read_to_string(process.join("task").join(pid.to_string()).join("comm")).ok();

@@ -1,7 +1,7 @@
 //! Every parser: documented text, and never a panic on any bytes.
 
+use crate::helper::group::machine_level;
 use crate::helper::perf::CpuModel;
-use crate::sensors::cgroup::machine_level;
 use crate::sensors::parse::*;
 use proptest::prelude::*;
 use trimtab_client::host::parse::cpu_list;

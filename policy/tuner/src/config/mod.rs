@@ -154,9 +154,9 @@ config_section! {
         /// I/O. This changes every vCPU of every busy guest in one decision, so `policy.arbiter.changes_per_decision`
         /// must allow that many. Off, because the gain has only been simulated (algorithms/large-hosts.md).
         service_cores: bool = false;
-        /// Also pin guests that belong to OpenStack Nova, oVirt, OpenNebula, CloudStack or Pacemaker. Off, because libvirt
-        /// cannot remove a pin from a running guest, and its manager may then fail to migrate it to a host with other CPUs.
-        pin_managed: bool = false;
+        /// Also pin guests that belong to a manager, such as OpenStack Nova or Proxmox. These pins are set on the host, so the
+        /// manager does not see them, and they stay behind when it migrates the guest.
+        pin_managed: bool = true;
     }
 }
 

@@ -260,9 +260,10 @@ fn tunable(host: &Host) -> impl Iterator<Item = &Guest> {
     active(host).filter(|guest| host.may_tune(guest, FAMILY.name))
 }
 
-/// Whether this host uses nice values instead of shares.
+/// Whether this host uses nice values instead of shares. They would count for nothing against a guest with a cgroup of its own.
 fn uses_nice(host: &Host) -> bool {
-    host.present().any(|guest| guest.knobs.values.contains_key(&NICE))
+    let any_has = |knob| host.present().any(|guest| guest.knobs.values.contains_key(&knob));
+    any_has(NICE) && !any_has(SHARES)
 }
 
 /// Whether the guest qualifies for a boost.

@@ -17,6 +17,10 @@ fn name_in_rules(guest: &Guest) -> &str {
     name_to_match(&guest.name, guest.meta.is_named_by_user)
 }
 
+fn names_in_rules(guest: &Guest) -> impl Iterator<Item = (GuestId, &str)> {
+    [name_in_rules(guest)].into_iter().chain(guest.meta.alias.as_deref()).map(|name| (guest.id, name))
+}
+
 /// The rules, and the values that they want.
 #[derive(Default)]
 pub(super) struct Enforcer {
@@ -85,7 +89,7 @@ impl Enforcer {
         rates: &Rates,
     ) -> BTreeMap<GuestId, RuleSettings> {
         let Self { rules, watch, .. } = self;
-        let guests: Vec<(GuestId, &str)> = host.guests.values().map(|g| (g.id, name_in_rules(g))).collect();
+        let guests: Vec<(GuestId, &str)> = host.guests.values().flat_map(names_in_rules).collect();
         let value = |guest: Option<GuestId>, when: &Condition| match guest {
             Some(id) => when.of_guest(rates.guests.get(&id)?, &host.guests.get(&id)?.shown()),
             None => when.of_host(&rates.host),

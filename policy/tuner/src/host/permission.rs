@@ -40,7 +40,7 @@ impl Host {
         (guest.hands_off_until > self.now).then(|| "rests after a command".to_owned())
     }
 
-    /// The guest's manager, if this family's knobs would get in the way of its migrations.
+    /// The guest's manager, if the admin leaves this family's knobs to it.
     fn manager_against(&self, guest: &Guest, family: FamilyName) -> Option<&'static str> {
         guest.meta.rules.manager.filter(|_| family == PLACEMENT && !self.config.placement.pin_managed)
     }

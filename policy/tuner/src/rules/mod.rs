@@ -41,7 +41,7 @@ pub struct Rule {
     /// The weight, 1..=1000000, which also sets the CPU shares.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub weight: Option<u32>,
-    /// The CPU quota of each guest, in CPUs, 0.01..=10000.
+    /// The CPU quota of each guest, in CPUs, 0.01..=10000, in steps of 0.01.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cpu_max: Option<f64>,
     /// The throughput limit of each disk, in 10^6 bytes per second, 0.1..=1000000.

@@ -24,9 +24,10 @@ pub struct Pattern(WildMatch);
 impl Eq for Pattern {}
 
 impl Pattern {
-    /// Whether the name matches.
+    /// Whether the name matches. A guest's owner may have chosen what follows a slash, so only `*` and patterns with a slash see such a name.
     pub fn matches(&self, name: &str) -> bool {
-        self.0.matches(name)
+        let sees_it = || matches!(self.0.pattern_chars(), ['*']) || self.0.pattern_chars().contains(&'/');
+        self.0.matches(name) && (!name.contains('/') || sees_it())
     }
 }
 
@@ -199,12 +200,15 @@ mod tests {
             ("*", "x"),
             ("a*b*c", "abbc"),
             ("*7", "n17"),
+            ("*", "lab/db"),
+            ("lab/*", "lab/db"),
             ("ä*", "äö"),
             (r"a\*", r"a\b"),
         ] {
             assert!(matches(pattern, name), "{pattern} {name}");
         }
-        for (pattern, name) in [("db", "db1"), ("db*", "a-db"), ("a*b*b", "ab"), ("a*a", "a"), ("*7", "n71")]
+        for (pattern, name) in
+            [("db", "db1"), ("db*", "a-db"), ("a*b*b", "ab"), ("a*a", "a"), ("*7", "n71"), ("*db*", "lab/db")]
         {
             assert!(!matches(pattern, name), "{pattern} {name}");
         }

@@ -83,6 +83,7 @@ impl Watch {
         for (&name, rule) in rules {
             let meant = now.guests.iter().filter(|(_, guest)| rule.guests.matches(guest)).map(|(id, _)| *id);
             let mut guests: Vec<GuestId> = meant.collect();
+            guests.dedup();
             let states = self.states.entry(name).or_default();
             states.retain(|guest, _| guest.is_none_or(is_here));
             let mut holds = |guest: Option<GuestId>, is: &dyn Fn() -> Option<bool>| {

@@ -15,6 +15,7 @@ mod guests;
 mod helper;
 mod journal;
 mod limits;
+mod managed;
 mod memory;
 mod outages;
 mod page;

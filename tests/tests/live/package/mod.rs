@@ -2,6 +2,7 @@
 //! running.
 
 mod ends;
+mod platforms;
 mod users;
 mod vcluster;
 mod work;
@@ -50,7 +51,7 @@ fn build(out: &Path) -> String {
     // No RPM is built if the programs need a newer glibc than RHEL 9 has.
     for rpm in paths.lines().skip(4) {
         let listed = run(Command::new("rpm").args(["-qp", "--list", "--requires", rpm])).unwrap();
-        for line in ["/usr/sbin/trimtabd", "/usr/lib/systemd/system/trimtabd.service", "libvirt-dbus"] {
+        for line in ["/usr/sbin/trimtabd", "/usr/lib/systemd/system/trimtabd.service", "polkit"] {
             assert!(listed.lines().any(|listed| listed == line), "{line}: {listed}");
         }
     }

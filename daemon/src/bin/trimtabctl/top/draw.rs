@@ -83,7 +83,7 @@ fn header(app: &App, seen: &Snapshot) -> Text<'static> {
         part(None, format!(" on {}  mode ", app.bus)),
         part(Some(if s.is_acting() { Meaning::Green } else { Meaning::Yellow }), mode),
         part(None, "  libvirt ".to_owned()),
-        part(fine(s.has_libvirt()), s.libvirt.clone()),
+        part(fine(!s.lacks_libvirt()), s.libvirt.clone()),
         part(None, "  journal ".to_owned()),
         part(fine(s.is_journal_whole()), s.store.clone()),
     ];

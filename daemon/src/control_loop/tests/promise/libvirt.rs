@@ -142,7 +142,9 @@ impl Hypervisor for Connection {
     async fn guests(&self) -> Result<Vec<GuestRef>> {
         self.call(|host| {
             let running = host.guests.iter().enumerate().filter(|(_, guest)| guest.is_running);
-            Ok(running.map(|(n, guest)| GuestRef { id: id(n), name: guest.name.clone() }).collect())
+            Ok(running
+                .map(|(n, guest)| GuestRef { id: id(n), name: guest.name.clone(), pid: None })
+                .collect())
         })
         .await
     }

@@ -107,6 +107,7 @@ impl Form {
     }
 
     /// The kernel takes no quota below 1 ms (`min_cfs_quota_period` in kernel/sched/core.c), and the helper no reservation below half of that.
+    /// At a reload, systemd rounds a scope's quota to whole milliseconds.
     pub(super) fn rounded(self, us: f64) -> i64 {
         let (step, least) = if self == Self::Quota { (1_000, 1_000) } else { (20, 500) };
         ((us / step as f64).round() as i64 * step).max(least)

@@ -213,7 +213,7 @@ pub(crate) fn is_resting(steps: &[Step]) -> bool {
 }
 
 fn rule_values(_: &Host, guest: &Guest, rule: &Rule) -> Vec<(Knob, KnobValue)> {
-    let most = rule.cpu_max.map(|cpus| (cpus * PERIOD_US as f64).round() as i64);
+    let most = rule.cpu_max.map(|cpus| Form::Quota.rounded(cpus * PERIOD_US as f64));
     let stricter = most.filter(|most| !guest.knobs.is_limited_to(QUOTA, *most));
     stricter.map(|most| (QUOTA, KnobValue::Number(most))).into_iter().collect()
 }

@@ -9,8 +9,15 @@ const NAME_MAX: usize = 100;
 /// The usual options that take no value, from qemu-options.hx.
 const FLAGS: &str = "S s daemonize enable-kvm full-screen mem-prealloc no-reboot no-shutdown no-user-config nodefaults nographic snapshot usb";
 
+/// Users choose names, and must not be able to add lines to a report by them, or to reverse its text.
+pub(crate) fn plain_name(text: &str) -> Option<String> {
+    let is_plain =
+        |c: &char| !c.is_control() && !matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    Some(text.chars().filter(is_plain).take(NAME_MAX).collect::<String>()).filter(|name| !name.is_empty())
+}
+
 #[derive(Default)]
-pub(super) struct CommandLine {
+pub(crate) struct CommandLine {
     /// The program's name, without its directory.
     pub(super) program: String,
     arguments: Vec<String>,
@@ -32,7 +39,7 @@ impl CommandLine {
         argument.starts_with('-') && argument.trim_start_matches('-') == option
     }
 
-    pub(super) fn has(&self, option: &str) -> bool {
+    pub(crate) fn has(&self, option: &str) -> bool {
         self.arguments.iter().any(|it| Self::is(it, option))
     }
 
@@ -63,16 +70,20 @@ impl CommandLine {
         self.all("machine").chain(self.all("M"))
     }
 
-    /// Any user can start a qemu, and must not be able to add lines to a report by its name, or to reverse them.
-    pub(super) fn name(&self) -> Option<String> {
-        let is_plain =
-            |c: &char| !c.is_control() && !matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-        let name: String = self.last("name").main("guest").chars().filter(is_plain).take(NAME_MAX).collect();
-        Some(name).filter(|it| !it.is_empty())
+    pub(crate) fn name(&self) -> Option<String> {
+        plain_name(self.last("name").main("guest"))
     }
 
-    pub(super) fn uuid(&self) -> Option<GuestId> {
-        self.last("uuid").main("uuid").parse().ok()
+    /// Proxmox gives it only to the firmware.
+    pub(crate) fn uuid(&self) -> Option<GuestId> {
+        let of_firmware = || self.all("smbios").find_map(|table| table.get("uuid")?.parse().ok());
+        self.last("uuid").main("uuid").parse().ok().or_else(of_firmware)
+    }
+
+    /// The name of the directory that has its pid file. Incus calls that `PROJECT_NAME`, or `NAME` in the default project.
+    pub(crate) fn pid_directory(&self) -> Option<String> {
+        let file = self.arguments.iter().skip_while(|word| !Self::is(word, "pidfile")).nth(1)?;
+        plain_name(file.rsplit('/').nth(1)?)
     }
 
     /// Nova's product is `OpenStack Nova`, and in Red Hat's builds `OpenStack Compute`.

@@ -37,6 +37,9 @@ pub struct Options {
     /// Measure the static settings in every mix, not only in those that are kept aside
     #[arg(long)]
     statics: bool,
+    /// Give the guests Nova's metadata, so that they are tuned on the host instead of through libvirt
+    #[arg(long)]
+    managed: bool,
     /// Write the results to FILE as [{"id","name","value","bound","unit","pass","ci95"}]
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
@@ -65,7 +68,14 @@ pub fn run(options: &Options) -> Result<bool> {
     let dir = options.dir.clone().unwrap_or_else(|| target_dir().join("apps"));
     let (mut rows, mut has_succeeded) = (Vec::new(), true);
     for mix in mixes {
-        let stage = Stage::start(mix, &image, options.programs.as_deref(), &dir.join(mix.name()), &progress);
+        let stage = Stage::start(
+            mix,
+            &image,
+            options.programs.as_deref(),
+            options.managed,
+            &dir.join(mix.name()),
+            &progress,
+        );
         if let [program, arguments @ ..] = options.command.as_slice() {
             has_succeeded &= stage?.play(|stage| hold::run(stage, program, arguments))?;
             continue;

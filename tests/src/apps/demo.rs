@@ -30,7 +30,7 @@ pub fn run(json: Option<&Path>, page: &Path) -> Result<bool> {
     let progress = Progress::new(Duration::from_secs(180));
     progress.step("making an image with LAMMPS, xz and Redis, unless it is cached");
     let image = Image::with(MIX.members().iter().map(|member| member.app))?;
-    let stage = Stage::start(MIX, &image, None, &page.with_file_name("apps"), &progress)?;
+    let stage = Stage::start(MIX, &image, None, false, &page.with_file_name("apps"), &progress)?;
     let shown = stage.play(show)?;
     report::json(json, &shown)?;
     let text = "Each figure is the application's own, without and with the changes that Trimtab has kept."

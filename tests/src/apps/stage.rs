@@ -56,6 +56,7 @@ impl<'a> Stage<'a> {
         mix: Mix,
         image: &Image,
         programs: Option<&Path>,
+        is_managed: bool,
         out: &Path,
         progress: &'a Progress,
     ) -> Result<Self> {
@@ -67,7 +68,7 @@ impl<'a> Stage<'a> {
         let (host, members) = (site.host(0), mix.members());
         let serve = || nbd::serve(host, "rate", &[&format!("rate={}", 8 * DISK_BYTES_PER_S)]);
         let disk = members.iter().any(|member| member.app.is_disk_bound()).then(serve).transpose()?;
-        let tenants = members.iter().map(|member| Tenant::boot(host, *member, image, &out));
+        let tenants = members.iter().map(|member| Tenant::boot(host, *member, image, is_managed, &out));
         let mut tenants = tenants.collect::<crate::Result<Vec<_>>>()?;
         progress.step(format!("{}: starting the applications", mix.name()));
         // Guests that take any CPU time would slow down the start of the others.
@@ -173,7 +174,10 @@ impl<'a> Stage<'a> {
             speed: Option<f64>,
         }
         let all: Vec<Listed> = self.trimtab.json(&["guests"])?;
-        Ok(all.into_iter().find(|it| it.name == self.tenants[0].member.name).and_then(|it| it.speed))
+        Ok(all
+            .into_iter()
+            .find(|it| it.name.rsplit('/').next() == Some(self.tenants[0].member.name))
+            .and_then(|it| it.speed))
     }
 
     /// Measures the first guest alone once more, if the mix needs that. No phase under `enforce` may follow.

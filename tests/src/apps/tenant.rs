@@ -48,8 +48,15 @@ pub(super) struct Tenant {
 
 impl Tenant {
     /// Starts the guest, and does not wait for it. Its application's output will go to a file in `out`.
-    pub(super) fn boot(host: &Host, member: Member, image: &Image, out: &Path) -> Result<Self> {
-        let guest = host.guest(&spec(host, member, image)?)?;
+    pub(super) fn boot(
+        host: &Host,
+        member: Member,
+        image: &Image,
+        is_managed: bool,
+        out: &Path,
+    ) -> Result<Self> {
+        let spec = spec(host, member, image)?;
+        let guest = host.guest(&if is_managed { spec.of_nova("apps", member.name) } else { spec })?;
         let output = out.join(format!("{}.out", member.name));
         let [reports, packed, logged] = std::array::from_fn(|_| Reports::default());
         Ok(Self { member, reports, packed, logged, qemu: qemu(&guest)?, guest, output, client: None })

@@ -1,8 +1,11 @@
 //! The noisy neighbour: an O_DIRECT writer and two burners on two CPUs.
 
 use super::world::{World, vcpu};
+use std::sync::Arc;
 use trimtab_base::topology::CpuSet;
 use trimtab_tuner::config::PolicyConfig;
+use trimtab_tuner::control::placement;
+use trimtab_tuner::control::priority::SHARES;
 use trimtab_tuner::decision::{Mode, Verdict};
 use trimtab_tuner::engine::Command;
 use trimtab_tuner::knob::KnobValue;
@@ -183,4 +186,25 @@ fn half_done_no_decision_is_worse_than_none() {
     };
     let written: Vec<f64> = (0..=steps.len()).map(half_done).collect();
     assert!(written.iter().all(|bytes| *bytes >= 0.95 * written[0]), "{written:?} {steps:#?}");
+}
+
+/// The boost is kept while the writer is light. Then each of its requests takes more CPU time.
+#[test]
+fn a_kept_boost_is_fitted_to_the_writers_entitlement() {
+    let (mut w, writer, a, b) = World::neighbours(1024, Mode::Enforce, 1);
+    for guest in w.host.guests.values_mut() {
+        Arc::make_mut(&mut guest.meta).excluded_knobs.insert(placement::FAMILY.name);
+    }
+    let shares_after = |w: &mut World, load, seconds| {
+        let guest = w.host.guests.get_mut(&writer).unwrap();
+        (guest.cost, guest.device) = load;
+        w.seconds(seconds);
+        w.host.guests[&writer].knobs[&SHARES].number().unwrap()
+    };
+    assert_eq!(shares_after(&mut w, (0.7, 1.3), 90), 2048, "{}", w.story());
+    let fitted = shares_after(&mut w, (1.5, 1.0), 25);
+    let burners = [a, b].map(|guest| w.measure(guest, 3).1);
+    assert!((1025..2048).contains(&fitted), "{fitted}\n{}", w.story());
+    assert!(burners.iter().all(|cpus| *cpus >= 0.95 * 2.0 / 3.0), "{burners:?}");
+    w.assert_clean();
 }

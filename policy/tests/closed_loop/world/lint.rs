@@ -187,7 +187,9 @@ impl Lint {
             // A kept change comes back after it was lifted.
             let mut kept =
                 self.decisions.values().filter(|d| d.verdict.is_in_force()).flat_map(|d| &d.changes);
-            let resumed = kept.any(|was| (was.guest, was.knob, &was.to) == (c.guest, c.knob, &c.to));
+            // A boost may be fitted below the value that was tried.
+            let is_within = |was: &Step| was.to == c.to || (c.knob == SHARES && was.to > c.to);
+            let resumed = kept.any(|was| (was.guest, was.knob) == (c.guest, c.knob) && is_within(was));
             // A priority that a guest abuses goes back at once.
             let is_back =
                 [SHARES, NICE].contains(&c.knob) && self.truth.get(&(c.guest, c.knob)) == Some(&c.to);

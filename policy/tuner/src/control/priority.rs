@@ -26,6 +26,8 @@ use crate::host::{Guest, Host};
 use crate::identify::{Bottleneck, GuestRole};
 use crate::knob::cpu::{GANG, NICE_STEP, QUOTA, RESERVATION};
 use crate::knob::{Knob, KnobValue};
+use crate::model::is_elastic;
+use crate::objective::Term;
 use crate::rates::Rates;
 use crate::rules::Rule;
 use crate::sample::DEFAULT_WEIGHT;
@@ -84,7 +86,9 @@ impl Controller for Priority {
         let mut plans: Vec<Plan> =
             by_weight(host).into_iter().chain([restore_plan(host, neediest_of_all)]).collect();
         let of = |role: GuestRole| {
-            neediest(host.present().filter(|guest| guest.finding.role == role && !guest.serves()))
+            let lacks =
+                |guest: &&Guest| guest.finding.role == role && !guest.serves() && !has_its_share(host, guest);
+            neediest(host.present().filter(lacks))
         };
         if let Some(io) = of(GuestRole::Io).or_else(|| of(GuestRole::Mixed)) {
             // Offer only the next boost: the floors leave little room, the model is only accurate to a tenth, and the
@@ -125,7 +129,7 @@ impl Controller for Priority {
     }
 
     /// Takes a sleeper's priority back as soon as it uses that to compute. A check would come too late for its neighbours.
-    fn want(&mut self, host: &mut Host, _: &Situation<'_>) -> Vec<Want> {
+    fn want(&mut self, host: &mut Host, situation: &Situation<'_>) -> Vec<Want> {
         let host = &*host;
         let computes = |guest: &Guest| {
             (guest.finding.role != GuestRole::Io || guest.finding.features.answers) && overdraws(host, guest)
@@ -147,8 +151,38 @@ impl Controller for Priority {
         let raised = host.present().filter(is_raised).filter(|guest| host.may_tune(guest, FAMILY.name));
         let why = "a guest that it favours has begun to take more CPU time than it is entitled to";
         let steps = raised.flat_map(|guest| restore_steps(guest, &FAMILY));
-        steps.map(|Step { guest, knob, .. }| Want::Release { guest, knob, why, is_failure: true }).collect()
+        let releases =
+            steps.map(|Step { guest, knob, .. }| Want::Release { guest, knob, why, is_failure: true });
+        // The newest decision about a guest counts.
+        let kept = situation.kept.iter().flat_map(|kept| &kept.changes).filter(|step| step.knob == SHARES);
+        let tried: BTreeMap<GuestId, i64> =
+            kept.filter_map(|step| Some((step.guest, step.to.number()?))).collect();
+        let others = tunable(host).filter(|guest| !is_raised(guest));
+        let refits = others.filter_map(|guest| refit(host, guest, *tried.get(&guest.id)?));
+        releases.chain(refits.map(Want::Value)).collect()
     }
+}
+
+/// Whether the guest has what it is entitled to and would take more, which could only come out of the others' entitlements.
+fn has_its_share(host: &Host, guest: &Guest) -> bool {
+    let part = host.config.arbiter.kept_part();
+    !is_light(host, guest) && host.score.term(guest.id).is_some_and(|term| term.run >= part * term.entitled)
+}
+
+/// Fits a kept boost to its guest's entitlement: down while the guest takes CPU time that another is entitled to, and up again as far as it
+/// was `tried`. Boosts come in factors of two, and CPU time follows shares by about their square root.
+fn refit(host: &Host, guest: &Guest, tried: i64) -> Option<Step> {
+    let (now, by_weight) = (guest.knobs.held(SHARES)?.set.number()?, shares(host, guest, 1)?.number()?);
+    let is_steady = host.now.ms_since(guest.stable_since) >= host.config.identify.window_ms;
+    let term =
+        host.score.term(guest.id).filter(|_| tried > by_weight && is_steady && !is_set_by_gang(guest))?;
+    let is_short = |term: &Term| term.run < host.config.arbiter.kept_part() * term.want.min(term.entitled);
+    let mut elastic =
+        active(host).filter(|other| is_elastic(other)).filter_map(|other| host.score.term(other.id));
+    let takes = does_io(guest) && overdraws(host, guest) && elastic.any(is_short);
+    let fitted = (now as f64 * (term.entitled / term.run).powi(2)) as i64;
+    step(guest, SHARES, KnobValue::Number(fitted.clamp(by_weight, tried)))
+        .filter(|_| takes || (now < tried && is_short(term)))
 }
 
 /// Whether the guest's shares follow a gang's turns.
@@ -342,7 +376,7 @@ fn raise(host: &Host, guest: &Guest) -> Option<Step> {
 /// writer wait longer.
 fn io_first(host: &Host) -> Vec<Plan> {
     let (raised, steps): (Vec<&Guest>, Vec<Step>) = tunable(host)
-        .filter(|guest| waits_for_io(guest))
+        .filter(|guest| waits_for_io(guest) && !has_its_share(host, guest))
         .filter_map(|guest| Some((guest, raise(host, guest)?)))
         .unzip();
     let Some(io) = neediest(raised.into_iter()) else { return Vec::new() };

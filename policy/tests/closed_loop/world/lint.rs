@@ -176,8 +176,9 @@ impl Lint {
                 Families::default().named(d.knob).unwrap().undo == Undo::AtEveryExit
                     || d.recipe == service_cores::RECIPE
             };
-            let mut kept = self.decisions.values().filter(|d| d.verdict.is_in_force() && loan(d));
-            let fitted = kept.any(|d| d.changes.iter().any(|was| (was.guest, was.knob) == (c.guest, c.knob)));
+            let in_force = || self.decisions.values().filter(|d| d.verdict.is_in_force());
+            let is_same = |was: &Step| (was.guest, was.knob) == (c.guest, c.knob);
+            let fitted = in_force().any(|d| loan(d) && d.changes.iter().any(is_same));
             // A quota may offset a vCPU that cannot be unplugged.
             let limits = |was: &Step| {
                 let before = was.from.number().filter(|_| was.knob == vcpus::KNOB && was.guest == c.guest);
@@ -185,11 +186,9 @@ impl Lint {
             };
             let instead = self.decisions.values().flat_map(|d| &d.changes).any(limits);
             // A kept change comes back after it was lifted.
-            let mut kept =
-                self.decisions.values().filter(|d| d.verdict.is_in_force()).flat_map(|d| &d.changes);
             // A boost may be fitted below the value that was tried.
             let is_within = |was: &Step| was.to == c.to || (c.knob == SHARES && was.to > c.to);
-            let resumed = kept.any(|was| (was.guest, was.knob) == (c.guest, c.knob) && is_within(was));
+            let resumed = in_force().flat_map(|d| &d.changes).any(|was| is_same(was) && is_within(was));
             // A priority that a guest abuses goes back at once.
             let is_back =
                 [SHARES, NICE].contains(&c.knob) && self.truth.get(&(c.guest, c.knob)) == Some(&c.to);

@@ -65,7 +65,7 @@ fn a_limit_does_not_follow_bursts_of_other_processes() {
     quotas.retain(|quota| *quota != KnobValue::Number(NO_LIMIT));
     assert!(quotas.len() > 100, "only lifts are without a limit\n{}", w.story());
     quotas.dedup();
-    assert!(quotas.len() <= 3, "{quotas:?}\n{}", w.story());
+    assert!(quotas.len() <= 4, "ten bursts: {quotas:?}\n{}", w.story());
 }
 
 #[test]

@@ -10,14 +10,15 @@ use crate::spin::Coupling;
 use std::collections::BTreeMap;
 use trimtab_base::units::GuestId;
 
-/// The least part of its entitlement that a gang gives up for its neighbours. CPUs idle when a quota runs out, so that is taken to cost
-/// them more, until it has been measured.
+/// The part of its entitlement that a gang gives up beyond the measured cost. Turns also evict the neighbours' caches, which their CPU time
+/// does not show.
 const MARGIN: f64 = 0.02;
-const QUOTA_COST: f64 = 0.1;
+/// The cost of a quota until it has been measured: CPUs idle when it runs out.
+const QUOTA_COST: f64 = 0.08;
 /// The least part of its entitlement that a gang is cut to, and with which a node takes turns.
 const FRACTION_MIN: f64 = 0.8;
-/// The weight of a second in the measured cost.
-const SMOOTHING: f64 = 1.0 / 30.0;
+/// The longest time over which the cost is averaged.
+const MEMORY_MS: u64 = 30_000;
 /// The part of its entitlement that each neighbour must be able to use, and the same for the seconds that it takes to sample a guest.
 pub(super) const NEIGHBOURS_KEEP: f64 = 0.99;
 pub(super) const NEIGHBOURS_KEEP_BRIEFLY: f64 = 0.93;
@@ -30,11 +31,14 @@ const HYSTERESIS: f64 = 1.03;
 
 /// What the turns in force cost the neighbours, as a part of the gangs' entitlements. It is below 0 if they can afford more than it seems.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Cost(Option<f64>);
+pub(super) struct Cost {
+    mean: Option<f64>,
+    measured_ms: u64,
+}
 
 impl Cost {
     fn of(self, form: Form) -> f64 {
-        self.0.unwrap_or(if form == Form::Quota { QUOTA_COST } else { MARGIN })
+        self.mean.unwrap_or(if form == Form::Quota { QUOTA_COST } else { 0.0 })
     }
 }
 
@@ -97,8 +101,11 @@ impl<'h> Budget<'h> {
         let entitled: f64 = all.iter().map(|gang| self.fair[&gang.id]).sum();
         let affordable = self.affordable(&all, NEIGHBOURS_KEEP).clamp(FRACTION_MIN, 1.0);
         let now = 1.0 - (given - lacking) / entitled / affordable;
-        let (before, weight) = (self.cost.of(form), (SMOOTHING * host.tick_ms() as f64 / 1e3).min(1.0));
-        Cost(Some((before + weight * (now - before)).clamp(FRACTION_MIN - 1.0, 1.0 - FRACTION_MIN)))
+        // The guess counts as one window of measurements, or the neighbours would pay for its error for a minute.
+        let (before, measured_ms) = (self.cost.of(form), self.cost.measured_ms + host.tick_ms());
+        let span_ms = (host.config.identify.window_ms + measured_ms).min(MEMORY_MS);
+        let mean = before + (host.tick_ms() as f64 / span_ms as f64).min(1.0) * (now - before);
+        Cost { mean: Some(mean.clamp(FRACTION_MIN - 1.0, 1.0 - FRACTION_MIN)), measured_ms }
     }
 
     /// The part of their entitlements that `all` gangs can have, so that every neighbour can `keep` this part of its own.
@@ -135,7 +142,7 @@ impl<'h> Budget<'h> {
         let admitted = if form == Form::Reservation { RESERVABLE * self.cpus() / reserved } else { 1.0 };
         // A single vCPU leaves no CPU idle.
         let (cost, margin) = if ranks <= 1.0 { (0.0, 0.0) } else { (self.cost.of(form), MARGIN) };
-        let fraction = ((1.0 - cost) * affordable.min(1.0)).min(1.0 - margin).min(admitted);
+        let fraction = (((1.0 - cost) * affordable.min(1.0)).min(1.0) * (1.0 - margin)).min(admitted);
         let ease = if is_limited(guest) { HYSTERESIS } else { 1.0 };
         match guest.coupling() {
             // A node cannot rest while the others take turns.

@@ -86,7 +86,7 @@ pub(super) enum Incident {
     Vcpu,
     DiskAdded,
     DiskRemoved,
-    /// A managed save, or the end of a migration to another host. Its values and its record go with it.
+    /// A managed save, or the end of a migration to another host. Its values and its record go with it, unless a manager owns it.
     Leaves,
     /// It starts from a managed save, or migrates in.
     Arrives,
@@ -122,6 +122,10 @@ pub(super) struct Guest {
     pub(super) has_job: bool,
     pub(super) fault: Option<Fault>,
     pub(super) watch: Watch,
+    /// A manager owns it, so it is tuned on the host.
+    pub(super) is_managed: bool,
+    /// The host backend has found that its manager has a job on it.
+    pub(super) is_job_known: bool,
     is_helper_away: bool,
     disks: u8,
 }
@@ -143,6 +147,8 @@ impl Guest {
             has_job: false,
             fault: None,
             watch: Watch::new(),
+            is_managed: false,
+            is_job_known: false,
             is_helper_away: false,
             disks: 1,
         }
@@ -152,6 +158,21 @@ impl Guest {
     pub(super) fn with_helper(mut self, has_helper: bool) -> Self {
         self.knobs.extend(has_helper.then(|| (RESERVATION, Setting::new(default_of(RESERVATION)))));
         self
+    }
+
+    /// The same guest under a manager, or under plain libvirt.
+    pub(super) fn managed(mut self, is_managed: bool) -> Self {
+        self.is_managed = is_managed;
+        self.knobs.retain(|knob, _| !is_managed || ![EMULATOR, disk(0)].contains(knob));
+        self
+    }
+
+    /// Starts anew, with no value and no record of Trimtab's.
+    fn loses_process(&mut self) {
+        let new = Self::new(self.name.clone(), self.settings.clone(), self.load)
+            .with_helper(self.knobs.contains_key(&RESERVATION))
+            .managed(self.is_managed);
+        *self = Self { is_running: false, pid: self.pid, is_listed: self.is_listed, ..new };
     }
 
     /// Ends its reservation without a write of the daemon's, and without an event.
@@ -198,8 +219,13 @@ impl Guest {
             }
             Incident::Works(load) => self.load = load,
             Incident::AdminSets(knob, value) if is_free => {
-                return self.admin_sets(knob, value).then_some(LibvirtEvent::Tunable);
+                // The host backend watches only the cgroups of guests that hold knobs.
+                let is_watched = [SHARES, QUOTA].contains(&knob)
+                    && self.record.as_ref().is_some_and(|xml| xml.contains("<knob"));
+                return (self.admin_sets(knob, value) && (is_watched || !self.is_managed))
+                    .then_some(LibvirtEvent::Tunable);
             }
+            Incident::RecordRemoved | Incident::DiskAdded if self.is_managed => {}
             Incident::RecordRemoved if is_free => {
                 self.record.take()?;
                 self.loses_record();
@@ -209,6 +235,12 @@ impl Guest {
             Incident::Vcpu if is_free => {
                 let last = self.knobs.get_mut(&vcpu(VCPUS - 1))?;
                 (last.is_plugged, last.is_replugged) = (!last.is_plugged, true);
+                if self.is_managed {
+                    // A pin on the host ends with its thread.
+                    let (is_plugged, is_replugged) = (last.is_plugged, true);
+                    *last = Setting::new(default_of(vcpu(0)));
+                    (last.is_plugged, last.is_replugged) = (is_plugged, is_replugged);
+                }
                 last.plugged = Some(Instant::now());
                 return Some(LibvirtEvent::Metadata);
             }
@@ -225,12 +257,13 @@ impl Guest {
                 (self.is_running, self.has_job) = (false, false);
                 self.end_reservation();
                 self.is_forgotten();
+                if self.is_managed {
+                    self.loses_process();
+                }
                 return Some(LibvirtEvent::Lifecycle);
             }
             Incident::ShutsDown if is_free => {
-                let new = Self::new(self.name.clone(), self.settings.clone(), self.load)
-                    .with_helper(self.knobs.contains_key(&RESERVATION));
-                *self = Self { is_running: false, pid: self.pid, is_listed: self.is_listed, ..new };
+                self.loses_process();
                 return Some(LibvirtEvent::Lifecycle);
             }
             Incident::Arrives if !self.is_running && !self.is_listed && !is_away => {

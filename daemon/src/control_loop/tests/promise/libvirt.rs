@@ -1,11 +1,13 @@
-//! The [`Host`] as one process of Trimtab sees it through libvirt.
+//! The [`Host`] as one process of Trimtab sees it through libvirt, and through the host backend if a manager owns the guests.
 
 use super::host::{Failure, Guest, Host, Shared, Target, id, index};
 use crate::libvirt::fake::FakeHypervisor;
 use crate::libvirt::held::Change;
 use crate::libvirt::lookups::{Definitions, DiskSize, Listed, Lookups, Network, Volume};
 use crate::libvirt::moving::{Act, DomainStatus, Migration};
-use crate::libvirt::{Found, GuestRef, GuestStats, Hypervisor, LibvirtError, LibvirtEvent, Metadata};
+use crate::libvirt::{
+    Backend, Found, GuestRef, GuestStats, Hypervisor, LibvirtError, LibvirtEvent, Metadata,
+};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -117,8 +119,11 @@ fn write(
     guest.fault.take_if(|it| it.is_once && fault.is_some());
     let is_missing =
         matches!(target, Target::Knob(knob) if guest.knobs.get(&knob).is_none_or(|it| !it.is_plugged));
-    let failure =
-        if guest.has_job || is_missing { Some(Failure::Refused) } else { fault.map(|it| it.failure) };
+    let failure = if (guest.has_job && !guest.is_managed) || is_missing {
+        Some(Failure::Refused)
+    } else {
+        fault.map(|it| it.failure)
+    };
     let answer = match failure {
         None => Ok(()),
         Some(Failure::Refused) => {
@@ -190,9 +195,16 @@ impl Hypervisor for Connection {
 
     async fn metadata(&self, id: GuestId) -> Result<Metadata> {
         self.about("GetXMLDesc", id, |host, n| {
-            let Guest { settings, record, .. } = &host.guests[n];
+            let Guest { settings, record, is_managed, is_job_known, .. } = &host.guests[n];
             let settings = (!settings.is_empty()).then(|| format!("<guest>{settings}</guest>"));
-            Ok(Metadata { settings, held: record.clone(), ..Metadata::default() })
+            Ok(Metadata {
+                settings,
+                held: record.clone(),
+                manager: is_managed.then_some("OpenStack Nova"),
+                backend: if *is_managed { Backend::Host } else { Backend::Libvirt },
+                hands_off: is_job_known.then_some("its manager is migrating or saving it"),
+                ..Metadata::default()
+            })
         })
         .await
     }
@@ -201,14 +213,23 @@ impl Hypervisor for Connection {
         self.about("SetMetadata", id, |host, n| {
             write(host, n, Target::Record, &|| xml.to_owned(), |host| {
                 host.trimtab_records(n, xml);
-                host.send(LibvirtEvent::Metadata(id));
+                if !host.guests[n].is_managed {
+                    host.send(LibvirtEvent::Metadata(id));
+                }
             })
         })
         .await
     }
 
     async fn job_active(&self, id: GuestId) -> Result<bool> {
-        self.about("GetJobStats", id, |host, n| Ok(host.guests[n].has_job)).await
+        self.about("GetJobStats", id, |host, n| {
+            let Guest { has_job, is_managed, .. } = host.guests[n];
+            if is_managed && std::mem::replace(&mut host.guests[n].is_job_known, has_job) != has_job {
+                host.send(LibvirtEvent::Metadata(id));
+            }
+            Ok(has_job && !is_managed)
+        })
+        .await
     }
 
     async fn polled_ns(&self, id: GuestId) -> Result<Option<u64>> {

@@ -24,6 +24,7 @@ use std::collections::BTreeMap;
 use trimtab_base::units::GuestId;
 use trimtab_tuner::sample::{GuestSample, HostSample};
 
+/// So many have guests of plain libvirt, and the next as many those of a manager.
 const SEEDS: u64 = 10_000;
 const SHARDS: u64 = 4;
 
@@ -102,17 +103,17 @@ impl Stage {
     }
 }
 
-fn check(shard: u64) {
+fn check(first: u64, shard: u64) {
     let mut stage = Stage::new();
     if let Ok(seed) = std::env::var("TRIMTAB_SEED") {
         return seed
             .parse()
             .into_iter()
-            .filter(|seed| seed % SHARDS == shard)
+            .filter(|seed| seed % SHARDS == shard && (*seed < SEEDS) == (first == 0))
             .for_each(|seed| stage.show(seed));
     }
     let mut reached = BTreeMap::<&str, u64>::new();
-    for seed in (0..SEEDS).filter(|seed| seed % SHARDS == shard) {
+    for seed in (first..first + SEEDS).filter(|seed| seed % SHARDS == shard) {
         let findings = stage.play(seed, false);
         if !findings.violations.is_empty() {
             stage.show(seed);
@@ -130,20 +131,25 @@ fn check(shard: u64) {
 
 #[test]
 fn holds_for_the_first_quarter_of_the_seeds() {
-    check(0);
+    check(0, 0);
 }
 
 #[test]
 fn holds_for_the_second_quarter_of_the_seeds() {
-    check(1);
+    check(0, 1);
 }
 
 #[test]
 fn holds_for_the_third_quarter_of_the_seeds() {
-    check(2);
+    check(0, 2);
 }
 
 #[test]
 fn holds_for_the_fourth_quarter_of_the_seeds() {
-    check(3);
+    check(0, 3);
+}
+
+#[test]
+fn holds_on_the_host_backend() {
+    (0..SHARDS).for_each(|shard| check(SEEDS, shard));
 }

@@ -461,7 +461,7 @@ impl Script {
             dice.wait(3_000..5_000);
         }
         Self {
-            guests,
+            guests: guests.into_iter().map(|guest| guest.managed(seed >= super::SEEDS)).collect(),
             journal,
             config,
             latency: Duration::from_millis(dice.pick(&[0, 0, 0, 7, 60])),

@@ -13,6 +13,7 @@ use trimtab_tuner::decision::{Mode, Verdict};
 use trimtab_tuner::engine::Command;
 use trimtab_tuner::knob::Name;
 use trimtab_tuner::rules::Rule;
+use trimtab_tuner::sample::{Definition, Origin};
 
 /// A job on three hosts, beside a burner on the first two.
 fn crowded(seed: u64, unaligned: f64) -> Site {
@@ -251,6 +252,9 @@ fn a_guest_that_may_be_a_node_is_told_how_to_be_marked() {
     node.meta = Default::default();
     let hint = trimtab_tuner::advice::may_be_job(&node).unwrap();
     assert!(hint.ends_with("--live --config --set '<guest><job>NAME</job></guest>'"), "{hint}");
+    node.definition = Some(Definition { origin: Origin::Other, ..Definition::default() }.into());
+    let hint = trimtab_tuner::advice::may_be_job(&node).unwrap();
+    assert!(hint.contains("in a rule") && !hint.contains("virsh"), "{hint}");
 }
 
 /// The job that turns do not help.

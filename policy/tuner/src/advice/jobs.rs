@@ -1,7 +1,7 @@
 //! Hints on guests that may be nodes of an MPI job.
 
 use crate::host::Guest;
-use crate::sample::GuestMeta;
+use crate::sample::{GuestMeta, Origin};
 use crate::spin::Coupling;
 
 /// What the samples say about the guest's busy vCPUs, if they say anything.
@@ -28,6 +28,10 @@ pub fn may_be_job(guest: &Guest) -> Option<String> {
     }
     let sign = "never sleeps, and exchanges messages. A job within one guest needs no mark. If this is one of several \
         nodes of an MPI job, give them all one name";
+    // A manager's guest has no metadata, or loses it when the manager writes the definition anew.
+    if guest.definition.as_ref().is_some_and(|definition| definition.origin != Origin::Libvirt) {
+        return Some(format!("{sign} with job = \"NAME\" in a rule on each of their hosts"));
+    }
     let job = "<job>NAME</job>";
     let command =
         format!("virsh metadata {} --uri urn:trimtab:guest:1 --key trimtab --live --config", guest.id);

@@ -7,6 +7,7 @@ pub mod apps;
 pub mod browser;
 pub mod demo;
 pub mod kvm;
+pub mod managers;
 pub mod outcome;
 pub mod scenario;
 pub mod site;

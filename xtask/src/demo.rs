@@ -20,10 +20,10 @@ pub(crate) struct Args {
     yes: bool,
     /// neighbour: an I/O guest against two CPU hogs (up to 10 minutes); gang: an MPI guest against a CPU hog (2 minutes);
     /// disk: three writers on a slow disk (2 minutes); balance: an overloaded host migrates a guest (3 minutes);
-    /// apps: LAMMPS beside xz and Redis, none of them marked (3 minutes);
+    /// apps: LAMMPS beside xz and Redis, none of them marked (3 minutes); nova: the same under OpenStack, on Debian 13 (7 minutes);
     /// job: an MPI job on two hosts against CPU hogs (4 minutes);
     /// survive: an MPI job outlives an evacuation and a preemption (2 minutes)
-    #[arg(long, value_name = "NAME", default_value = "neighbour", value_parser = ["neighbour", "apps", "gang", "job", "disk", "balance", "survive"])]
+    #[arg(long, value_name = "NAME", default_value = "neighbour", value_parser = ["neighbour", "apps", "nova", "gang", "job", "disk", "balance", "survive"])]
     scenario: String,
     /// Write the arms, gains and decisions to this file as JSON
     #[arg(long, value_name = "FILE")]
@@ -48,6 +48,7 @@ pub(crate) fn run(args: &Args) -> Result<ExitCode> {
         "trimtab-scenario",
     ]))?;
     let (purposes, more): (&[Purpose], &[&str]) = match args.scenario.as_str() {
+        "nova" => (&[Purpose::Host, Purpose::Managers], &[]),
         "balance" => (&[Purpose::Host], &["trimtab-link"]),
         "job" | "survive" => (&[Purpose::Host, Purpose::Mpi], &["trimtab-link", "trimtab-vc", "trimtab-vcd"]),
         _ => (&[Purpose::Host], &[]),

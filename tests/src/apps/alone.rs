@@ -4,17 +4,14 @@
 
 use super::tenant::Tenant;
 use crate::scenario::paired::SETTLE;
-use crate::{Error, Host, Result};
+use crate::{Error, Result};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 /// A service's p99, or a job's work per second. Returns once the others work again.
-pub(super) fn measure(host: &Host, tenants: &[Tenant], seconds: u32) -> Result<f64> {
+pub(super) fn measure(tenants: &[Tenant], seconds: u32) -> Result<f64> {
     let (first, others) = (&tenants[0], &tenants[1..]);
-    let tell = |verb: &str| {
-        others.iter().try_for_each(|it| host.virsh(&[&format!("{verb} {}", it.member.name)]).map(drop))
-    };
-    tell("suspend")?;
+    others.iter().try_for_each(|it| it.guest.stop())?;
     sleep(SETTLE);
     let span = loop {
         let start = Instant::now();
@@ -25,7 +22,7 @@ pub(super) fn measure(host: &Host, tenants: &[Tenant], seconds: u32) -> Result<f
             break span;
         }
     };
-    tell("resume")?;
+    others.iter().try_for_each(|it| it.guest.cont())?;
     let now = Instant::now();
     others.iter().try_for_each(|tenant| tenant.wait_past(now))?;
     let figure = if first.member.app.is_service() { first.second(&span) } else { first.reports.rate(&span) };

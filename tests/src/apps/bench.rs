@@ -7,6 +7,7 @@ use super::mix::Mix;
 use super::rows;
 use super::stage::Stage;
 use super::statics::{self, Static};
+use crate::managers::Platform;
 use crate::scenario::paired::{self, observe, switch_mode};
 use crate::scenario::progress::Progress;
 use crate::scenario::{Result, report};
@@ -37,9 +38,9 @@ pub struct Options {
     /// Measure the static settings in every mix, not only in those that are kept aside
     #[arg(long)]
     statics: bool,
-    /// Give the guests Nova's metadata, so that they are tuned on the host instead of through libvirt
-    #[arg(long)]
-    managed: bool,
+    /// What starts the guests. Nova and Proxmox give them no disk to write to, and no weights
+    #[arg(long, value_enum, default_value_t)]
+    platform: Platform,
     /// Write the results to FILE as [{"id","name","value","bound","unit","pass","ci95"}]
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
@@ -72,7 +73,7 @@ pub fn run(options: &Options) -> Result<bool> {
             mix,
             &image,
             options.programs.as_deref(),
-            options.managed,
+            options.platform,
             &dir.join(mix.name()),
             &progress,
         );

@@ -7,6 +7,7 @@ use super::image::Image;
 use super::mix::Mix;
 use super::stage::Stage;
 use crate::demo::shown::{Compared, NoGain, Shown, Story};
+use crate::managers::Platform;
 use crate::scenario::others::Others;
 use crate::scenario::paired::{self, SETTLE, observe};
 use crate::scenario::progress::Progress;
@@ -27,10 +28,19 @@ const PHASE_S: u32 = 4;
 
 /// Runs the demo, prints its table, and writes the report, apps.svg beside it, and optionally JSON. Returns whether there was a gain.
 pub fn run(json: Option<&Path>, page: &Path) -> Result<bool> {
-    let progress = Progress::new(Duration::from_secs(180));
+    run_under(Platform::Libvirt, Duration::from_secs(180), json, page)
+}
+
+/// The same with guests that OpenStack Nova has started.
+pub fn run_under_nova(json: Option<&Path>, page: &Path) -> Result<bool> {
+    run_under(Platform::Nova, Duration::from_secs(420), json, page)
+}
+
+fn run_under(platform: Platform, planned: Duration, json: Option<&Path>, page: &Path) -> Result<bool> {
+    let progress = Progress::new(planned);
     progress.step("making an image with LAMMPS, xz and Redis, unless it is cached");
     let image = Image::with(MIX.members().iter().map(|member| member.app))?;
-    let stage = Stage::start(MIX, &image, None, false, &page.with_file_name("apps"), &progress)?;
+    let stage = Stage::start(MIX, &image, None, platform, &page.with_file_name("apps"), &progress)?;
     let shown = stage.play(show)?;
     report::json(json, &shown)?;
     let text = "Each figure is the application's own, without and with the changes that Trimtab has kept."
@@ -42,14 +52,13 @@ fn show(stage: &mut Stage) -> Result<Shown> {
     let (host, members) = (stage.site.host(0).clone(), MIX.members());
     let (others, job) = (Others::watch(&host)?, members[0].name);
     let is_helped = |stage: &Stage| -> Result<bool> {
-        Ok(stage.trimtab.decisions()?.iter().any(|it| it.guest == job && it.is_in_force()))
+        Ok(stage.trimtab.decisions()?.iter().any(|it| it.guest.ends_with(job) && it.is_in_force()))
     };
     stage.progress.step("Trimtab looks, tries and keeps");
     stage.trimtab.ctl(&["mode", "enforce"])?;
     stage
         .measure_until("enforce", |stage, s| Ok(s >= PATIENCE_S || (s % ASK_S == 0 && is_helped(stage)?)))?;
-    let seen = members.iter().map(|member| stage.trimtab.held_back(member.name));
-    let seen = seen.collect::<crate::Result<_>>()?;
+    let seen = stage.held_back()?;
     // This reverts a trial that has begun since.
     stage.trimtab.ctl(&["pause"])?;
     std::thread::sleep(SETTLE);

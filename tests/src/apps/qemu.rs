@@ -78,7 +78,11 @@ pub(super) struct Qemu {
 impl Qemu {
     pub(super) fn find(pid: i32, vcpus: u32) -> Option<Self> {
         let vcpus: Vec<PathBuf> = (0..vcpus).map(|n| proc::vcpu_task(pid, n)).collect::<Option<_>>()?;
-        let group = proc::cpu_group(vcpus.first()?)?.parent()?.to_owned();
+        let mut group = proc::cpu_group(vcpus.first()?)?;
+        // Only libvirt gives each vCPU a cgroup.
+        if group.ends_with("vcpu0") {
+            group.pop();
+        }
         let threads =
             vcpus.iter().map(|task| task.file_name()?.to_str()?.parse().ok()).collect::<Option<_>>()?;
         Some(Self { pid, vcpus, threads, group })

@@ -8,11 +8,12 @@ use super::log::{Log, Moment, unix_s};
 use super::mix::{Member, Mix};
 use super::qemu::{Knobs, Sample};
 use super::tenant::Tenant;
+use crate::managers::{Manager, Platform};
 use crate::scenario::others::{BUSY_CPUS, Others};
 use crate::scenario::progress::Progress;
 use crate::scenario::{Result, nbd, report, rig};
 use crate::testbed::util::mkdir;
-use crate::trimtab::{PROGRAMS, Start, Trimtab};
+use crate::trimtab::{HeldBack, PROGRAMS, Start, Trimtab};
 use crate::{Error, Process, Site};
 use serde::Deserialize;
 use std::ops::Range;
@@ -56,7 +57,7 @@ impl<'a> Stage<'a> {
         mix: Mix,
         image: &Image,
         programs: Option<&Path>,
-        is_managed: bool,
+        platform: Platform,
         out: &Path,
         progress: &'a Progress,
     ) -> Result<Self> {
@@ -64,11 +65,12 @@ impl<'a> Stage<'a> {
         mkdir(&out)?;
         let log = Log::create(&out.join("seconds.tsv"))?;
         progress.step(format!("{}: starting a private libvirt host and its guests", mix.name()));
-        let site = Site::of(1).cpus(&rig::cpus()?).programs(programs).start()?;
+        let site = platform.site().cpus(&rig::cpus()?).programs(programs).start()?;
         let (host, members) = (site.host(0), mix.members());
         let serve = || nbd::serve(host, "rate", &[&format!("rate={}", 8 * DISK_BYTES_PER_S)]);
         let disk = members.iter().any(|member| member.app.is_disk_bound()).then(serve).transpose()?;
-        let tenants = members.iter().map(|member| Tenant::boot(host, *member, image, is_managed, &out));
+        let mut manager = Manager::start(platform, host)?;
+        let tenants = members.iter().map(|member| Tenant::boot(host, &mut manager, *member, image, &out));
         let mut tenants = tenants.collect::<crate::Result<Vec<_>>>()?;
         progress.step(format!("{}: starting the applications", mix.name()));
         // Guests that take any CPU time would slow down the start of the others.
@@ -80,7 +82,7 @@ impl<'a> Stage<'a> {
         }
         let untouched = knobs(&tenants)?;
         let alone =
-            Vec::from_iter(mix.alone_s().map(|seconds| alone::measure(host, &tenants, seconds)).transpose()?);
+            Vec::from_iter(mix.alone_s().map(|seconds| alone::measure(&tenants, seconds)).transpose()?);
         let mut start = Start::mode("observe");
         start.log = std::env::var("TRIMTAB_LOG").unwrap_or(start.log);
         let trimtab = Trimtab::start(host, &start)?;
@@ -183,7 +185,7 @@ impl<'a> Stage<'a> {
     /// Measures the first guest alone once more, if the mix needs that. No phase under `enforce` may follow.
     pub(super) fn measure_alone(&mut self) -> Result<()> {
         let Some(seconds) = self.mix.alone_s() else { return Ok(()) };
-        self.alone.push(alone::measure(self.site.host(0), &self.tenants, seconds)?);
+        self.alone.push(alone::measure(&self.tenants, seconds)?);
         let (first, all) = (self.tenants[0].member, self.alone.iter().map(|figure| short(*figure)));
         let unit = if first.app.is_service() { "ms p99" } else { first.app.unit() };
         let all = all.collect::<Vec<_>>().join(" and ");
@@ -191,6 +193,11 @@ impl<'a> Stage<'a> {
         self.progress.say(&line);
         self.guests += &format!("{line}\n\n");
         Ok(())
+    }
+
+    /// What the daemon says holds each guest back.
+    pub(super) fn held_back(&self) -> crate::Result<Vec<HeldBack>> {
+        self.tenants.iter().map(|tenant| self.trimtab.held_back(tenant.guest.uuid())).collect()
     }
 
     /// Each guest's knobs.
@@ -204,7 +211,7 @@ impl<'a> Stage<'a> {
             if tenant.sample()?.knobs != *wanted {
                 // A thread with a reservation cannot be pinned.
                 tenant.reserve(None)?;
-                self.site.host(0).virsh(&[&wanted.commands(tenant.member.name).join("; ")])?;
+                self.site.host(0).virsh(&[&wanted.commands(tenant.guest.uuid()).join("; ")])?;
                 tenant.reserve(wanted.reservation)?;
             }
         }
@@ -240,7 +247,7 @@ impl<'a> Stage<'a> {
         let decisions = self.trimtab.decisions()?;
         let explained = decisions.iter().rev().map(|decision| ask(&["explain", &decision.id.to_string()]));
         write("explain.txt", &explained.collect::<crate::Result<String>>()?)?;
-        let each = self.tenants.iter().map(|tenant| ask(&["guest", tenant.member.name]));
+        let each = self.tenants.iter().map(|tenant| ask(&["guest", tenant.guest.uuid()]));
         write("guest.txt", &each.collect::<crate::Result<String>>()?)?;
         if !self.recorder.stop().is_ok_and(|status| status.success()) {
             self.progress.say(&format!("The recording is not complete: {}", self.recorder.output()));

@@ -8,6 +8,7 @@ use super::network::{self, JOB, SERVICE};
 use super::qemu::{Qemu, Sample};
 use super::reports::Reports;
 use super::reservation::Reservation;
+use crate::managers::Manager;
 use crate::scenario::nbd;
 use crate::testbed::util::{run, tail, wait_for};
 use crate::{Accel, Disk, Error, Guest, GuestSpec, Host, Place, Result};
@@ -40,7 +41,7 @@ pub(super) struct Tenant {
     packed: Reports,
     /// The lines that a job's log server has got.
     pub(super) logged: Reports,
-    guest: Guest,
+    pub(super) guest: Guest,
     qemu: Qemu,
     output: PathBuf,
     client: Option<TcpStream>,
@@ -50,13 +51,12 @@ impl Tenant {
     /// Starts the guest, and does not wait for it. Its application's output will go to a file in `out`.
     pub(super) fn boot(
         host: &Host,
+        manager: &mut Manager,
         member: Member,
         image: &Image,
-        is_managed: bool,
         out: &Path,
     ) -> Result<Self> {
-        let spec = spec(host, member, image)?;
-        let guest = host.guest(&if is_managed { spec.of_nova("apps", member.name) } else { spec })?;
+        let guest = manager.guest(&spec(host, member, image)?)?;
         let output = out.join(format!("{}.out", member.name));
         let [reports, packed, logged] = std::array::from_fn(|_| Reports::default());
         Ok(Self { member, reports, packed, logged, qemu: qemu(&guest)?, guest, output, client: None })
@@ -194,7 +194,8 @@ fn spec(host: &Host, Member { name, app, weight }: Member, image: &Image) -> Res
         ip: address.map(|address| format!("{address}/24")),
         // Or an emulated guest may fall back to a clock that is far slower to read than any under KVM.
         kernel_options: "tsc=reliable",
-        ..GuestSpec::new(name).read_only_disk("vdb", &image.root)
+        images: vec![image.root.clone()],
+        ..GuestSpec::new(name)
     };
     if app == App::Postgres {
         let disk = Disk { mib: 768, place: Place::Shared };

@@ -74,6 +74,8 @@ enum Scenario {
     Neighbour,
     /// LAMMPS beside xz and Redis, none of them marked; 3 minutes
     Apps,
+    /// The same under OpenStack Nova; needs Debian 13; 7 minutes
+    Nova,
     /// An MPI guest beside a burner; 2 minutes
     Gang,
     /// An MPI job on two hosts, each node beside a burner; 4 minutes
@@ -116,6 +118,7 @@ fn main() -> ExitCode {
             let run = match scenario {
                 Scenario::Neighbour => demo::neighbour::run,
                 Scenario::Apps => apps::demo::run,
+                Scenario::Nova => apps::demo::run_under_nova,
                 Scenario::Gang => demo::gang::run,
                 Scenario::Job => demo::job::run,
                 Scenario::Disk => demo::disk::run,

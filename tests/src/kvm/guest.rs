@@ -11,7 +11,7 @@ const KERNEL_OPTIONS: &str =
 /// Longest time for making or booting a guest.
 const BOOT_S: u64 = 150;
 
-/// A guest. Its address is 192.168.122.`number`.
+/// A guest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Guest {
     pub name: &'static str,
@@ -79,6 +79,24 @@ impl Guest {
         machine.run(BOOT_S, &script).map(drop)
     }
 
+    /// Has Incus start a guest of the same name and address, with its kernel from /srv/boot, and waits until it has booted.
+    pub(super) fn start_under_incus(self, machine: &Machine) -> Result<()> {
+        let Self { name, number, .. } = self;
+        let script = format!(
+            "incus create --empty --vm {name} --storage default --network incusbr0 --device root,size=64MiB \
+             -c limits.cpu={} -c limits.memory=256MiB -c raw.apparmor='/srv/boot/* r,' \
+             -c raw.qemu=\"-kernel /srv/boot/vmlinuz -initrd /srv/boot/initrd -append '{KERNEL_OPTIONS} number={number}'\"; \
+             incus start {name}",
+            if self == WRITER { 1 } else { 2 }
+        );
+        machine.run(2 * BOOT_S, &script)?;
+        self.await_boot(machine)
+    }
+
+    pub(super) fn address(self) -> String {
+        format!("192.168.122.{}", self.number)
+    }
+
     /// Waits until the guest has booted.
     pub(super) fn await_boot(self, machine: &Machine) -> Result<()> {
         let script = format!("until ({}) 2> /dev/null; do sleep 1; done", self.script("true"));
@@ -89,8 +107,8 @@ impl Guest {
     fn script(self, command: &str) -> String {
         let command = quoted(&format!("{command}; exit"));
         format!(
-            "{{ echo {command} >&3; while read -r line <&3; do echo \"$line\"; done; }} 3<> /dev/tcp/192.168.122.{}/7",
-            self.number
+            "{{ echo {command} >&3; while read -r line <&3; do echo \"$line\"; done; }} 3<> /dev/tcp/{}/7",
+            self.address()
         )
     }
 

@@ -9,6 +9,7 @@ mod checkup;
 mod families;
 mod guest;
 mod host;
+mod incus;
 mod layout;
 mod long_job;
 mod machine;
@@ -62,6 +63,8 @@ pub enum Test {
     Cards,
     /// Two guests get cores of their own, near their memory. Runs only if named, since the host needs two NUMA nodes for it
     Layout,
+    /// A service's latency falls under Incus as under libvirt. Runs only if named, since it removes libvirt
+    Incus,
     /// Purging the packages restores the guests and leaves nothing behind
     Purge,
 }
@@ -70,7 +73,9 @@ impl Test {
     /// The guests that must be running.
     fn guests(self) -> &'static [Guest] {
         match self {
-            Self::Idle | Self::Writer | Self::Polling | Self::Memory | Self::Vcpus => &guest::ALL,
+            Self::Idle | Self::Writer | Self::Polling | Self::Memory | Self::Vcpus | Self::Incus => {
+                &guest::ALL
+            }
             Self::Job | Self::Status | Self::Spinning | Self::Top | Self::Layout | Self::Purge => {
                 &[JOB, BURNER]
             }
@@ -102,6 +107,7 @@ impl Test {
             Self::LongJob => long_job::run(host),
             Self::Cards => cards::cards(host),
             Self::Layout => layout::layout(host),
+            Self::Incus => incus::run(host),
             Self::Purge => packages::purge(host),
         }
     }
@@ -195,7 +201,8 @@ fn prepare(host: &Host, options: &Options) -> Result<(), Fault> {
 /// Runs the chosen tests until the ground fails. A failure of Trimtab counts more than a later one of the ground.
 fn test(host: &Host, options: &Options) -> Option<Fault> {
     let is_chosen = |test: &&Test| {
-        options.tests.contains(test) || (options.tests.is_empty() && !options.shell && test.model().is_none())
+        let is_usual = test.model().is_none() && **test != Test::Incus;
+        options.tests.contains(test) || (options.tests.is_empty() && !options.shell && is_usual)
     };
     let (mut passed, mut failed, mut first) = (0, 0, None);
     for test in Test::value_variants().iter().filter(is_chosen) {

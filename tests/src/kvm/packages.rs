@@ -18,7 +18,7 @@ const COMPLAINTS: &str =
 /// What Debian's profiles deny at every start of a guest on LVM, or on NFS with `root_squash`.
 const USUAL: &str = "queue/zoned|profile=\"virt-aa-helper\".*(/etc/nsswitch|/etc/passwd|setgid)";
 
-/// Installs these packages from a directory, with libvirt-dbus and whatever apt brings along.
+/// Installs these packages from a directory, after libvirt-dbus as in the README, with whatever apt brings along.
 pub(super) fn install(machine: &Machine, packages: &Path, names: &[&str]) -> Result<()> {
     let mut files = String::new();
     for package in names {
@@ -26,7 +26,8 @@ pub(super) fn install(machine: &Machine, packages: &Path, names: &[&str]) -> Res
         machine.send(&packages.join(&file))?;
         files += &format!(" ./{file}");
     }
-    machine.run(600, &format!("DEBIAN_FRONTEND=noninteractive apt-get install -qy libvirt-dbus{files}"))?;
+    let apt = "DEBIAN_FRONTEND=noninteractive apt-get install -qy";
+    machine.run(600, &format!("{apt} libvirt-dbus; {apt}{files}"))?;
     machine
         .run(COMMAND_S, &format!("echo '{TIMEOUTS}' > /etc/trimtab/config.d/50-slow.toml; trimtabctl status"))
         .map(drop)

@@ -13,9 +13,9 @@ use trimtab_stats::sample::mean;
 
 const PAIRS: u32 = 5;
 /// Length of one measurement.
-const WINDOW_S: u64 = 15;
+pub(super) const WINDOW_S: u64 = 15;
 /// The pause before it, in which the daemon forgets the load of the commands before.
-const SETTLE_S: u64 = 10;
+pub(super) const SETTLE_S: u64 = 10;
 /// The longest wait for an application or a verdict.
 const PATIENCE_S: u64 = 240;
 
@@ -93,10 +93,10 @@ fn compare(host: &Host, case: &Case) -> Result<()> {
     Recording::start(host, name, 25)?.finish()?;
     let (last, mut trials) = (host.last_decision()?, Vec::new());
     let pairs = Runner::new(Order::BaseFirst, PAIRS).run(|phase| {
-        host.run(phase.arm.pick("trimtabctl pause --restore", "trimtabctl resume; trimtabctl mode enforce"))?;
-        if phase.arm == Arm::Changed {
+        match phase.arm {
+            Arm::Base => drop(host.run("trimtabctl pause --restore")?),
             // A pair in which nothing is kept counts like any other: it is what the guest gets.
-            trials.push(await_kept(host)?);
+            Arm::Changed => trials.push(await_kept(host)?),
         }
         let arm = phase.arm.pick("untouched", "Trimtab");
         measure(host, case).inspect(|rates| println!("  {phase}: {arm} {:.1} {}", rates.work, case.unit))
@@ -110,12 +110,10 @@ fn compare(host: &Host, case: &Case) -> Result<()> {
     figure("its own counter, untouched", mean(&before), Bound::Reported, case.unit);
     figure("Trimtab against untouched", gain(|it| it.work), Bound::AtLeast(case.least), "1");
     figure("the burner's CPU time, Trimtab against untouched", gain(|it| it.burner), case.burner, "1");
-    let until = |of: fn(&Trials, &Rates) -> f64| {
-        mean(&trials.iter().zip(&pairs.0).map(|(it, pair)| of(it, &pair.base)).collect::<Vec<_>>())
-    };
-    figure("time until a change is kept", until(|it, _| it.seconds), Bound::Reported, "s");
-    let (of_untouched, of_entitled) =
-        (until(|it, before| it.burner / before.burner), until(|it, _| it.burner / it.entitled));
+    // Later pairs recall the change, and have no trials.
+    let (first, untouched) = (&trials[0], pairs.0[0].base.burner);
+    figure("time until a change is first kept", Some(first.seconds), Bound::Reported, "s");
+    let (of_untouched, of_entitled) = (Some(first.burner / untouched), Some(first.burner / first.entitled));
     figure("the burner's CPU time until then, against untouched", of_untouched, Bound::Reported, "1");
     figure("the burner's CPU time until then, against its entitlement", of_entitled, case.burner, "1");
     let services = pairs.each(|pair| pair.changed.services);
@@ -132,18 +130,23 @@ struct Trials {
     entitled: f64,
 }
 
-/// Waits until a change is kept, or patience ends. It listens instead of asking, because a command takes one of the two CPUs for seconds.
+/// Turns tuning on, runs `count`, waits until a change is kept or patience ends, and runs it again. It listens instead of asking, because a
+/// command takes one of the two CPUs for seconds. It listens first, because a proven change is kept at once.
+pub(super) fn until_kept(host: &Host, count: &str) -> Result<String> {
+    let script = format!(
+        "exec 3< <(exec timeout {PATIENCE_S} dbus-monitor --system member=DecisionChanged); read _ <&3; \
+         {{ trimtabctl resume; trimtabctl mode enforce; }} > /dev/null; {count}; \
+         if grep -q '\"kept\"' <&3; then kill $!; fi; {count}"
+    );
+    host.machine.run(2 * PATIENCE_S, &script)
+}
+
 fn await_kept(host: &Host) -> Result<Trials> {
     let count = "cd /sys/fs/cgroup; read now _ < /proc/uptime; echo $now; \
                  for group in machine.slice/*{burner,job}.scope machine.slice system.slice/trimtabd.service system.slice; do \
                  read _ used < $group/cpu.stat; echo ${used}e-6; done; \
                  for cpu in all 0 1 2; do read _ _ _ _ idle _; echo ${idle}e-2; done < /proc/stat";
-    let script = format!(
-        "{count}; exec 3< <(exec timeout {PATIENCE_S} dbus-monitor --system member=DecisionChanged); \
-         if grep -q '\"kept\"' <&3; then kill $!; fi; {count}"
-    );
-    let said = host.machine.run(2 * PATIENCE_S, &script)?;
-    let [seconds, used @ ..] = growth::<10>(&said)?;
+    let [seconds, used @ ..] = growth::<10>(&until_kept(host, count)?)?;
     // CPU 0 is isolated, so no guest could have had its idle time.
     let [burner, job, guests, daemon, services, _, _, idle_1, idle_2] = used.map(|used| used / seconds);
     let idle = idle_1 + idle_2;

@@ -17,6 +17,7 @@ use std::time::Duration;
 pub struct Builder {
     hosts: Vec<HostSpec>,
     is_calm: bool,
+    is_installed: bool,
     users: String,
     cluster: Option<Start>,
     vcd: Option<(Nodes, String)>,
@@ -31,6 +32,7 @@ impl Site {
         Builder {
             hosts,
             is_calm: false,
+            is_installed: true,
             users: String::new(),
             cluster: None,
             vcd: None,
@@ -62,6 +64,11 @@ impl Builder {
 
     /// The hosts have a real systemd and nothing of Trimtab, so that its packages can be installed.
     pub fn systemd(self) -> Self {
+        Self { is_installed: false, ..self.systemd_with_programs() }
+    }
+
+    /// The hosts have a real systemd, and of Trimtab what other hosts have.
+    pub fn systemd_with_programs(self) -> Self {
         self.each(|host| host.init = Init::Systemd)
     }
 
@@ -118,7 +125,7 @@ impl Builder {
         let testbed = Testbed::new(self.hosts.clone())?;
         let mut site = Site { daemons: Vec::new(), services: Vec::new(), helpers: Vec::new(), testbed };
         for host in site.testbed.hosts() {
-            if host.spec().init == Init::Plain {
+            if self.is_installed {
                 self.install(host)?;
                 site.helpers.push(listen_for_helper(host)?);
             }

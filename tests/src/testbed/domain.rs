@@ -58,6 +58,8 @@ pub struct GuestSpec {
     pub disk: Option<Disk>,
     /// The disk vdb.
     pub second_disk: Option<Disk>,
+    /// Raw images that it only reads, as vdb and so on. Other guests may use them, too.
+    pub images: Vec<PathBuf>,
     /// IOThreads; the disk uses the first one.
     pub iothreads: u32,
     /// Socket of an NBD server inside the host, which backs vda instead of a file.
@@ -96,6 +98,7 @@ impl GuestSpec {
             kernel_options: "",
             disk: Some(Disk { mib: 16, place: Place::Local }),
             second_disk: None,
+            images: Vec::new(),
             iothreads: 1,
             nbd: None,
             metadata: String::new(),
@@ -160,16 +163,6 @@ impl GuestSpec {
         (self.disk, self.nbd) = (None, Some(socket.to_path_buf()));
         self
     }
-    /// Adds a raw image that other guests may use, too, as the disk `name`.
-    #[must_use]
-    pub fn read_only_disk(mut self, name: &str, image: &Path) -> Self {
-        self.devices += &format!(
-            "<disk type='file' device='disk'><driver name='qemu' type='raw'/><source file='{}'/>\
-             <target dev='{name}' bus='virtio'/><readonly/></disk>",
-            escape(image.display().to_string())
-        );
-        self
-    }
     /// Sets the number of vCPUs.
     #[must_use]
     pub fn vcpus(mut self, vcpus: u32) -> Self {
@@ -215,7 +208,23 @@ impl GuestSpec {
                 escape(socket.display().to_string())
             )
         });
-        disks + &nbd
+        let image = |(file, letter): (&PathBuf, char)| {
+            format!(
+                "<disk type='file' device='disk'><driver name='qemu' type='raw'/><source file='{}'/>\
+                 <target dev='vd{letter}' bus='virtio'/><readonly/></disk>",
+                escape(file.display().to_string())
+            )
+        };
+        disks + &nbd + &self.images.iter().zip('b'..).map(image).collect::<String>()
+    }
+
+    /// Its kernel's command line.
+    pub(crate) fn command_line(&self) -> String {
+        let ip = self.ip.as_ref().map_or_else(String::new, |ip| format!(" tb.ip={ip}"));
+        format!(
+            "console=ttyS0 quiet loglevel=4 panic=1 oops=panic mitigations=off no_timer_check cryptomgr.notests {} tb.load={}{ip}",
+            self.kernel_options, self.load
+        )
     }
 
     /// The domain XML. `tag` makes the UUID unique to the testbed, `caches` are the disks' cache modes.
@@ -253,21 +262,20 @@ impl GuestSpec {
         } else {
             format!("<metadata>{}</metadata>", self.metadata)
         };
-        let ip = self.ip.as_ref().map_or_else(String::new, |ip| format!(" tb.ip={ip}"));
         // Machine type `pc`: libvirt turns the alias into the installed qemu's own version of it.
         format!(
             "<domain type='{kind}'><name>{name}</name><uuid>{uuid}</uuid>{metadata}\
              <memory unit='MiB'>{max_mem}</memory><currentMemory unit='MiB'>{mem}</currentMemory>\
              <vcpu current='{vcpus}'>{max_vcpus}</vcpu>{iothreads}{tune}\
              <os><type arch='x86_64' machine='pc'>hvm</type><kernel>{guest}/{kernel}</kernel><initrd>{guest}/initrd</initrd>\
-             <cmdline>console=ttyS0 quiet loglevel=4 panic=1 oops=panic mitigations=off no_timer_check cryptomgr.notests {options} tb.load={load}{ip}</cmdline></os>\
+             <cmdline>{command_line}</cmdline></os>\
              <features><acpi/><apic/></features>{cpu}<clock offset='utc'/>\
              <on_poweroff>destroy</on_poweroff><on_reboot>restart</on_reboot><on_crash>destroy</on_crash>\
              <devices><emulator>/usr/bin/qemu-system-x86_64</emulator>{disks}{net}\
              <serial type='file'><source path='/run/guests/{name}.console' append='on'/><target port='0'/></serial>\
              <serial type='unix'><source mode='bind' path='/run/guests/{name}.ctl'/><target port='1'/></serial>\
              <memballoon model='virtio'{lends}><stats period='2'/></memballoon>{devices}</devices></domain>",
-            options = escape(self.kernel_options),
+            command_line = escape(self.command_line()),
             devices = self.devices,
             kernel = if self.linux { "vmlinuz" } else { HEARTBEAT },
             lends = if self.lends { " autodeflate='on'" } else { "" },
@@ -278,7 +286,6 @@ impl GuestSpec {
             vcpus = self.vcpus,
             max_vcpus = self.max_vcpus.max(self.vcpus),
             guest = escape(work.join("guest").display().to_string()),
-            load = escape(&self.load),
         )
     }
 }

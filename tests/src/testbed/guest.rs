@@ -86,10 +86,8 @@ impl Guest {
             let direct = ["dd", &format!("if={inside}"), "of=/dev/null", "iflag=direct", "count=1", "bs=4k"];
             caches.push(if host.exec(&direct).is_ok() { "none" } else { "writeback" });
         }
-        let tag = host.work().file_name().unwrap_or_default().to_string_lossy().into_owned();
-        let guest =
-            Self { host: host.clone(), spec: spec.clone(), uuid: super::domain::uuid(&[&tag, &spec.name]) };
-        write(&guest.xml_file(), &spec.xml(host.work(), &tag, host.accel(), &caches))?;
+        let guest = Self::of(host, spec);
+        write(&guest.xml_file(), &spec.xml(host.work(), &tag(host), host.accel(), &caches))?;
         let _ = std::fs::remove_file(guest.console_file());
         if spec.persistent {
             host.virsh(&[&format!("define {}", quoted(&guest.xml_file())), &guest.start_command()])?;
@@ -97,6 +95,16 @@ impl Guest {
             host.virsh(&[&guest.start_command()])?;
         }
         Ok(guest)
+    }
+
+    /// The guest that this specification makes on a host, whoever starts it.
+    pub(crate) fn of(host: &Host, spec: &GuestSpec) -> Self {
+        Self { host: host.clone(), spec: spec.clone(), uuid: super::domain::uuid(&[&tag(host), &spec.name]) }
+    }
+
+    /// The same with the UUID that its manager has chosen.
+    pub(crate) fn known_as(self, uuid: String) -> Self {
+        Self { uuid, ..self }
     }
 
     fn xml_file(&self) -> PathBuf {
@@ -256,12 +264,12 @@ impl Guest {
 
     /// The pid of its qemu, as seen from outside the host.
     pub fn qemu_pid(&self) -> Result<i32> {
-        let wanted = format!("-uuid {}", self.uuid);
+        let wanted = ["-uuid ", "type=1,uuid="].map(|option| format!("{option}{}", self.uuid));
         self.host
             .all_processes()
             .into_iter()
             .find(|&pid| {
-                proc::command_line(pid).is_some_and(|c| c.contains("qemu-system") && c.contains(&wanted))
+                proc::command_line(pid).is_some_and(|c| wanted.iter().any(|option| c.contains(option)))
             })
             .ok_or_else(|| {
                 Error::Guest(format!("{} has no qemu process on {}", self.name(), self.host.name()))
@@ -297,6 +305,10 @@ impl Guest {
     pub fn stats_of(&self, pid: i32) -> Result<GuestStats> {
         GuestStats::of(pid).ok_or_else(|| Error::Guest(format!("{}: qemu {pid} is gone", self.name())))
     }
+}
+
+fn tag(host: &Host) -> String {
+    host.work().file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 
 /// Quotes a path for virsh, which treats only backslashes and quotes specially inside double quotes.

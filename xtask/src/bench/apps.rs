@@ -20,6 +20,9 @@ pub(super) struct Options {
     /// In group apps: measure the static settings in every mix
     #[arg(long)]
     statics: bool,
+    /// In group apps: what starts the guests (default: libvirt). nova and container need Debian 13
+    #[arg(long, value_parser = ["libvirt", "nova", "container", "proxmox"])]
+    platform: Option<String>,
     /// In group apps: measure the trimtabd and trimtabctl in DIR
     #[arg(long, value_name = "DIR")]
     programs: Option<PathBuf>,
@@ -37,11 +40,13 @@ impl Options {
         dir: Option<&Path>,
         consent: Consent,
     ) -> Result<Vec<Value>> {
-        setup::ensure(&[Purpose::Host], consent)?;
+        let managers = self.platform.as_ref().map(|_| Purpose::Managers);
+        setup::ensure(&Vec::from_iter(managers.into_iter().chain([Purpose::Host])), consent)?;
         let mut program = demo::benchmark("trimtab-scenario", "apps")?;
         program.arg(format!("--pairs={pairs}")).args(mixes.map(|mixes| format!("--part={mixes}")));
         program.args(self.observe.map(|seconds| format!("--observe={seconds}")));
         program.args(self.enforce.map(|seconds| format!("--enforce={seconds}")));
+        program.args(self.platform.as_ref().map(|name| format!("--platform={name}")));
         program.args(self.statics.then_some("--statics"));
         if let Some(dir) = dir {
             program.arg("--dir").arg(dir);

@@ -64,6 +64,8 @@ pub(crate) enum Purpose {
     Cross,
     /// virt-xml, Nova's code and strace: testing trimtabctl checkup
     Checkup,
+    /// OpenStack and podman, only on Debian 13: testing under managers
+    Managers,
 }
 
 /// What [`ensure`] is allowed to do.

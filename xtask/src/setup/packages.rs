@@ -107,6 +107,21 @@ const COMMON: &[Entry] = &[
     ("virtinst", Purpose::Checkup),
     ("python3-nova", Purpose::Checkup),
     ("strace", Purpose::Checkup),
+    // OpenStack without the packages that configure and start it, and a way to an instance's serial port.
+    ("nova-common", Purpose::Managers),
+    ("python3-libvirt", Purpose::Managers),
+    ("python3-keystone", Purpose::Managers),
+    ("python3-placement", Purpose::Managers),
+    ("glance-common", Purpose::Managers),
+    ("neutron-common", Purpose::Managers),
+    ("gunicorn", Purpose::Managers),
+    ("mariadb-server", Purpose::Managers),
+    ("python3-pymysql", Purpose::Managers),
+    ("rabbitmq-server", Purpose::Managers),
+    ("socat", Purpose::Managers),
+    // A container for libvirt.
+    ("podman", Purpose::Managers),
+    ("crun", Purpose::Managers),
     // Two Ceph clusters, qemu's driver for them, and a name server for each host.
     ("ceph-mon", Purpose::Storage),
     ("ceph-osd", Purpose::Storage),
@@ -136,7 +151,11 @@ pub(crate) fn wanted(system: System, purposes: &[Purpose]) -> Vec<&'static str> 
         // Only available as a snap, which does not run in containers.
         System::Ubuntu2404 => &["chromium"],
     };
-    let wanted = COMMON.iter().filter(|(name, purpose)| purposes.contains(purpose) && !lacks.contains(name));
+    // The tests configure the OpenStack of one release.
+    let applies = |purpose: &Purpose| *purpose != Purpose::Managers || system == System::Debian13;
+    let wanted = COMMON
+        .iter()
+        .filter(|(name, purpose)| purposes.contains(purpose) && applies(purpose) && !lacks.contains(name));
     let mut seen = std::collections::BTreeSet::new();
     wanted.map(|(name, _)| *name).filter(|name| seen.insert(*name)).collect()
 }

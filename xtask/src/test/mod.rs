@@ -137,7 +137,7 @@ fn install_packages(args: &Args) -> Result<()> {
         purposes.extend([Purpose::Host, Purpose::Lab, Purpose::Page, Purpose::Dist]);
     }
     if !args.no_live && !args.is_gate() {
-        purposes.extend([Purpose::Vcluster, Purpose::Storage, Purpose::Checkup]);
+        purposes.extend([Purpose::Vcluster, Purpose::Storage, Purpose::Checkup, Purpose::Managers]);
     }
     if args.has_checks() {
         purposes.push(Purpose::Lint);

@@ -17,6 +17,7 @@ mod journal;
 mod limits;
 mod managed;
 mod memory;
+mod nova;
 mod outages;
 mod page;
 mod promises;

@@ -2,6 +2,8 @@
 //! programs' sources start them.
 
 use super::{SOON, install, packages};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 use trimtab_tests::testbed::wait_for;
 use trimtab_tests::{GuestSpec, Host, Site, live, promise_eq};
@@ -115,6 +117,60 @@ fn live_guests_of_managers_are_tuned_on_the_host_and_get_everything_back() {
     promise_eq!(host.virsh(&["dumpxml instance-1"]).unwrap(), definition);
     assert!(!log(host).contains("ERROR"), "{}", log(host));
     nova.wait_ticks(2).unwrap();
+    site.down().unwrap();
+}
+
+/// The daemon's property test has a backend in memory. Here the real one meets crashes and the manager's changes at random moments.
+#[test]
+fn long_no_random_sequence_leaves_a_value_or_loses_the_managers() {
+    let site = live!(Site::of(1).systemd());
+    let (host, [deb, ..]) = (site.host(0), packages(&site));
+    let _nova = host
+        .guest(&GuestSpec { linux: false, ..GuestSpec::new("instance-1").of_nova("physics", "node") })
+        .unwrap();
+    sh(host, START);
+    install(host, &[&deb]).unwrap();
+    let rules = |text: &str| {
+        format!("cat >/etc/trimtab/config.d/site.toml <<'END'\n{text}END\nsystemctl reload trimtabd || :")
+    };
+    for seed in 0..60 {
+        let (mut random, mut own, mut done) = (StdRng::seed_from_u64(seed), (1, "-1".to_owned()), Vec::new());
+        sh(
+            host,
+            &format!(
+                "systemctl reset-failed; systemctl set-property --runtime 100.scope $SHARES=$USUAL CPUQuota=\n{}",
+                rules(RULES)
+            ),
+        );
+        sh(host, "rm -f /run/trimtab/held/*; systemctl start trimtabd");
+        until(host, "both", TUNED);
+        for _ in 0..4 {
+            let action = match random.random_range(0..9) {
+                0 => "systemctl kill --signal=KILL trimtabd || :".to_owned(),
+                1 => "systemctl kill --signal=KILL trimtab-helper.service || :".to_owned(),
+                2 => "systemctl --no-block restart trimtabd".to_owned(),
+                3 => "systemctl daemon-reload".to_owned(),
+                4 => "virsh destroy instance-1; virsh start instance-1".to_owned(),
+                5 => rules(&RULES.replace("4096", "8192").replace("0.255", "0.4")),
+                6 => rules(""),
+                7 => {
+                    own.0 = 10 + done.len();
+                    format!("systemctl set-property --runtime 100.scope $SHARES=$(({} * USUAL))", own.0)
+                }
+                _ => {
+                    own.1 = format!("7{}000", done.len());
+                    format!("systemctl set-property --runtime 100.scope CPUQuota=7{}%", done.len())
+                }
+            };
+            sh(host, &format!("{action}\nsleep {:.2}", random.random::<f64>().powi(2) * 1.5));
+            done.push(action);
+        }
+        let left = sh(
+            host,
+            "systemctl reset-failed; systemctl stop trimtabd; systemctl start trimtab-restore; both",
+        );
+        promise_eq!(left, format!("{} {}\n1 -1\n", own.0, own.1), "seed {seed}: {done:#?}\n{}", log(host));
+    }
     site.down().unwrap();
 }
 

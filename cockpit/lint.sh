@@ -1,5 +1,5 @@
 #!/bin/sh
-# Lints the page with Biome and checks its JSDoc types with TypeScript. Needs Node.js and npm.
+# Lints the page with Biome and checks its JSDoc types with TypeScript. Needs Node.js 26 and npm.
 #
 # The tools are pinned in lint/package-lock.json and installed below target/. To update one, run in lint/:
 #   npm install --save-exact --package-lock-only --omit-lockfile-registry-resolved NAME@VERSION
@@ -10,7 +10,7 @@ tools=$page/../target/cockpit-lint
 
 if ! cmp -s "$page/lint/package-lock.json" "$tools/node_modules/installed.json"; then
     if ! command -v npm >/dev/null; then
-        echo "$0: npm not found; install the packages nodejs and npm" >&2
+        echo "$0: npm not found; install Node.js 26" >&2
         exit 2
     fi
     mkdir -p "$tools"

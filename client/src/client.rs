@@ -24,7 +24,7 @@ pub enum ClientError {
         /// Which bus.
         bus: Bus,
         /// The connection error.
-        source: zbus::Error,
+        source: Box<zbus::Error>,
     },
     /// Nobody owns the bus name.
     #[error("trimtabd does not answer on {}; is it running?", .bus.described())]
@@ -112,7 +112,7 @@ pub struct Client {
 impl Client {
     /// Connects to the bus. A missing daemon is only noticed at the first call.
     pub async fn connect(bus: &Bus) -> Result<Self, ClientError> {
-        let no_bus = |source| ClientError::NoBus { bus: bus.clone(), source };
+        let no_bus = |source| ClientError::NoBus { bus: bus.clone(), source: Box::new(source) };
         let connecting = async { bus.builder().method_timeout(WRITE_TIMEOUT).build().await };
         let connection = tokio::time::timeout(READ_TIMEOUT, connecting)
             .await
@@ -163,7 +163,7 @@ impl Client {
                 other => ClientError::Daemon(Error::ZBus(zbus::Error::FDO(Box::new(other)))),
             },
             Error::ZBus(zbus::Error::InputOutput(source)) => {
-                ClientError::NoBus { bus: self.bus.clone(), source: zbus::Error::InputOutput(source) }
+                ClientError::NoBus { bus: self.bus.clone(), source: zbus::Error::InputOutput(source).into() }
             }
             other => ClientError::Daemon(other),
         })

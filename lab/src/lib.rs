@@ -36,7 +36,6 @@ mod validate;
 use std::process::ExitCode;
 
 /// The program.
-#[must_use]
 pub fn main(version: &'static str) -> ExitCode {
     match commands::run(&trimtab_cli::arguments::parse(version)) {
         Ok(()) => ExitCode::SUCCESS,

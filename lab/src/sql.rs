@@ -13,9 +13,7 @@ use rusqlite::{Connection, Error, Result, ffi};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 use std::ffi::{CStr, CString, c_int};
-use std::marker::PhantomData;
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
 use std::sync::Arc;
 
 /// Positions in [`COMMON`].
@@ -73,7 +71,7 @@ pub(crate) fn add_tables(store: &Connection, path: &Path) -> Result<Vec<TableSch
             name: name.clone(),
             columns: COMMON.iter().map(|name| (*name).to_owned()).chain(columns.clone()).collect(),
         });
-        const MODULE: Module<'_, Lines> = Module::eponymous_only_module();
+        const MODULE: Module<Lines> = Module::eponymous_only_module();
         let source = Source { path: path.to_owned(), name: name.clone(), columns, tables };
         store.create_module(name.as_str(), &MODULE, Some(Arc::new(source)))?;
     }
@@ -101,22 +99,25 @@ fn discover_columns(store: &Connection, name: &str, tables: &BTreeMap<i64, Table
 struct Lines {
     /// Base class. Must be first.
     base: ffi::sqlite3_vtab,
-    store: Rc<Connection>,
+    store: Connection,
     source: Arc<Source>,
 }
 
+// SAFETY: only SQLite follows the pointers in `base`, on the thread that has the connection.
+unsafe impl Send for Lines {}
+
 // SAFETY: the structure begins with `sqlite3_vtab` and has C's layout.
-unsafe impl<'vtab> VTab<'vtab> for Lines {
+unsafe impl VTab for Lines {
     type Aux = Arc<Source>;
-    type Cursor = Cursor<'vtab>;
+    type Cursor<'vtab> = Cursor<'vtab>;
 
     fn connect(
         _: &mut VTabConnection,
         source: Option<&Arc<Source>>,
-        _module: &[u8],
-        _database: &[u8],
-        _table: &[u8],
-        _arguments: &[&[u8]],
+        _module: &str,
+        _database: &str,
+        _table: &str,
+        _arguments: &[&str],
     ) -> Result<(Cow<'static, CStr>, Self)> {
         let Some(source) = source else { return Err(Error::InvalidQuery) };
         let quoted = |name: &str| format!("\"{}\"", name.replace('"', "\"\""));
@@ -125,8 +126,7 @@ unsafe impl<'vtab> VTab<'vtab> for Lines {
         let sql = CString::new(sql).map_err(|_| Error::InvalidQuery)?;
         let store =
             crate::store::open(&source.path).map_err(|failure| Error::ModuleError(failure.to_string()))?;
-        let table =
-            Self { base: ffi::sqlite3_vtab::default(), store: Rc::new(store), source: source.clone() };
+        let table = Self { base: ffi::sqlite3_vtab::default(), store, source: source.clone() };
         Ok((Cow::Owned(sql), table))
     }
 
@@ -151,16 +151,15 @@ unsafe impl<'vtab> VTab<'vtab> for Lines {
         Ok(true)
     }
 
-    fn open(&'vtab mut self) -> Result<Cursor<'vtab>> {
+    fn open(&self) -> Result<Cursor<'_>> {
         Ok(Cursor {
             base: ffi::sqlite3_vtab_cursor::default(),
-            store: self.store.clone(),
-            source: self.source.clone(),
+            store: &self.store,
+            source: &self.source,
             left: VecDeque::new(),
             runs: Vec::new(),
             row: None,
             number: 0,
-            _table: PhantomData,
         })
     }
 }
@@ -176,14 +175,13 @@ struct Span {
 struct Cursor<'vtab> {
     /// Base class. Must be first.
     base: ffi::sqlite3_vtab_cursor,
-    store: Rc<Connection>,
-    source: Arc<Source>,
+    store: &'vtab Connection,
+    source: &'vtab Source,
     /// By batch.
     left: VecDeque<Rows>,
     runs: Vec<Span>,
     row: Option<Vec<Value>>,
     number: i64,
-    _table: PhantomData<&'vtab Lines>,
 }
 
 impl Cursor<'_> {
@@ -196,7 +194,7 @@ impl Cursor<'_> {
 
 // SAFETY: the structure begins with `sqlite3_vtab_cursor` and has C's layout.
 unsafe impl VTabCursor for Cursor<'_> {
-    fn filter(&mut self, index: c_int, _: Option<&str>, arguments: &Filters<'_>) -> Result<()> {
+    fn filter(&mut self, index: c_int, _: Option<&CStr>, arguments: &Filters<'_>) -> Result<()> {
         let mut arguments = arguments.iter().map(|value| value.as_i64().ok());
         let mut argument =
             |column: c_int| (index & (1 << column) != 0).then(|| arguments.next().flatten().unwrap_or(-1));
@@ -215,7 +213,7 @@ unsafe impl VTabCursor for Cursor<'_> {
             if batch.is_some_and(|batch| batch != *of) {
                 continue;
             }
-            let processes = records::processes(&self.store, &self.source.name, Some(*of), run)?;
+            let processes = records::processes(self.store, &self.source.name, Some(*of), run)?;
             let (own, spanning): (Vec<_>, Vec<_>) =
                 processes.into_iter().partition(|process| process.run.is_some());
             let rows =
@@ -230,7 +228,7 @@ unsafe impl VTabCursor for Cursor<'_> {
         self.number += 1;
         self.row = None;
         while let Some(rows) = self.left.front_mut() {
-            let Some((record, process)) = rows.next(&self.store)? else {
+            let Some((record, process)) = rows.next(self.store)? else {
                 self.left.pop_front();
                 continue;
             };

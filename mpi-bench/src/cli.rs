@@ -30,7 +30,6 @@ use crate::{charts, compare, page, print, registry, say, summary};
 use command::{Cli, Command};
 
 /// Runs the program. See [`Exit`] for the exit codes.
-#[must_use]
 pub fn main(version: &'static str) -> ExitCode {
     ExitCode::from(run(version) as u8)
 }

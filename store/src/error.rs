@@ -74,8 +74,8 @@ impl Fault {
         match cause.code {
             ErrorCode::DiskFull => Self::Full,
             ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase => Self::Damaged,
-            _ if cause.extended_code == ffi::SQLITE_ERROR => Self::Damaged,
-            _ if WRONG_CONTENT.contains(&cause.extended_code) => Self::Damaged,
+            _ if cause.extended_code.get() == ffi::SQLITE_ERROR => Self::Damaged,
+            _ if WRONG_CONTENT.contains(&cause.extended_code.get()) => Self::Damaged,
             ErrorCode::ConstraintViolation | ErrorCode::TypeMismatch | ErrorCode::TooBig => Self::Row,
             _ => Self::Other,
         }

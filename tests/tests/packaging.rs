@@ -1,5 +1,4 @@
 //! Static checks that the files in systemd/ and cockpit/ match the code they refer to.
-#![expect(clippy::unwrap_used, reason = "a step that fails fails the test")]
 
 use std::collections::BTreeSet;
 use std::fs;

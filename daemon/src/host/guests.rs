@@ -242,7 +242,7 @@ fn libvirt_status_of(xml: &str) -> io::Result<Description> {
     let tap = |card: roxmltree::Node<'_, '_>| {
         // The counters of a macvtap device are the other way round.
         let is_direct = card.descendants().any(|node| node.attribute("type") == Some("direct"));
-        Some(child(card, "target")?.attribute("dev")?.to_owned()).filter(|_| !is_direct)
+        (!is_direct).then_some(child(card, "target")?.attribute("dev")?.to_owned())
     };
     let taps: Vec<Option<String>> =
         cards.filter(|device| device.has_tag_name("interface")).map(tap).collect();

@@ -1,6 +1,7 @@
 //! The checksums of read-only images. A file is read once for as long as it stays unchanged.
 
 use super::files::{patiently, stamp};
+use digest_io::IoWrapper;
 use sha2::{Digest as _, Sha256};
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -30,9 +31,9 @@ fn read(path: &Path) -> Option<[u8; 32]> {
     if let Some((_, digest)) = known().iter().find(|(stamp, _)| *stamp == before) {
         return Some(*digest);
     }
-    let (file, mut hasher) = (File::open(path).ok()?, Sha256::new());
+    let (file, mut hasher) = (File::open(path).ok()?, IoWrapper(Sha256::new()));
     io::copy(&mut BufReader::with_capacity(1 << 20, &file), &mut hasher).ok()?;
-    let digest = (stamp(&file.metadata().ok()?) == before).then(|| hasher.finalize().into())?;
+    let digest = (stamp(&file.metadata().ok()?) == before).then(|| hasher.0.finalize().into())?;
     let mut known = known();
     known.push_front((before, digest));
     known.truncate(MAX_KNOWN);

@@ -17,7 +17,7 @@ fn time(at_us: Option<i64>) -> String {
     let at = at_us.and_then(|at_us| Timestamp::from_microsecond(at_us).ok());
     at.map_or_else(
         || "-".to_owned(),
-        |at| at.to_zoned(TimeZone::system()).strftime("%Y-%m-%d %H:%M:%S").to_string(),
+        |at| at.to_zoned_datetime(TimeZone::system()).strftime("%Y-%m-%d %H:%M:%S").to_string(),
     )
 }
 

@@ -1,6 +1,6 @@
 //! The state of a batch, as the column `batch.state` holds it.
 
-use rusqlite::types::{FromSql, FromSqlError, FromSqlResult, ToSql, ToSqlOutput, ValueRef};
+use rusqlite::types::{Assign, FromSql, FromSqlError, FromSqlResult, ToSql, ValueRef};
 use std::fmt;
 
 /// How far a batch has got.
@@ -29,8 +29,8 @@ impl fmt::Display for BatchState {
 }
 
 impl ToSql for BatchState {
-    fn to_sql(&self) -> rusqlite::Result<ToSqlOutput<'_>> {
-        Ok(self.as_str().into())
+    fn to_sql(&self, to: Assign) -> rusqlite::Result<()> {
+        self.as_str().to_sql(to)
     }
 }
 

@@ -297,7 +297,7 @@ fn run_part(team: &Team, args: &MdtestArgs, options: &Options, details: Option<&
 }
 
 fn now() -> String {
-    jiff::Zoned::now().strftime("%m/%d/%Y %H:%M:%S").to_string()
+    jiff::ZonedDateTime::now().strftime("%m/%d/%Y %H:%M:%S").to_string()
 }
 
 /// Like `mkdir -p`. With `temporary`, returns guards that remove the new directories, deepest first, if they are empty.

@@ -115,7 +115,7 @@ pub(super) fn run(args: &HpcgArgs) -> Result<Exit> {
 }
 
 fn result_file() -> PathBuf {
-    jiff::Zoned::now().strftime("HPCG-Benchmark_3.1_%Y-%m-%d_%H-%M-%S.txt").to_string().into()
+    jiff::ZonedDateTime::now().strftime("HPCG-Benchmark_3.1_%Y-%m-%d_%H-%M-%S.txt").to_string().into()
 }
 
 fn run_on(world: &Team, input: &Input) -> Result<Exit> {

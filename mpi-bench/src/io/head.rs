@@ -20,7 +20,7 @@ pub fn machine(all: bool) -> String {
 /// The local time in `ctime` format: `Thu Dec 17 18:51:33 2026`.
 #[must_use]
 pub fn time() -> String {
-    jiff::Zoned::now().strftime("%a %b %e %H:%M:%S %Y").to_string()
+    jiff::ZonedDateTime::now().strftime("%a %b %e %H:%M:%S %Y").to_string()
 }
 
 /// Size of a file system, and how much of it is in use.

@@ -95,8 +95,7 @@ impl Pattern {
         let mut wrong = 0;
         for (at, piece) in (0..).step_by(PAGE).zip(buffer.chunks(PAGE)) {
             let (stamped, stamp) = self.stamp_of(at, buffer.len(), file_offset);
-            let words = piece.chunks_exact(8);
-            let rest = words.remainder();
+            let (words, rest) = piece.as_chunks::<8>();
             let expected = |i: u64| {
                 if at + 8 * i as usize == stamped.start {
                     u64::from_le_bytes(stamp)
@@ -106,7 +105,7 @@ impl Pattern {
             };
             let mut n = 0;
             for word in words {
-                let word = u64::from_le_bytes(word.try_into().unwrap_or_default());
+                let word = u64::from_le_bytes(*word);
                 wrong += u64::from(word != expected(n));
                 n += 1;
             }

@@ -128,7 +128,7 @@ impl Board {
         }
         let mut bytes = 0;
         let fits = |posting: &&Posting| {
-            bytes += postcard::to_allocvec(posting).map_or(0, |encoded| encoded.len());
+            bytes += postcard::serialized_size(posting).unwrap_or(0);
             bytes <= MAX_BYTES
         };
         let round: Vec<Posting> = own.into_iter().chain(news).chain(old).take_while(fits).cloned().collect();

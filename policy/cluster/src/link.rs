@@ -116,7 +116,7 @@ impl Port {
 /// # Panics
 /// Never: these types always serialise.
 pub fn pack<T: Serialize>(message: &T) -> Vec<u8> {
-    let body = postcard::to_allocvec(message).expect("plain data can be written");
+    let body = postcard::to_vec(message).expect("plain data can be written");
     let length = u32::try_from(body.len()).unwrap_or(u32::MAX);
     [&length.to_le_bytes(), body.as_slice()].concat()
 }

@@ -250,7 +250,7 @@ mod tests {
     #[test]
     fn the_longest_summary_has_256_bytes() {
         let short = full().truncated();
-        let bytes = postcard::to_allocvec(&short).unwrap();
+        let bytes = postcard::to_vec(&short).unwrap();
         assert!(bytes.len() <= 256, "{} bytes", bytes.len());
         assert!(short.more_labels && short.name.chars().count() == 32);
     }

@@ -320,10 +320,10 @@ pub(crate) fn random_host(seed: u64) -> (World, Vec<Vec<Load>>) {
         let mut vcpus = 0;
         while f64::from(vcpus) < share * f64::from(cpus) {
             let (size, node) = (draw.of(&sizes), draw.of(&[0, 1]));
-            let id = start(&mut w, Load::Idle, size, Some(node).filter(|_| nodes > 1));
+            let id = start(&mut w, Load::Idle, size, (nodes > 1).then_some(node));
             let guest = w.host.guests.get_mut(&id).unwrap();
             (guest.cost, guest.device) = (draw.of(&[0.5, 1.0, 2.0]), draw.of(&[0.5, 1.0, 2.5]));
-            guest.card = Some(node).filter(|_| nodes > 1 && load == Load::Burner && draw.share() < 0.1);
+            guest.card = (nodes > 1 && load == Load::Burner && draw.share() < 0.1).then_some(node);
             vcpus += size;
             loads.push(load);
         }

@@ -24,7 +24,7 @@ fn writer() {
     let Some(dir) = std::env::var_os(DIR).map(PathBuf::from) else { return };
     let first: u64 = std::env::var(FIRST).unwrap().parse().unwrap();
     let (store, _) = Store::open(options(&dir)).unwrap();
-    for n in first.. {
+    for n in first..u64::MAX {
         store.record(decision(n, "pending"));
         store.record(decision(n, "kept"));
         store.learn(lesson(n as u32));

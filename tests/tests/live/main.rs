@@ -6,7 +6,6 @@
 //! - `long_`: more rounds or kinds of the same.
 //!
 //! That file also names the tests of the gate, and gives each module here to an area of the qualification.
-#![expect(clippy::unwrap_used, reason = "a step that fails fails the test")]
 
 mod balance;
 mod checkup;

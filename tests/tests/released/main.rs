@@ -1,7 +1,6 @@
 //! Checks that what releases have offered and stored still works. `tests/released/README.md` says where the lists and files come from.
 //!
 //! The daemon's members and JSON fields are taken from its golden files, which its own tests keep current.
-#![expect(clippy::unwrap_used, reason = "a step that fails fails the test")]
 
 mod bus;
 mod config;

@@ -59,7 +59,7 @@ impl<'a> Store<'a> {
                 let listed = cluster.record().checkpoints.whole.iter().chain(&protection.checkpoint);
                 let keep: Vec<u32> = listed.map(|it| it.id).collect();
                 // The directory for the next one is made before it is listed.
-                let keep = Some(keep).filter(|_| !cluster.record().checkpoints.is_wanted);
+                let keep = (!cluster.record().checkpoints.is_wanted).then_some(keep);
                 (serde_json::to_vec(cluster), protection.deputies, keep)
             });
             let term = self.term();

@@ -7,7 +7,7 @@ const READS: [[&str; 2]; 6] = [
     ["Instant", "now"],
     ["SystemTime", "now"],
     ["Timestamp", "now"],
-    ["Zoned", "now"],
+    ["ZonedDateTime", "now"],
     ["libc", "clock_gettime"],
     ["UNIX_EPOCH", "elapsed"],
 ];

@@ -227,7 +227,7 @@ fn round_trip(there: &Route, back: &Route) -> Result<Unencrypted, String> {
     let went = migrate(None, &name, there, &[]);
     let came = went.as_ref().map_or(Ok(()), |()| migrate(Some(&there.libvirt_uri), &name, back, &[]));
     // Clean up on whichever host has the guest now.
-    drop(virsh(Some(there.libvirt_uri.as_str()).filter(|_| came.is_err()), &["destroy", &name], ""));
+    drop(virsh(came.is_err().then_some(there.libvirt_uri.as_str()), &["destroy", &name], ""));
     went.map_err(|error| format!("from here to {there}: {error}"))?;
     came.map_err(|error| format!("from there to {back}: {error}"))?;
     Ok((!there.is_encrypted).then_some("cluster.encrypt is false"))

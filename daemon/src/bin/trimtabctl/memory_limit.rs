@@ -20,7 +20,7 @@ pub(crate) fn watch(file: &Path, json: bool) {
         while resident_mib() < Some(LIMIT_MIB - MARGIN_MIB) {
             std::thread::sleep(PERIOD);
         }
-        Failure { kind: Kind::Usage, message }.report("trimtabctl", json);
+        _ = Failure { kind: Kind::Usage, message }.report("trimtabctl", json);
         #[expect(
             clippy::disallowed_methods,
             reason = "the thread that reads cannot be stopped, and has nothing to clean up"

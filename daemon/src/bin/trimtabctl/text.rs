@@ -2,7 +2,7 @@
 
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
-use jiff::{SpanRound, Timestamp, Unit, Zoned};
+use jiff::{SpanRound, Timestamp, Unit, ZonedDateTime};
 pub(crate) use trimtab_cli::text::{visible, wrapped};
 pub(crate) use trimtab_client::records::{is_cpu_limit, knob_value, rfc3339};
 
@@ -73,16 +73,16 @@ pub(crate) fn duration(seconds: f64) -> String {
     }
 }
 
-fn zoned(ms: i64) -> Option<Zoned> {
-    Some(Timestamp::from_millisecond(ms).ok()?.to_zoned(TimeZone::system()))
+fn zoned(ms: i64) -> Option<ZonedDateTime> {
+    Some(Timestamp::from_millisecond(ms).ok()?.to_zoned_datetime(TimeZone::system()))
 }
 
 /// Parses `--since`, a duration or a local date or time, into ms since the Unix epoch.
 pub(crate) fn parse_since(text: &str) -> Result<i64, String> {
-    since(text, &now().to_zoned(TimeZone::system()))
+    since(text, &now().to_zoned_datetime(TimeZone::system()))
 }
 
-fn since(text: &str, now: &Zoned) -> Result<i64, String> {
+fn since(text: &str, now: &ZonedDateTime) -> Result<i64, String> {
     if let Ok(span) = text.trim_start_matches('-').parse::<jiff::Span>() {
         // Count days in the local calendar, which matters across DST changes.
         let round = SpanRound::new().largest(Unit::Hour).relative(now);
@@ -98,7 +98,7 @@ fn since(text: &str, now: &Zoned) -> Result<i64, String> {
                     "'{text}' is neither a span such as 90s, 2h 30m, 1d nor a time such as 2026-01-31 12:00"
                 )
             })?;
-            at.to_zoned(now.time_zone().clone()).map_err(|error| error.to_string())?.timestamp()
+            at.to_zoned_datetime(now.time_zone().clone()).map_err(|error| error.to_string())?.timestamp()
         }
     };
     if at > now.timestamp() {
@@ -127,7 +127,7 @@ mod tests {
 
     #[test]
     fn since_takes_spans_and_times() {
-        let now: Zoned = "2026-01-31T12:00:00[UTC]".parse().unwrap();
+        let now: ZonedDateTime = "2026-01-31T12:00:00[UTC]".parse().unwrap();
         let ms = |text: &str| text.parse::<Timestamp>().unwrap().as_millisecond();
         for (text, want) in [
             ("90s", "2026-01-31T11:58:30Z"),

@@ -170,8 +170,8 @@ impl Kernel for Iozone {
     fn report(&self, lap: &Lap) -> Vec<Reading> {
         let cases = self.pairs.iter().flat_map(|pair| self.ops.iter().map(move |op| (pair, op)));
         let mut readings = Vec::new();
-        for ((&(file, record), op), numbers) in cases.zip(lap.0.chunks_exact(NUMBERS)) {
-            let &[sum, least, most, together, resident] = numbers else { continue };
+        for ((&(file, record), op), numbers) in cases.zip(lap.0.as_chunks::<NUMBERS>().0) {
+            let &[sum, least, most, together, resident] = numbers;
             let direct = self.settings.direct && op.calls != super::ops::Calls::Stdio;
             let label = match op.direction {
                 Direction::Read => cache::label_of_read(direct, (!resident.is_nan()).then_some(resident)),

@@ -179,7 +179,9 @@ impl Kernel for NetMatrix {
         if count < 2 {
             return Err(setup.unsupported("all ranks are on one node, so there is no link between nodes"));
         }
-        let ends = Some(team.split(i32::from(!is_end))).filter(|_| is_end);
+        // Every rank takes part in the split.
+        let part = team.split(i32::from(!is_end));
+        let ends = is_end.then_some(part);
         let schedule = Schedule::new(count, rounds);
         let is_whole = count == team.len() && schedule.rounds == Schedule::new(count, usize::MAX).rounds;
         let end = ends.map(|ends| -> Result<End> {

@@ -59,7 +59,7 @@ pub(super) fn current_cpu() -> f64 {
 
 /// The worst rank's noise; each rank's `noise`, `longest` and `interruptions`; and the summed histogram.
 pub(super) fn readings(lap: &Lap) -> Vec<Reading> {
-    let ranks: Vec<&[f64]> = lap.0.chunks_exact(LENGTH).collect();
+    let (ranks, _) = lap.0.as_chunks::<LENGTH>();
     let worst = ranks.iter().map(|r| r[0]).fold(0.0, f64::max);
     let mut readings = vec![Reading::new("noise_worst", worst)];
     for (rank, numbers) in ranks.iter().enumerate() {

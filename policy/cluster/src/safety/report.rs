@@ -63,7 +63,7 @@ impl Inventory {
 
     /// Whether it can be sent: at most 15 KiB, which is about 60 images.
     pub fn fits_frame(&self) -> bool {
-        postcard::to_allocvec(self).is_ok_and(|bytes| bytes.len() <= MAX_FRAME - 1024)
+        postcard::serialized_size(self).is_ok_and(|size| size <= MAX_FRAME - 1024)
     }
 }
 

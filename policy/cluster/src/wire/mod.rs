@@ -77,7 +77,7 @@ impl Frame {
     /// # Panics
     /// Never: these types always serialise.
     pub fn encode(&self) -> Vec<u8> {
-        postcard::to_allocvec(self).expect("plain data can be written")
+        postcard::to_vec(self).expect("plain data can be written")
     }
 
     /// Deserialises a decrypted frame; `None` if it is not understood.

@@ -151,8 +151,8 @@ impl Losses {
                 Ok(Ok(it))
                     if it.stage == Stage::Ready && it.checkpoints.restarts > before.checkpoints.restarts =>
                 {
-                    Some(Ok(()))
-                        .filter(|_| !it.nodes.iter().any(|node| is_lost(&node.host)))
+                    (!it.nodes.iter().any(|node| is_lost(&node.host)))
+                        .then_some(Ok(()))
                         .ok_or(format!("{it:?}"))
                 }
                 Ok(other) => Err(format!("{other:?}")),

@@ -166,7 +166,7 @@ impl Daemon {
         let timeout = self.control.next_timeout().filter(|at| Some(*at) != self.stuck);
         let timeout = timeout.map(|at| self.started + Duration::from_millis(at.0 / 1_000_000));
         let timers = [
-            (Some(self.next_tick).filter(|_| !is_stopping), Ok(Event::Tick)),
+            ((!is_stopping).then_some(self.next_tick), Ok(Event::Tick)),
             (self.deadline.filter(|_| !is_stopping), Ok(Event::Deadline)),
             (timeout, Ok(Event::Timeout)),
             (Some(until), Err(Break::TimeIsUp)),

@@ -157,7 +157,7 @@ mod tests {
             params: Facts::new(),
             metric: metric.to_owned(),
             unit: String::new(),
-            value: Some(value).filter(|_| verified),
+            value: verified.then_some(value),
             ci95: None,
             samples: Vec::new(),
             verified,

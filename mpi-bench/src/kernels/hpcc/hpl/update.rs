@@ -211,7 +211,7 @@ impl<'a> Update<'a> {
 fn inverses(jb: usize, top: &[f64]) -> Vec<f64> {
     const WORDS: usize = INVERTED_BLOCK_SIZE * INVERTED_BLOCK_SIZE;
     let mut inverses = vec![0.0; jb.div_ceil(INVERTED_BLOCK_SIZE) * WORDS];
-    for (block, inverse) in inverses.chunks_exact_mut(WORDS).enumerate() {
+    for (block, inverse) in inverses.as_chunks_mut::<WORDS>().0.iter_mut().enumerate() {
         let start = block * INVERTED_BLOCK_SIZE;
         let order = INVERTED_BLOCK_SIZE.min(jb - start);
         for c in 0..order {

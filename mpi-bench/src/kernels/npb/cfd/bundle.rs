@@ -190,7 +190,7 @@ impl<E: Eliminator> Sweep for LineSweep<'_, E> {
 fn gather(rows: &[usize; WIDTH], grid: &Grid, field: &[f64], bundle: &mut [f64]) {
     for m in 0..5 {
         let lines = rows.map(|start| &field[start + m * grid.row..][..grid.n]);
-        for (x, point) in bundle.chunks_exact_mut(5 * WIDTH).enumerate() {
+        for (x, point) in bundle.as_chunks_mut::<{ 5 * WIDTH }>().0.iter_mut().enumerate() {
             let lanes = &mut point[m * WIDTH..][..WIDTH];
             for (lane, line) in lanes.iter_mut().zip(lines) {
                 *lane = line[x];
@@ -204,7 +204,7 @@ fn scatter(rows: &[usize; WIDTH], grid: &Grid, bundle: &[f64], field: &mut [f64]
     for m in 0..5 {
         for (lane, start) in rows.iter().enumerate() {
             let line = &mut field[start + m * grid.row..][1..grid.n - 1];
-            for (value, point) in line.iter_mut().zip(bundle[5 * WIDTH..].chunks_exact(5 * WIDTH)) {
+            for (value, point) in line.iter_mut().zip(&bundle.as_chunks::<{ 5 * WIDTH }>().0[1..]) {
                 *value = point[m * WIDTH + lane];
             }
         }

@@ -146,7 +146,7 @@ dispatch! {
             len /= 4;
         }
         if len == 2 {
-            for (re, im) in re.chunks_exact_mut(2).zip(im.chunks_exact_mut(2)) {
+            for (re, im) in re.as_chunks_mut::<2>().0.iter_mut().zip(im.as_chunks_mut::<2>().0) {
                 for lane in 0..WIDTH {
                     for part in [&mut *re, &mut *im] {
                         let (a, b) = (part[0][lane], part[1][lane]);

@@ -1,14 +1,16 @@
 //! Makes text safe for a terminal, and wraps it.
 
+use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory};
 use unicode_width::UnicodeWidthStr;
 
-/// Escapes invisible characters, as the log does. libvirt allows some in guest names, where they can move the cursor, reverse the text
+/// Escapes invisible characters. libvirt allows some in guest names, where they can move the cursor, reverse the text
 /// direction or make two names look alike. JSON output keeps names unchanged.
 pub fn visible(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {
-        // `escape_debug` knows what is unprintable. The leading dot keeps it from escaping combining accents.
-        if matches!(c, ' '..='~' | '\n' | '\t') || format!(".{c}").escape_debug().nth(1) != Some('\\') {
+        // `escape_debug` knows what is unprintable, but also escapes the accents and vowel signs that many scripts are written with.
+        let is_mark = || c.general_category_group() == GeneralCategoryGroup::Mark;
+        if matches!(c, ' '..='~' | '\n' | '\t') || c.escape_debug().len() == 1 || is_mark() {
             escaped.push(c);
         } else {
             escaped.extend(c.escape_unicode());
@@ -40,7 +42,7 @@ mod tests {
             visible("\u{202e}gnp.exe \u{9b}31m \x1b[1m a\u{200b}b \u{ad}\u{feff}\u{2028}"),
             r"\u{202e}gnp.exe \u{9b}31m \u{1b}[1m a\u{200b}b \u{ad}\u{feff}\u{2028}"
         );
-        let plain = "größe a\u{308} 日本 ไทย \"x\" \\ ✓ ▕█▏\n\t";
+        let plain = "größe a\u{308} 日本 ที่นี่ हिन्दी \"x\" \\ ✓ ▕█▏\n\t";
         assert_eq!(visible(plain), plain);
     }
 

@@ -84,7 +84,7 @@ impl Guest {
         let Self { name, number, .. } = self;
         let script = format!(
             "incus create --empty --vm {name} --storage default --network incusbr0 --device root,size=64MiB \
-             -c limits.cpu={} -c limits.memory=256MiB -c raw.apparmor='/srv/boot/* r,' \
+             -c limits.cpu={} -c limits.memory=256MiB -c security.secureboot=false -c raw.apparmor='/srv/boot/* r,' \
              -c raw.qemu=\"-kernel /srv/boot/vmlinuz -initrd /srv/boot/initrd -append '{KERNEL_OPTIONS} number={number}'\"; \
              incus start {name}",
             if self == WRITER { 1 } else { 2 }

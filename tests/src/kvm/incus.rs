@@ -16,7 +16,7 @@ const REPLACE: &str = r#"export DEBIAN_FRONTEND=noninteractive
     for guest in $(virsh list --name); do virsh destroy $guest; done; virsh net-destroy default
     cp -r /var/lib/libvirt/boot /srv/boot
     apt-get purge -qy trimtab trimtab-vc '*libvirt*'
-    apt-get install -qy --no-install-recommends incus
+    apt-get install -qy --no-install-recommends incus ovmf qemu-system-modules-spice
     incus storage create default dir; incus network create incusbr0 ipv4.address=192.168.122.1/24 ipv6.address=none"#;
 const INSTALL: &str = r#"DEBIAN_FRONTEND=noninteractive apt-get install -qy ./trimtab_*.deb > /dev/null
     dpkg-query --show --showformat '${db:Status-Status} ${Package}\n' | grep '^installed .*libvirt' || true"#;

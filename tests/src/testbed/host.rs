@@ -463,9 +463,7 @@ fn files(dir: &Path, tag: &str, spec: &HostSpec, work: &Path) -> Result<()> {
     write(&dir.join("binds"), &binds.iter().map(|b| format!("{}\n", b.display())).collect::<String>())
 }
 
-/// The directory of this build's programs: that of the current executable, or its parent for a test in deps/.
+/// The directory of this build's programs, which also holds its tests.
 fn programs() -> Option<PathBuf> {
-    let exe = std::env::current_exe().ok()?;
-    let dir = exe.parent()?;
-    if dir.ends_with("deps") { dir.parent().map(Path::to_owned) } else { Some(dir.to_owned()) }
+    Some(crate::trimtab::program("trimtabd").ok()?.parent()?.to_owned())
 }

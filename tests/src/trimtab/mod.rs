@@ -68,12 +68,11 @@ pub struct Trimtab {
     process: Process,
 }
 
-/// Finds a Trimtab program next to the current executable, or one directory up for tests in deps/.
+/// Finds a Trimtab program next to the current executable, or above it: cargo keeps tests further down.
 pub fn program(name: &str) -> Result<PathBuf> {
     let exe = std::env::current_exe().map_err(Error::io("find this program"))?;
     exe.ancestors()
         .skip(1)
-        .take(2)
         .map(|dir| dir.join(name))
         .find(|file| file.is_file())
         .ok_or_else(|| Error::NotBuilt(name.to_owned()))

@@ -8,7 +8,7 @@ dir=$1 source=$2 root=$1/root
 installed=(linux-image-amd64 systemd-sysv udev dbus libpam-systemd polkitd apparmor openssh-server kmod procps iproute2 nftables
   iptables libvirt-daemon-system libvirt-clients dnsmasq-base dmidecode qemu-system-x86 qemu-utils virtinst nfs-kernel-server lvm2)
 # The host has no network. Its apt source offers what the packages depend on or recommend, Open vSwitch, Incus, and what a node's image is made of.
-offered=(libvirt-dbus udisks2 squashfs-tools virtiofsd xz-utils zstd nbdkit libnbd-bin openvswitch-switch incus)
+offered=(libvirt-dbus udisks2 squashfs-tools virtiofsd xz-utils zstd nbdkit libnbd-bin openvswitch-switch incus ovmf qemu-system-modules-spice)
 of_nodes=(slurmd slurm-client openmpi-bin dropbear-bin busybox-static bash kmod linux-image-cloud-amd64 linux-image-amd64 ibverbs-utils)
 
 inside() {

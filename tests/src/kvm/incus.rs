@@ -33,6 +33,8 @@ struct Served {
     p90_ms: f64,
     /// The CPUs that the batch guests get.
     batch: f64,
+    /// The CPUs that the service gets.
+    service: f64,
 }
 
 pub(super) fn run(host: &Host) -> Result<()> {
@@ -74,7 +76,9 @@ fn compare(host: &Host, platform: &str) -> Result<Option<f64>> {
             Arm::Changed => until_kept(host, "true")?,
         };
         let arm = phase.arm.pick("untouched", "Trimtab");
-        measure(host).inspect(|it| println!("  {phase}: {arm} {:.2} ms, p90 {:.2} ms", it.mean_ms, it.p90_ms))
+        measure(host).inspect(|Served { mean_ms, p90_ms, batch, service }| {
+            println!("  {phase}: {arm} {mean_ms:.2} ms, p90 {p90_ms:.2} ms; CPUs: service {service:.2}, batch {batch:.2}");
+        })
     })?;
     host.run("trimtabctl pause --restore; systemctl stop client")?;
     for decision in host.decisions_after(last)? {
@@ -85,22 +89,31 @@ fn compare(host: &Host, platform: &str) -> Result<Option<f64>> {
         host.figure(&format!("{platform}: {what}, Trimtab against untouched"), value, bound, "1");
         value
     };
-    figure("the batch guests' CPU time", |it| it.batch, Bound::AtLeast(0.95));
+    figure("the batch guests' CPU time", |it| it.batch, Bound::Reported);
+    // The service is entitled to what it uses, up to a third of what the three guests had untouched. Trimtab's own cost counts as harm.
+    let kept = pairs.each(|pair| {
+        let all = pair.base.batch + pair.base.service;
+        pair.changed.batch / pair.base.batch.min(all - pair.changed.service.min(all / 3.0))
+    });
+    let what =
+        format!("{platform}: the batch guests' CPU time, against the lower of untouched and entitlement");
+    host.figure(&what, percentile(&kept, 0.5), Bound::AtLeast(0.95), "1");
     figure("the service's p90", |it| it.p90_ms, Bound::AtMost(1.0));
     Ok(figure("the service's mean latency", |it| it.mean_ms, Bound::AtMost(1.0)))
 }
 
 fn measure(host: &Host) -> Result<Served> {
     let said = host.run(&format!(
-        "qemus=$(pgrep -f '[-]name (guest=)?(job|burner)'); \
-         used() {{ n=0; for pid in $qemus; do read -a stat < /proc/$pid/stat; n=$((n + stat[13] + stat[14])); done; \
-         echo $EPOCHREALTIME ${{n}}e-2; }}; \
+        "batch=$(pgrep -f '[-]name (guest=)?(job|burner)'); service=$(pgrep -f '[-]name (guest=)?writer'); \
+         cpu() {{ n=0; for pid; do read -a stat < /proc/$pid/stat; n=$((n + stat[13] + stat[14])); done; echo ${{n}}e-2; }}; \
+         used() {{ echo $EPOCHREALTIME; cpu $batch; cpu $service; }}; \
          sleep {SETTLE_S}; used; : > /run/answers; sleep {WINDOW_S}; used; cat /run/answers"
     ))?;
     let numbers: Vec<f64> = said.split_whitespace().map_while(|word| word.parse().ok()).collect();
-    let ([from, to], answers) =
-        numbers.as_chunks::<2>().0.split_first_chunk().with_context(|| said.clone())?;
-    let ms: Vec<f64> = answers.iter().map(|[began, ended]| (ended - began) * 1e3).collect();
+    let (used, answers) = numbers.split_first_chunk::<6>().with_context(|| said.clone())?;
+    let (from, to) = used.split_at(3);
+    let cpus = |column: usize| (to[column] - from[column]) / (to[0] - from[0]);
+    let ms: Vec<f64> = answers.as_chunks().0.iter().map(|[began, ended]| (ended - began) * 1e3).collect();
     let (mean_ms, p90_ms) = mean(&ms).zip(percentile(&ms, 0.9)).context("the service does not answer")?;
-    Ok(Served { mean_ms, p90_ms, batch: (to[1] - from[1]) / (to[0] - from[0]) })
+    Ok(Served { mean_ms, p90_ms, batch: cpus(1), service: cpus(2) })
 }

@@ -465,5 +465,5 @@ fn files(dir: &Path, tag: &str, spec: &HostSpec, work: &Path) -> Result<()> {
 
 /// The directory of this build's programs, which also holds its tests.
 fn programs() -> Option<PathBuf> {
-    Some(crate::trimtab::program("trimtabd").ok()?.parent()?.to_owned())
+    Some(super::image::program("trimtabd").ok()?.parent()?.to_owned())
 }

@@ -50,6 +50,16 @@ pub fn target_dir() -> PathBuf {
         .map_or_else(|| Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("target"), PathBuf::from)
 }
 
+/// Finds a Trimtab program next to the current executable, or above it: cargo keeps tests further down.
+pub fn program(name: &str) -> Result<PathBuf> {
+    let exe = std::env::current_exe().map_err(Error::io("find this program"))?;
+    exe.ancestors()
+        .skip(1)
+        .map(|dir| dir.join(name))
+        .find(|file| file.is_file())
+        .ok_or_else(|| Error::NotBuilt(name.to_owned()))
+}
+
 /// Where images (and the answer of the KVM probe) are kept.
 pub(crate) fn cache_dir() -> PathBuf {
     target_dir().join("testbed-cache")

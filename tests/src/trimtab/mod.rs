@@ -4,6 +4,7 @@
 
 mod records;
 
+pub use crate::testbed::image::program;
 pub use records::{Change, Decision, Gain, HeldBack, Move, Status};
 
 use crate::testbed::util::{mkdir, run, wait_for, write};
@@ -66,16 +67,6 @@ pub struct Trimtab {
     host: Host,
     start: Start,
     process: Process,
-}
-
-/// Finds a Trimtab program next to the current executable, or above it: cargo keeps tests further down.
-pub fn program(name: &str) -> Result<PathBuf> {
-    let exe = std::env::current_exe().map_err(Error::io("find this program"))?;
-    exe.ancestors()
-        .skip(1)
-        .map(|dir| dir.join(name))
-        .find(|file| file.is_file())
-        .ok_or_else(|| Error::NotBuilt(name.to_owned()))
 }
 
 /// Gives a host the trimtabd, trimtabctl and trimtab-link in `programs`. Like a package, it leaves running ones alone.

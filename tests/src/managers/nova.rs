@@ -86,7 +86,11 @@ impl Nova {
         self.upload(name, spec.images.first().unwrap_or(&empty), &properties)?;
         self.openstack(&format!("flavor create --vcpus {vcpus} --ram {mem_mib} {name}"))?;
         let network = match spec.ip.as_ref().and_then(|ip| ip.split_once('/')) {
-            Some((address, _)) => format!("--nic net-id=net,v4-fixed-ip={address}"),
+            // Nova refuses what Debian's client sends for `--nic v4-fixed-ip`.
+            Some((address, _)) => {
+                self.openstack(&format!("port create --network net --fixed-ip ip-address={address} {name}"))?;
+                format!("--port {name}")
+            }
             None if spec.net => "--network net".to_owned(),
             None => "--no-network".to_owned(),
         };

@@ -151,6 +151,18 @@ fn a_gang_pays_its_part_of_a_trial_and_nothing_afterwards() {
     }
 }
 
+#[test]
+fn turns_that_cost_the_neighbour_too_much_are_shorter_in_the_next_trial() {
+    let mut w = Shape::flat(4).host(Constants { turn_gap: 0.2, ..Constants::default() }, 1);
+    let [job, _] = [Load::Ranks, Load::Burner].map(|load| hosts::start(&mut w, load, 4));
+    w.seconds(300);
+    let tried: Vec<Verdict> =
+        w.decisions().filter(|d| d.recipe.ends_with("-turns")).map(|d| d.verdict).collect();
+    assert_eq!(tried, [Verdict::Reverted, Verdict::Kept], "{}", w.story());
+    let done = hosts::during(&mut w, |w| w.seconds(60));
+    assert!(is_limited(&w, job) && done[0].gain() > 0.2 && done[1].gain() > -0.03, "{done:?}\n{}", w.story());
+}
+
 /// The burner's work under turns over that untouched, beside so many single vCPUs that are busy for 3 % of the time from the third minute on.
 fn kept_by_the_burner(idlers: usize, sensing: fn(u64, &mut Sample)) -> f64 {
     let mut w = Shape::flat(4).host(Constants { turn_gap: 0.0, ..Constants::default() }, 1);

@@ -24,7 +24,7 @@ const HOPELESS_TIMES_MAX: u64 = 168;
 /// The standard deviation of a predicted gain. A measurement with this error has the same weight as the model.
 const MODEL_ERROR: f64 = 0.1;
 /// At this age, even a perfect measurement is as uncertain as the model.
-const FADES_MS: f64 = 3_600_000.0;
+pub(crate) const FADES_MS: f64 = 3_600_000.0;
 
 /// The maximum number of lessons. The journal has the same limit (`store/src/prune.rs`).
 const MAX_LESSONS: usize = 2048;

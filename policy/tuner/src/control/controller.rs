@@ -20,6 +20,9 @@ pub trait Controller: Any + Send {
         Vec::new()
     }
 
+    /// Learns from the speeds that one of its failed trials has measured.
+    fn learn(&mut self, _host: &Host, _failed: &Decision) {}
+
     /// Updates what is known of the guests' use of its resource.
     fn observe(&self, _host: &mut Host, _rates: &Rates) {}
 

@@ -137,6 +137,11 @@ impl Decisions {
                     if let Some(pairs) = trial.unfinished().filter(|_| *blame == Blame::Nothing) {
                         self.memory.note(trial.setting.clone(), pairs);
                     }
+                    if let Some(controller) =
+                        core.controllers.get_mut(trial.kind).filter(|_| *blame == Blame::Recipe)
+                    {
+                        controller.learn(&core.host, &trial.decision);
+                    }
                     self.offset_vcpus(core, &trial.decision, |step| core.host.held(step).is_some());
                     let decision = Decision { outcome: format!("reverted: {why}"), ..trial.decision };
                     self.close(core, Closing { decision, blame: *blame, worth: trial.worth }, why);

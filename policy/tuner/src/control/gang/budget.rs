@@ -1,21 +1,23 @@
 //! How much CPU time gangs get in their turns: what they are entitled to, less what the turns cost their neighbours.
 
 use super::form::{Form, ranks};
-use super::{OVERLAP_IN_TURNS, is_limited};
+use super::{OVERLAP_IN_TURNS, is_limited, limited};
 use crate::control::priority;
+use crate::decision::{Decision, GuestSpeed};
 use crate::host::{Guest, Host};
 use crate::identify::GuestRole;
+use crate::knowledge::FADES_MS;
 use crate::share::{fair_shares, share_out, shared_capacity, untouched_shares};
 use crate::spin::Coupling;
 use std::collections::BTreeMap;
-use trimtab_base::units::GuestId;
+use trimtab_base::units::{GuestId, MonoNs};
 
 /// The part of its entitlement that a gang gives up beyond the measured cost. Turns also evict the neighbours' caches, which their CPU time
 /// does not show.
 const MARGIN: f64 = 0.02;
 /// The cost of a quota until it has been measured: CPUs idle when it runs out.
 const QUOTA_COST: f64 = 0.08;
-/// The least part of its entitlement that a gang is cut to, and with which a node takes turns.
+/// The least part of its entitlement that a gang is cut to without a trial, and with which a node takes turns.
 const FRACTION_MIN: f64 = 0.8;
 /// The longest time over which the cost is averaged.
 const MEMORY_MS: u64 = 30_000;
@@ -29,16 +31,25 @@ const RESERVABLE: f64 = 0.89;
 /// Turns that are in force go on until they are worse by this factor than those that would begin.
 const HYSTERESIS: f64 = 1.03;
 
-/// What the turns in force cost the neighbours, as a part of the gangs' entitlements. It is below 0 if they can afford more than it seems.
+/// What turns have cost the neighbours, as a part of the gangs' entitlements. It is below 0 if they can afford more than it seems.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Cost {
-    mean: Option<f64>,
+    mean: Option<(Form, f64)>,
+    /// What failed trials have added to it. Only they compare with the untouched host, so only they can raise its limit.
+    proven: f64,
     measured_ms: u64,
+    measured_at: MonoNs,
 }
 
 impl Cost {
     fn of(self, form: Form) -> f64 {
-        self.mean.unwrap_or(if form == Form::Quota { QUOTA_COST } else { 0.0 })
+        let measured = self.mean.filter(|(of, _)| *of == form).map(|(_, mean)| mean);
+        measured.unwrap_or(if form == Form::Quota { QUOTA_COST } else { 0.0 })
+    }
+
+    /// Whether it is as old as a lesson that has faded. A cost that rules turns out would otherwise never be measured again.
+    pub(super) fn has_faded(self, now: MonoNs) -> bool {
+        now.ms_since(self.measured_at) as f64 >= FADES_MS
     }
 }
 
@@ -87,25 +98,58 @@ impl<'h> Budget<'h> {
             let is_steady = host.now.ms_since(gang.stable_since) >= host.config.identify.window_ms;
             Form::held(gang)?.cpus(gang).filter(|_| is_steady)
         };
-        let pays = |guest: &&Guest| {
-            guest.finding.role != GuestRole::Io
-                && self.is_crowded(guest)
-                && !protected.contains(&guest.id)
-                && all.iter().all(|gang| gang.id != guest.id)
-        };
+        let pays = |guest: &&Guest| self.pays(guest, &all) && !protected.contains(&guest.id);
         let lacks = |guest: &Guest| Some(self.fair.get(&guest.id)? - guest.finding.features.run);
         let lacking = host.present().filter(pays).filter_map(lacks).reduce(|sum, cpus| sum + cpus);
         let Some((given, lacking)) = all.iter().map(given).sum::<Option<f64>>().zip(lacking) else {
             return self.cost;
         };
-        let entitled: f64 = all.iter().map(|gang| self.fair[&gang.id]).sum();
-        let affordable = self.affordable(&all, NEIGHBOURS_KEEP).clamp(FRACTION_MIN, 1.0);
-        let now = 1.0 - (given - lacking) / entitled / affordable;
+        let now = self.cost_of(&all, given, lacking);
         // The guess counts as one window of measurements, or the neighbours would pay for its error for a minute.
         let (before, measured_ms) = (self.cost.of(form), self.cost.measured_ms + host.tick_ms());
         let span_ms = (host.config.identify.window_ms + measured_ms).min(MEMORY_MS);
         let mean = before + (host.tick_ms() as f64 / span_ms as f64).min(1.0) * (now - before);
-        Cost { mean: Some(mean.clamp(FRACTION_MIN - 1.0, 1.0 - FRACTION_MIN)), measured_ms }
+        let mean = mean.clamp(FRACTION_MIN - 1.0, 1.0 - FRACTION_MIN + self.cost.proven);
+        Cost { mean: Some((form, mean)), measured_ms, measured_at: host.now, ..self.cost }
+    }
+
+    /// The cost after a `failed` trial of turns, by the work that the busy neighbours lacked in it.
+    pub(super) fn tried_cost(&self, failed: &Decision) -> Option<Cost> {
+        let (gangs, forms): (Vec<&Guest>, Vec<Form>) = limited(self.host, failed).unzip();
+        let (all, form) = (self.with(&gangs), *forms.first()?);
+        let given =
+            |gang: &&Guest| match failed.changes.iter().find(|step| step.key() == (gang.id, form.knob())) {
+                Some(step) => Some(form.cpus_at(gang, step.to.number()?)),
+                None => Form::held(gang)?.cpus(gang),
+            };
+        let lacks = |speed: &GuestSpeed| {
+            self.host.guests.get(&speed.guest).filter(|guest| self.pays(guest, &all))?;
+            let (fair, untouched) = (self.fair.get(&speed.guest)?, self.untouched.get(&speed.guest)?);
+            Some(fair.min(*untouched) - untouched * speed.after? / speed.before.max(1e-9))
+        };
+        let lacking: f64 = failed.guests.iter().filter_map(lacks).sum();
+        let mean = self.cost_of(&all, all.iter().map(given).sum::<Option<f64>>()?, lacking);
+        let more =
+            Some(mean - self.cost.of(form)).filter(|more| *more > 0.0 && lacking > 0.0 && !all.is_empty())?;
+        Some(Cost {
+            mean: Some((form, mean)),
+            proven: self.cost.proven + more,
+            measured_ms: 0,
+            measured_at: self.host.now,
+        })
+    }
+
+    /// The cost if `all` gangs are `given` so many CPUs, and their neighbours are then `lacking` so many.
+    fn cost_of(&self, all: &[&Guest], given: f64, lacking: f64) -> f64 {
+        let entitled: f64 = all.iter().map(|gang| self.fair[&gang.id]).sum();
+        1.0 - (given - lacking) / entitled / self.affordable(all, NEIGHBOURS_KEEP).clamp(FRACTION_MIN, 1.0)
+    }
+
+    /// Whether the guest computes, and would use what `all` gangs give up.
+    fn pays(&self, guest: &Guest, all: &[&Guest]) -> bool {
+        guest.finding.role != GuestRole::Io
+            && self.is_crowded(guest)
+            && all.iter().all(|gang| gang.id != guest.id)
     }
 
     /// The part of their entitlements that `all` gangs can have, so that every neighbour can `keep` this part of its own.
@@ -142,7 +186,7 @@ impl<'h> Budget<'h> {
         let admitted = if form == Form::Reservation { RESERVABLE * self.cpus() / reserved } else { 1.0 };
         // A single vCPU leaves no CPU idle.
         let (cost, margin) = if ranks <= 1.0 { (0.0, 0.0) } else { (self.cost.of(form), MARGIN) };
-        let fraction = (((1.0 - cost) * affordable.min(1.0)).min(1.0) * (1.0 - margin)).min(admitted);
+        let fraction = (((1.0 - cost) * affordable.min(1.0)).clamp(0.0, 1.0) * (1.0 - margin)).min(admitted);
         let ease = if is_limited(guest) { HYSTERESIS } else { 1.0 };
         match guest.coupling() {
             // A node cannot rest while the others take turns.

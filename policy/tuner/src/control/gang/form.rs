@@ -102,8 +102,13 @@ impl Form {
 
     /// The CPUs that the knob's present value gives the guest, unless it rests.
     pub(super) fn cpus(self, guest: &Guest) -> Option<f64> {
+        self.limit(guest).map(|us| self.cpus_at(guest, us))
+    }
+
+    /// The CPUs that this value of the knob gives the guest.
+    pub(super) fn cpus_at(self, guest: &Guest, us: i64) -> f64 {
         let (per_us, besides) = self.scale(guest);
-        self.limit(guest).map(|us| us as f64 * per_us + besides)
+        us as f64 * per_us + besides
     }
 
     /// The kernel takes no quota below 1 ms (`min_cfs_quota_period` in kernel/sched/core.c), and the helper no reservation below half of that.

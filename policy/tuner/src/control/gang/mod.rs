@@ -64,6 +64,8 @@ const JOB_GAIN: f64 = 0.3;
 #[derive(Default)]
 struct Gang {
     cost: Cost,
+    /// The workload profile under which the cost was measured.
+    profile: String,
 }
 
 impl Controller for Gang {
@@ -120,6 +122,10 @@ impl Controller for Gang {
         of_gangs.into_iter().chain(jobs.into_iter().map(of_job)).flatten().chain(barred).collect()
     }
 
+    fn learn(&mut self, host: &Host, failed: &Decision) {
+        self.cost = Budget::of(host, in_turns(host), self.cost).tried_cost(failed).unwrap_or(self.cost);
+    }
+
     fn want(&mut self, host: &mut Host, situation: &Situation<'_>) -> Vec<Want> {
         let host = &*host;
         let pointless =
@@ -128,9 +134,10 @@ impl Controller for Gang {
         let is_member =
             |guest: &&Guest| Form::held(guest).is_some() || guest.knobs.is_owned_by(SHARES, FAMILY.name);
         let members: Vec<&Guest> = host.present().filter(is_member).collect();
-        if situation.kept.is_empty() {
+        if situation.kept.is_empty() && (self.profile != host.profile || self.cost.has_faded(host.now)) {
             self.cost = Cost::default();
         }
+        self.profile.clone_from(&host.profile);
         if members.is_empty() {
             return wants;
         }

@@ -237,7 +237,7 @@ impl<H: Hypervisor> Actuator<H> {
                 Err(outcome) => return outcome,
             };
             let reply =
-                unconfirmed.as_ref().map_or_else(|| "libvirt has taken it".to_owned(), ToString::to_string);
+                unconfirmed.as_ref().map_or_else(|| "the write was accepted".to_owned(), ToString::to_string);
             match after.as_ref().map(|knobs| knobs.get(&step.knob)) {
                 Ok(Some(current)) if self.is_at(step.knob, &step.to, current) => {
                     if before.get(&step.knob) == Some(current) { Outcome::AlreadySo } else { Outcome::Done }

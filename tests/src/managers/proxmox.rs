@@ -2,6 +2,7 @@
 
 use crate::testbed::util::run;
 use crate::{Accel, Guest, GuestSpec, Host, Result};
+use std::path::Path;
 
 /// Proxmox has no libvirt.
 pub(super) fn prepare(host: &Host) -> Result<()> {
@@ -19,8 +20,10 @@ pub(super) fn guest(host: &Host, spec: &GuestSpec, number: u32) -> Result<Guest>
         Accel::Tcg if spec.cpu.is_some() => "-accel tcg -cpu Nehalem,+rdtscp",
         Accel::Tcg => "-accel tcg -cpu qemu64",
     };
+    // Under cgroup v1, systemd ignores `CPUShares` once a unit has a `CPUWeight`.
+    let shares = if Path::new("/sys/fs/cgroup/cpu").exists() { "CPUShares=1024" } else { "CPUWeight=100" };
     let mut words = format!(
-        "--quiet --scope --slice=qemu.slice --unit={number} -p KillMode=process -p CPUWeight=100 /usr/bin/kvm {machine} \
+        "--quiet --scope --slice=qemu.slice --unit={number} -p KillMode=process -p {shares} /usr/bin/kvm {machine} \
          -name {name},debug-threads=on -pidfile /run/qemu-server/{number}.pid -daemonize -smbios type=1,uuid={} -smp {} -m {} \
          -nodefaults -display none -kernel {files}/vmlinuz -initrd {files}/initrd -serial file:/run/guests/{name}.console \
          -serial unix:/run/guests/{name}.ctl,server=on,wait=off",

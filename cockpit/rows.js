@@ -4,7 +4,8 @@ import { Chart } from "./chart.js";
 import { cpuTime } from "./cpu-time.js";
 import { fill, h, setText, show } from "./dom.js";
 import {
-    VERDICTS, duration, figure, localTime, gain, heldBack, interval, isCpuLimit, isSpeedUnknown, knobValue, losses, percent, rate, tail,
+    VERDICTS, duration, figure, footprint, localTime, gain, heldBack, interval, isCpuLimit, isSpeedUnknown, knobValue, losses, percent,
+    rate, tail,
 } from "./text.js";
 
 /** @typedef {{ guest: Guest, points: Point[], events: import("./chart.js").Mark[], now: number }} GuestItem */
@@ -145,6 +146,7 @@ export class GuestRow extends Row {
             ["Uses", guest.CpuCores === undefined ? "–" : `${guest.CpuCores.toFixed(2)} CPUs`],
             ["Waits for a CPU", this.wait === undefined ? "–" : `${this.wait.toFixed(2)} ms before each time slice`],
             ["p99 of its waiting", ...tail(guest)],
+            ...(guest.Memory ? [["Memory", ...footprint(guest.Memory)]] : []),
             ["Reads", rate(guest.ReadBytesPerSecond)],
             ["Writes", rate(guest.WriteBytesPerSecond)],
             ["Receives", rate(guest.ReceivedBytesPerSecond)],

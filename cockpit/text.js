@@ -79,6 +79,15 @@ export function tail({ WaitP99Ms: p99, WaitCause: cause, LatencyTargetMs: target
 }
 
 /**
+ * Describes a guest's part of the host's memory.
+ * @param {NonNullable<Guest["Memory"]>} part
+ */
+export function footprint({ resident_mib: resident, working_set_mib: used, cold_mib: cold, swapped_mib: swapped }) {
+    const use = used === undefined ? "its working set is not measured" : `${used} MiB in its working set, ${cold} MiB cold`;
+    return [`${resident} MiB resident`, use, ...(swapped ? [`${swapped} MiB in the host's swap`] : [])];
+}
+
+/**
  * Lists what a guest loses to each resource, the most first.
  * @param {NonNullable<Guest["Lost"]>} lost
  * @param {boolean} areBounds whether it may lose more
@@ -153,6 +162,7 @@ export function heldBack(guest) {
     case "disk": return "Others on the same disk get more than their weights stand for";
     case "disk-limit": return "The limit that is set on its disk";
     case "memory": return "It has too little memory";
+    case "swap": return "It waits for memory that is in the host's swap";
     case "vcpus": return "Its vCPUs are all busy, and the host has idle CPUs";
     case "quota": return "Its quota of CPU time";
     case "cache": return "It shares cores or caches, and gets less done (tested only in simulation)";

@@ -39,6 +39,7 @@ interface Guest {
     WaitP99Ms?: number;
     WaitCause?: { guest_name: string; part: number };
     LatencyTargetMs?: number;
+    Memory?: { resident_mib: number; working_set_mib?: number; cold_mib?: number; swapped_mib?: number };
     Speed?: number;
     Lost?: Record<"cpu" | "quota" | "disk" | "memory" | "cache", number> & { network?: number };
     Gain?: Gain;

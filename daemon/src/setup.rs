@@ -272,6 +272,7 @@ fn sensors_config(bus: &Bus, config: &Config) -> SensorsConfig {
     SensorsConfig {
         without_groups,
         perf: config.sensors.perf,
+        working_sets: config.sensors.working_sets,
         helper: Helper::new(Place::find(config.sensors.helper), SENSORS_PATIENCE),
         interval_ms: config.sensors.interval_ms,
         ..SensorsConfig::default()

@@ -1,7 +1,9 @@
-//! What a guest gains by Trimtab, what it loses to each resource, and for whom it waits.
+//! What a guest gains by Trimtab, what it loses to each resource, for whom it waits, and what it has of the memory.
 
 use super::define::{as_rfc3339, record};
 use trimtab_tuner::gain::Gain;
+use trimtab_tuner::host::Guest;
+use trimtab_tuner::identify::footprint::{COLD, RESERVED, RESIDENT, SWAPPED, WORKING_SET};
 use trimtab_tuner::identify::lost::Lost;
 
 record! {
@@ -51,7 +53,7 @@ record! {
         pub quota: f64,
         /// Waiting for a device that others use, or for a limit on its disk.
         pub disk: f64,
-        /// Reading back what a shortage of memory has displaced.
+        /// Reading back what a shortage of memory has displaced, in the guest or on the host.
         pub memory: f64,
         /// Cores and caches that it shares with other threads.
         pub cache: f64,
@@ -69,6 +71,33 @@ impl From<Lost> for LostRecord {
 impl From<&LostRecord> for Lost {
     fn from(&LostRecord { cpu, quota, disk, memory, cache, network }: &LostRecord) -> Self {
         Self { cpu, quota, disk, memory, cache, network: network.unwrap_or_default() }
+    }
+}
+
+record! {
+    /// A guest's part of its host's memory, in MiB.
+    pub struct MemoryRecord {
+        /// What its process occupies, reserved huge pages included.
+        pub resident_mib: u64,
+        /// What it has touched within a minute; missing where that is not measured.
+        pub working_set_mib: Option<u64>,
+        /// What it occupies outside of that.
+        pub cold_mib: Option<u64>,
+        /// What it has in the host's swap; missing if the host has none.
+        pub swapped_mib: Option<u64>,
+    }
+}
+
+impl MemoryRecord {
+    /// That of a guest whose process has been read.
+    pub fn of(guest: &Guest) -> Option<Self> {
+        let mib = |name| guest.readings.get(&name).map(|kib| (kib / 1024.0).round() as u64);
+        Some(Self {
+            resident_mib: mib(RESIDENT)?.saturating_add(mib(RESERVED).unwrap_or(0)),
+            working_set_mib: mib(WORKING_SET),
+            cold_mib: mib(COLD),
+            swapped_mib: mib(SWAPPED),
+        })
     }
 }
 

@@ -15,7 +15,7 @@ pub mod states;
 
 pub use cluster::{ClusterRecord, EvacuationRecord, MigrationRecord, MoveRecord, PeerRecord, PlanRecord};
 pub use define::{Property, rfc3339};
-pub use effect::{CauseRecord, GainRecord, LostRecord};
+pub use effect::{CauseRecord, GainRecord, LostRecord, MemoryRecord};
 pub use knob::{is_cpu_limit, knob_value};
 pub use layout::{CoreRecord, LayoutRecord};
 pub use loss::LossRecord;
@@ -182,6 +182,9 @@ record! {
         /// The part of its speed that it loses to each resource, 0 to 1, rounded to 0.001; missing unless it is busy. Keys: cpu, quota,
         /// disk, memory, cache, network (all d). Waits can overlap, so the parts need not add up. Without Speed they are lower bounds.
         pub lost: Option<LostRecord>,
+        /// Its part of the host's memory; missing until it has been read. Keys (all t): resident_mib, working_set_mib (touched within a
+        /// minute) and cold_mib (both missing where that is not measured), swapped_mib (missing on a host without swap).
+        pub memory: Option<MemoryRecord>,
         /// An estimate of the part of its memory that is on other NUMA nodes than its vCPUs, 0 to 1, rounded to 0.001. It is a lower
         /// bound if they are on several. Missing while the guest is idle, on a host with one node, and if its memory cannot be located.
         pub remote_memory: Option<f64>,

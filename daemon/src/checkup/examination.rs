@@ -2,16 +2,17 @@
 
 use crate::control_loop::layout;
 use crate::recording::{Header, Reader, RecordingError, next_sound};
-use crate::records::{LayoutRecord, LossRecord};
+use crate::records::{LayoutRecord, LossRecord, MemoryRecord};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use trimtab_base::units::{GuestId, MonoNs};
-use trimtab_tuner::advice::{Advice, Tally};
+use trimtab_tuner::advice::{Advice, Room, Tally, room};
 use trimtab_tuner::engine::recording::{Entry, Found, RecordedTick};
 use trimtab_tuner::engine::replay::Replay;
 use trimtab_tuner::host::Guest;
 use trimtab_tuner::identify::GuestRole;
+use trimtab_tuner::identify::footprint::WORKING_SET;
 
 /// The least time between two looks. The engine's findings are means over 5 s, so no moment is left out.
 const LOOK_MS: u64 = 3_500;
@@ -33,6 +34,10 @@ pub struct Report {
     pub guests: Vec<String>,
     /// What they lose, the largest loss first.
     pub losses: Vec<LossRecord>,
+    /// Each guest's part of the memory at the end, by name.
+    pub memory: BTreeMap<String, MemoryRecord>,
+    /// How many more guests like these the memory could hold, where that can be said.
+    pub room: Option<RoomRecord>,
     /// What could not be seen, in whole sentences.
     pub unseen: Vec<String>,
     /// Its cores, and the guests on them.
@@ -41,11 +46,30 @@ pub struct Report {
     pub cut_off: bool,
 }
 
+/// The further guests that a host's memory could hold, each as large as the mean of the present ones.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct RoomRecord {
+    /// Their number without any swap.
+    pub guests: u32,
+    /// Their number if cold memory goes to swap; `None` without the working sets.
+    pub guests_with_swap: Option<u32>,
+    /// The swap that this takes.
+    pub swap_mib: Option<u64>,
+}
+
+impl From<Room> for RoomRecord {
+    fn from(Room { guests, with_swap }: Room) -> Self {
+        let (guests_with_swap, swap_kib) = with_swap.unzip();
+        Self { guests, guests_with_swap, swap_mib: swap_kib.map(|kib| kib.div_ceil(1024)) }
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Examination {
     replay: Replay,
     tally: Tally,
     ticks: u64,
+    has_pressure: bool,
     began_at: Option<MonoNs>,
     looked_at: Option<MonoNs>,
     /// The first change that the mode `enforce` would try for each guest.
@@ -77,6 +101,7 @@ impl Examination {
     /// Takes a tick, and returns the engine's findings; `None` if it is not newer than the last.
     pub(super) fn tick(&mut self, tick: RecordedTick) -> Option<BTreeMap<GuestId, Found>> {
         let at = tick.sample.at;
+        self.has_pressure |= tick.sample.host.psi.memory.is_some();
         for (id, guest) in &tick.sample.guests {
             self.names.entry(*id).or_insert_with(|| guest.name.clone());
         }
@@ -103,8 +128,10 @@ impl Examination {
             self.tally.look(host);
         }
         let loss = |advice: Advice| {
-            let waits =
-                advice.guest.as_ref().filter(|_| advice.size.basis.is_measured() && advice.kind != "quota");
+            let waits = advice
+                .guest
+                .as_ref()
+                .filter(|_| advice.size.basis.is_measured() && !matches!(advice.kind, "quota" | "swap"));
             LossRecord { enforce: waits.and_then(|(id, _)| self.would_try.get(id)).cloned(), ..advice.into() }
         };
         Report {
@@ -113,6 +140,8 @@ impl Examination {
             seconds: (host.sampled_at.ms_since(self.began_at.unwrap_or_default()) + 500) / 1000,
             guests: self.names.into_values().collect(),
             losses: self.tally.advice().into_iter().map(loss).collect(),
+            memory: host.present().filter_map(|it| Some((it.name.clone(), MemoryRecord::of(it)?))).collect(),
+            room: room(host).map(Into::into),
             unseen,
             layout: layout::record(self.replay.engine()),
             cut_off: false,
@@ -159,6 +188,15 @@ impl Examination {
                 "Spinning in the vCPUs",
                 "an MPI job loses more than its waits, and only trimtabd measures that",
             ),
+            of(
+                &|it| !it.readings.contains_key(&WORKING_SET),
+                "The working set",
+                "only trimtabd measures that, in its first minutes",
+            ),
+            (!self.has_pressure).then(|| {
+                "Pressure figures: the kernel has them switched off, as RHEL 9 has. Boot with psi=1."
+                    .to_owned()
+            }),
             host.settings
                 .governor
                 .is_none()

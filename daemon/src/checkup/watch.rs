@@ -167,6 +167,7 @@ impl Watch {
     }
 
     fn sample(&mut self, at: MonoNs, wall: UnixMs) -> Sample {
+        self.sensors.set_time(at);
         let mut sample = Sample { at, wall, host: self.sensors.host(), guests: BTreeMap::new() };
         for (id, Guest { pid, tracked, knobs, is_of_libvirt }) in &mut self.guests {
             let Some(reading) = self.sensors.read(*pid, Wanted::default()) else { continue };

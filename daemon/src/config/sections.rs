@@ -111,6 +111,8 @@ config_section! {
         /// Use the privileged helper. Without it there are no perf events and no reservations for gangs, and qemu's own threads may
         /// stay pinned after a restore.
         helper: bool = true;
+        /// Have the helper measure the guests' working sets. It uses the kernel's DAMON, which no other program can start meanwhile.
+        working_sets: bool = true;
         /// Watch for signs of failing hardware, and run the health checks.
         health: bool = true;
     }

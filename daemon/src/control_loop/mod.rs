@@ -222,6 +222,7 @@ impl ControlLoop {
         }
         self.tick_figures(at, wall);
         self.tick_cluster(at, wall, &mut work);
+        self.sensors.set_time(at);
         let host = HostSample {
             utc_offset_s: utc_offset_s(wall),
             health: self.cluster.health_totals().clone(),

@@ -4,7 +4,9 @@ use super::ControlLoop;
 use super::guests::TrackedGuest;
 use crate::handle::View;
 use crate::libvirt::Backend;
-use crate::records::{CauseRecord, GuestRecord, ManagerRecord, OffRecord, OriginalRecord, SignRecord};
+use crate::records::{
+    CauseRecord, GuestRecord, ManagerRecord, MemoryRecord, OffRecord, OriginalRecord, SignRecord,
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use trimtab_base::topology::CpuSet;
@@ -134,6 +136,7 @@ impl ControlLoop {
             sent_bytes_per_s: value("net_sent_bytes_per_s"),
             speed: value("speed"),
             lost: shown.lost.map(Into::into),
+            memory: known.and_then(MemoryRecord::of),
             remote_memory: busy
                 .and_then(|it| local_memory(self.engine.host(), it))
                 .map(|local| (1.0 - local).max(0.0)),

@@ -148,6 +148,11 @@ impl Guest {
         }
     }
 
+    /// Its `/proc/PID/maps`.
+    pub(super) fn maps(&self) -> String {
+        read(&self.dir, "maps")
+    }
+
     /// The kernel names a tap device in the `fdinfo` of each of its queues (`tun_chr_show_fdinfo`).
     pub(super) fn taps(&self) -> Vec<String> {
         let Ok(dir) = open_dir(&self.dir, "fdinfo") else { return Vec::new() };

@@ -1,8 +1,9 @@
-//! All that takes a capability: opening perf events, and setting the guests' threads and cgroups. docs/reference/TRUST.md has the promises.
+//! All that takes a capability: opening perf events, measuring working sets, and setting the guests' threads and cgroups. docs/reference/TRUST.md has the promises.
 //!
 //! `service` does it, in `trimtabd --helper` for the packaged daemon, and else in the caller's own process as far as that is allowed.
 //! [`Helper`] is the caller's end of both. Must not: use another module of the daemon, or take an event or a policy from the caller.
 
+mod damon;
 mod deadline;
 pub mod group;
 mod guest;
@@ -16,10 +17,12 @@ mod status;
 #[cfg(test)]
 mod tests;
 mod wire;
+mod working_sets;
 
 pub use server::{end_reservations, serve};
 pub use starters::{Starter, guests_without_libvirt};
 pub use wire::Setting;
+pub use working_sets::working_set_kib;
 
 use link::Link;
 use perf::{Found, Group, TraceFormat};
@@ -163,6 +166,11 @@ impl Helper {
             (Answer::Scales(scales), files) => Ok(files.into_iter().zip(scales).collect()),
             _ => Err(unexpected()),
         }
+    }
+
+    /// Has the measurement of working sets go on, and fails if its last round has. [`working_set_kib`] has the results.
+    pub fn measure_working_sets(&self) -> io::Result<()> {
+        self.ask(&Request::WorkingSets).map(drop)
     }
 
     /// Gives the affinity of qemu's main thread to those of its companions that still have the one that it had `before`.

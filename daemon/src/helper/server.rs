@@ -4,10 +4,10 @@
 //! a new helper after an upgrade.
 
 use super::guest::Guests;
-use super::reservations;
 use super::service::Service;
 use super::status::PID_DIR;
 use super::wire::{self, Answer};
+use super::{damon, reservations};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::{SocketFlags, accept_with, sockopt};
 use std::io;
@@ -30,12 +30,13 @@ pub fn serve() -> io::Result<()> {
     run(io::stdin().as_fd(), user.uid.as_raw(), Path::new(PID_DIR))
 }
 
-/// Ends the reservations that a helper has left because it was killed.
+/// Ends the reservations that a helper has left because it was killed, and the measurement of working sets that it was in.
 ///
 /// # Errors
 /// The guests cannot be listed, or the kernel has refused for some thread.
 pub fn end_reservations() -> io::Result<()> {
-    end_all(Path::new(PID_DIR))
+    let ended = end_all(Path::new(PID_DIR));
+    damon::stop(Path::new(damon::KDAMONDS)).and(ended)
 }
 
 pub(super) fn end_all(pid_dir: &Path) -> io::Result<()> {

@@ -6,6 +6,7 @@ use super::reservations::{self, Reservations};
 use super::starters::unless_absent;
 use super::status::{self, PID_DIR};
 use super::wire::{Answer, Reply, Request};
+use super::working_sets::WorkingSets;
 use std::io;
 use std::os::fd::RawFd;
 use std::path::Path;
@@ -17,12 +18,18 @@ pub(super) struct Service {
     guests: Guests,
     found: Option<Found>,
     reservations: Option<Reservations>,
+    working_sets: Option<WorkingSets>,
 }
 
 impl Service {
     /// Serves other processes, for the guests that have a pid file in this directory, and those of Proxmox and Incus.
     pub(super) fn of_libvirt(pid_dir: &Path) -> Self {
-        Self { guests: Guests::of_libvirt(pid_dir), found: None, reservations: Some(Reservations::new()) }
+        Self {
+            guests: Guests::of_libvirt(pid_dir),
+            found: None,
+            reservations: Some(Reservations::new()),
+            working_sets: Some(WorkingSets::new(pid_dir)),
+        }
     }
 
     /// `client` is the connection that a reservation ends with.
@@ -45,6 +52,12 @@ impl Service {
             Request::Energy => {
                 let (files, scales) = perf::open_energy().into_iter().unzip();
                 return Ok((Answer::Scales(scales), files));
+            }
+            Request::WorkingSets => {
+                let sets = self.working_sets.as_mut();
+                sets.ok_or_else(|| io::Error::other("they need trimtab-helper.service"))?
+                    .go_on()
+                    .map(|()| Answer::Done)?
             }
             Request::Follow { pid, ref before } => {
                 let before = before.parse().map_err(|_| io::Error::other("that is no list of CPUs"))?;

@@ -23,6 +23,7 @@ pub(super) enum Request {
     Switches { pid: i32, tid: i32, is_sampling: bool },
     Scheduler { cpu: u32 },
     Energy,
+    WorkingSets,
     Follow { pid: i32, before: String },
     Reservation { pid: i32 },
     Reserve { pid: i32, runtime_us: u64 },

@@ -48,6 +48,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use together::Overlap;
 use trimtab_base::topology::CpuSet;
+use trimtab_base::units::MonoNs;
 use trimtab_tuner::knob::Name;
 use trimtab_tuner::metrics::Catalogue;
 use trimtab_tuner::sample::{CpuGroups, HostSample, HostSettings, Numa, PsiSet, ThreadSample, Wanted};
@@ -88,6 +89,8 @@ pub struct SensorsConfig {
     pub stat_ticks: u64,
     /// Count perf events of the guests' threads, as far as the host allows it.
     pub perf: bool,
+    /// Have the helper measure the working sets.
+    pub working_sets: bool,
     /// Opens the perf events.
     pub helper: Helper,
     /// File descriptors that the sensors may hold; from RLIMIT_NOFILE (whose soft limit is raised) unless given.
@@ -106,6 +109,7 @@ impl Default for SensorsConfig {
             interval_ms: 1_000,
             stat_ticks: 30,
             perf: true,
+            working_sets: false,
             helper: Helper::default(),
             descriptors: None,
         }
@@ -197,6 +201,8 @@ pub struct Sensors {
     sources: Vec<Box<dyn Source>>,
     together: Overlap,
     stalls: stalls::StallSensor,
+    /// Why no working sets are measured, if so.
+    no_working_sets: Option<String>,
 }
 
 /// Which cgroup version has the CPU controller on this host, and so gives shares their scale. Process 1 settles that at boot.
@@ -244,6 +250,7 @@ impl Sensors {
             about: status::describe_host(),
             sources: Vec::new(),
             stalls: stalls::StallSensor::default(),
+            no_working_sets: Some("by configuration".to_owned()),
         })
     }
 
@@ -251,6 +258,11 @@ impl Sensors {
     #[must_use]
     pub fn with_sources(self, sources: Vec<Box<dyn Source>>) -> Self {
         Self { sources, ..self }
+    }
+
+    /// Tells the data sources the time of this tick.
+    pub fn set_time(&mut self, now: MonoNs) {
+        self.sources.iter_mut().for_each(|source| source.set_time(now));
     }
 
     /// Opens the sensor of the machine's power.
@@ -289,6 +301,9 @@ impl Sensors {
             self.perf.refresh(&self.config.proc_root, self.config.perf);
         }
         self.cpu_groups = guests_groups(&self.config, &self.hierarchies, !self.guests.is_empty());
+        if self.config.working_sets && (tick - 1).is_multiple_of(self.ticks(READING_MS)) {
+            self.no_working_sets = self.config.helper.measure_working_sets().err().map(|why| why.to_string());
+        }
         let memory = self.host.memory();
         let topology = self.topology.topology();
         self.host_nodes = topology.nodes.len();

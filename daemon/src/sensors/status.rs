@@ -40,7 +40,14 @@ impl Sensors {
             let text = "off: /proc hides the processes of others; mount it with hidepid=0, or with gid= of a group of trimtabd's user";
             report("guests", text.to_owned());
         }
-        report("psi", on(self.host.has_psi(), "off: no /proc/pressure (old kernel, or booted with psi=0)"));
+        report(
+            "psi",
+            on(self.host.has_psi(), "off: the kernel has it switched off, as RHEL 9 has; boot with psi=1"),
+        );
+        report(
+            "working sets",
+            self.no_working_sets.as_ref().map_or_else(|| "on".to_owned(), |why| format!("off: {why}")),
+        );
         report("links", self.links.status());
         report("perf", self.perf.text());
         report("stalls", self.stalls_status());

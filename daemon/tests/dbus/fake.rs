@@ -304,6 +304,12 @@ pub(crate) fn writer() -> GuestRecord {
         wait_p99_ms: Some(7.251),
         wait_cause: Some(CauseRecord { guest_name: "burner".into(), guest: BURNER.into(), part: 0.820_4 }),
         latency_target_ms: Some(5.0),
+        memory: Some(trimtabd::records::MemoryRecord {
+            resident_mib: 4096,
+            working_set_mib: Some(1200),
+            cold_mib: Some(2896),
+            swapped_mib: Some(310),
+        }),
         remote_memory: Some(0.480_2),
         shared_cores: Some(0.25),
         write_bytes_per_s: Some(123_456_789.4),

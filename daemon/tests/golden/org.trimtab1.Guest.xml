@@ -70,6 +70,9 @@
     <property name="Lost" type="a{sv}" access="read">
       <annotation name="org.gtk.GDBus.DocString" value="The part of its speed that it loses to each resource, 0 to 1, rounded to 0.001; missing unless it is busy. Keys: cpu, quota, disk, memory, cache, network (all d). Waits can overlap, so the parts need not add up. Without Speed they are lower bounds."/>
     </property>
+    <property name="Memory" type="a{sv}" access="read">
+      <annotation name="org.gtk.GDBus.DocString" value="Its part of the host's memory; missing until it has been read. Keys (all t): resident_mib, working_set_mib (touched within a minute) and cold_mib (both missing where that is not measured), swapped_mib (missing on a host without swap)."/>
+    </property>
     <property name="RemoteMemory" type="d" access="read">
       <annotation name="org.gtk.GDBus.DocString" value="An estimate of the part of its memory that is on other NUMA nodes than its vCPUs, 0 to 1, rounded to 0.001. It is a lower bound if they are on several. Missing while the guest is idle, on a host with one node, and if its memory cannot be located."/>
     </property>

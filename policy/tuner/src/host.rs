@@ -264,6 +264,7 @@ impl Guest {
                 | Bottleneck::Memory => false,
                 // The admin's limit is not Trimtab's to lift.
                 Bottleneck::Network => self.traffic.is_queued || self.finding.waits_for_cpus,
+                Bottleneck::Swap => self.finding.waits_for_cpus,
                 // No trial could see a gain in CPU time.
                 Bottleneck::Cache => self.finding.features.counts_instructions || self.finding.waits_for_cpus,
                 _ => true,

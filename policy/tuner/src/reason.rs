@@ -3,6 +3,7 @@
 use crate::control::{Plan, home_node, names, network};
 use crate::host::{Guest, Host};
 use crate::identify::Bottleneck;
+use crate::identify::footprint::{SWAP_FAULTS, SWAPPED};
 use crate::identify::network::Direction;
 use crate::reach;
 use trimtab_base::topology::CpuSet;
@@ -24,6 +25,8 @@ pub(crate) fn why(host: &Host, plan: &Plan, seen: Option<Bottleneck>) -> String 
         | Bottleneck::None
         | Bottleneck::Unknown
         | Bottleneck::Quota => "does not need it any more".to_owned(),
+        // No plan is against that, but the guest waits for CPUs, too.
+        Bottleneck::Swap => cause(host, guest, Bottleneck::Cpu),
         seen => cause(host, guest, seen),
     };
     format!("{} {cause}: {}.", guest.name, plan.what)
@@ -67,6 +70,13 @@ pub(crate) fn cause(host: &Host, guest: &Guest, bottleneck: Bottleneck) -> Strin
         Bottleneck::Vcpus => "keeps all its vCPUs busy while the host has idle CPUs".to_owned(),
         Bottleneck::DiskLimit => "gets all that a limit on its disk allows".to_owned(),
         Bottleneck::Memory => "has too little memory".to_owned(),
+        Bottleneck::Swap => {
+            let reading = |name| guest.readings.get(&name).copied().unwrap_or_default();
+            let (mib, faults) = (reading(SWAPPED) / 1024.0, reading(SWAP_FAULTS));
+            format!(
+                "waits for the host's swap, which has {mib:.0} MiB of its memory, in {faults:.0} major faults a second"
+            )
+        }
         Bottleneck::Quota => "is kept from running by a limit on its CPU time".to_owned(),
         Bottleneck::None | Bottleneck::Unknown => "waits for nothing that is known".to_owned(),
     }

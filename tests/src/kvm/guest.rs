@@ -32,6 +32,8 @@ pub(super) const WRITER: Guest = Guest {
     number: 12,
     options: "--vcpus 1,maxvcpus=2 --memory 256 --memballoon virtio,autodeflate=on,stats.period=2",
 };
+/// Has room for a working set beside which that of its kernel is small. Only one test defines it.
+pub(super) const LARGE: Guest = Guest { name: "large", number: 13, options: "--vcpus 1 --memory 1536" };
 pub(super) const ALL: [Guest; 3] = [JOB, BURNER, WRITER];
 
 /// Keeps a vCPU busy.

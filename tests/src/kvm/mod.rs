@@ -17,6 +17,7 @@ mod packages;
 mod pair;
 mod recording;
 mod storage;
+mod swap;
 mod tuning;
 mod watching;
 
@@ -53,6 +54,8 @@ pub enum Test {
     Top,
     /// A guest lends memory and gets it back
     Memory,
+    /// A guest's working set and its loss to the host's swap are shown as they are
+    Swap,
     /// A saturated guest gets another vCPU
     Vcpus,
     /// An image is built, and an MPI job runs on two virtual nodes
@@ -79,7 +82,7 @@ impl Test {
             Self::Job | Self::Status | Self::Spinning | Self::Top | Self::Layout | Self::Purge => {
                 &[JOB, BURNER]
             }
-            Self::Cluster | Self::LongJob | Self::Cards => &[],
+            Self::Swap | Self::Cluster | Self::LongJob | Self::Cards => &[],
         }
     }
 
@@ -102,6 +105,7 @@ impl Test {
             Self::Spinning => tuning::spinning(host),
             Self::Top => watching::top(host),
             Self::Memory => families::memory(host),
+            Self::Swap => swap::run(host),
             Self::Vcpus => families::vcpus(host),
             Self::Cluster => packages::cluster(host),
             Self::LongJob => long_job::run(host),

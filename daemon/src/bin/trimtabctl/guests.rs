@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use trimtab_client::proxy::Error;
 use trimtab_client::records::states::{Bottleneck, GuestState};
-use trimtab_client::records::{DecisionRecord, GuestRecord, LostRecord};
+use trimtab_client::records::{DecisionRecord, GuestRecord, LostRecord, MemoryRecord};
 use trimtab_client::{Client, ClientError, HistoryQuery};
 
 /// How many decisions `guest` shows.
@@ -45,6 +45,9 @@ fn table(guests: &[GuestRecord]) -> Table {
         ("SPEED %", Right),
         ("~REMOTE %", Right),
         ("~SHARED %", Right),
+        ("~USED MiB", Right),
+        ("~COLD MiB", Right),
+        ("SWAP MiB", Right),
         ("READ MB/s", Right),
         ("WRITE MB/s", Right),
         ("RECV MB/s", Right),
@@ -53,6 +56,7 @@ fn table(guests: &[GuestRecord]) -> Table {
         ("NOT TUNED", Left),
     ]);
     for g in guests {
+        let mib = |of: fn(&MemoryRecord) -> Option<u64>| or_absent(g.memory.as_ref().and_then(of)).into();
         table.row(vec![
             g.name.as_str().into(),
             Cell::styled(g.state.as_str(), (g.state() != Some(GuestState::Running)).then_some(Style::Yellow)),
@@ -64,6 +68,9 @@ fn table(guests: &[GuestRecord]) -> Table {
             percent(g.speed).into(),
             percent(g.remote_memory).into(),
             percent(g.shared_cores).into(),
+            mib(|it| it.working_set_mib),
+            mib(|it| it.cold_mib),
+            mib(|it| it.swapped_mib),
             mb_per_s(g.read_bytes_per_s).into(),
             mb_per_s(g.write_bytes_per_s).into(),
             mb_per_s(g.received_bytes_per_s).into(),
@@ -146,6 +153,7 @@ fn summary(g: &GuestRecord, counters: &BTreeMap<String, f64>) -> Vec<(&'static s
                 mb_per_s(g.sent_bytes_per_s)
             ),
         ),
+        ("Memory", or_absent(g.memory.as_ref().map(memory))),
         ("Speed", speed(g)),
         ("Figure", or_absent(g.figure.as_ref().map(crate::figure::describe))),
         ("Loses", or_absent(g.lost.as_ref().map(|lost| losses(lost, g.speed.is_some())))),
@@ -222,6 +230,17 @@ fn target(target_ms: f64, p99_ms: Option<f64>) -> String {
         Some(_) => "met",
     };
     format!("a p99 of at most {target_ms} ms: {state}")
+}
+
+fn memory(it: &MemoryRecord) -> String {
+    let parts = [
+        (Some(it.resident_mib), "resident"),
+        (it.working_set_mib, "in its working set"),
+        (it.cold_mib, "cold"),
+        (it.swapped_mib.filter(|mib| *mib > 0), "in the host's swap"),
+    ];
+    Vec::from_iter(parts.into_iter().filter_map(|(mib, what)| Some(format!("{} MiB {what}", mib?))))
+        .join(", ")
 }
 
 fn speed(g: &GuestRecord) -> String {

@@ -1,6 +1,6 @@
 //! The part of a guest's memory that is in huge pages. Ballooning splits them, and the kernel joins them again only slowly.
 
-use super::Source;
+use super::{Source, value};
 use crate::sensors::SensorsConfig;
 use crate::sensors::cgroup::{Hierarchies, memory_dir};
 use std::collections::BTreeMap;
@@ -39,10 +39,6 @@ impl Source for HugePages {
 /// The keys are those of Linux's admin-guide/cgroup-v2 and cgroup-v1/memory. Neither counts reserved huge pages, and v1 does not tell
 /// the huge pages of shared memory.
 fn part(stat: &str, status: &str) -> Option<f64> {
-    let value = |text: &str, key: &str| {
-        let mut words = text.lines().map(str::split_ascii_whitespace);
-        words.find_map(|mut words| (words.next()? == key).then(|| words.next()?.parse::<f64>().ok())?)
-    };
     let of = |key| value(stat, key);
     let v2 = || Some((of("anon_thp")? + of("shmem_thp").unwrap_or(0.0), of("anon")? + of("shmem")?));
     let v1 = || of("total_rss_huge").zip(of("total_rss")).filter(|_| of("total_shmem") < of("total_rss"));

@@ -1,21 +1,25 @@
-//! The resident memory of a guest's qemu, which is less than the balloon size while the guest has untouched pages.
+//! The memory that a guest's qemu occupies, which is less than the balloon size while the guest has untouched pages, and its use of that.
 
-use super::Source;
+use super::{Source, value};
+use crate::helper::working_set_kib;
 use std::collections::BTreeMap;
 use std::path::Path;
+use trimtab_tuner::identify::footprint::{COLD, RESERVED, RESIDENT, WORKING_SET};
 use trimtab_tuner::knob::Name;
 use trimtab_tuner::metrics::{Get, Metric};
 
-const RESIDENT: Name = Name::new("resident_kib");
+const fn kib(name: &'static str, about: &'static str) -> Metric {
+    Metric { name, unit: "KiB", about, get: Get::Reading }
+}
 
-static METRICS: [Metric; 1] = [Metric {
-    name: "resident_kib",
-    unit: "KiB",
-    about: "Host memory that the guest's process occupies.",
-    get: Get::Reading,
-}];
+static METRICS: [Metric; 4] = [
+    kib("resident_kib", "Host memory that the guest's process occupies."),
+    kib("reserved_kib", "Reserved huge pages that the guest's process occupies besides."),
+    kib("working_set_kib", "Memory that the guest has touched within a minute, by a sample of its pages."),
+    kib("cold_kib", "Host memory that the guest occupies outside of its working set."),
+];
 
-/// Reads `/proc/PID/statm`.
+/// Reads `/proc/PID/status`, and what the helper has measured.
 #[derive(Debug)]
 pub(super) struct Resident;
 
@@ -25,10 +29,16 @@ impl Source for Resident {
     }
 
     fn read(&mut self, proc_root: &Path, pid: i32, readings: &mut BTreeMap<Name, f64>) {
-        let text = std::fs::read_to_string(proc_root.join(pid.to_string()).join("statm"));
-        // The second field is the resident set, in pages.
-        let pages = text.ok().and_then(|text| text.split(' ').nth(1)?.parse::<f64>().ok());
-        let page_kib = rustix::param::page_size() as f64 / 1024.0;
-        readings.extend(pages.map(|pages| (RESIDENT, pages * page_kib)));
+        // A process may have any bytes in its name.
+        let status = std::fs::read(proc_root.join(format!("{pid}/status"))).unwrap_or_default();
+        let status = String::from_utf8_lossy(&status);
+        let Some(resident) = value(&status, "VmRSS:") else { return };
+        let reserved = value(&status, "HugetlbPages:").filter(|kib| *kib > 0.0);
+        readings.insert(RESIDENT, resident);
+        readings.extend(reserved.map(|kib| (RESERVED, kib)));
+        if let Some(used) = working_set_kib(pid).map(|kib| kib as f64) {
+            let cold = (resident + reserved.unwrap_or(0.0) - used).max(0.0);
+            readings.extend([(WORKING_SET, used), (COLD, cold)]);
+        }
     }
 }

@@ -2,20 +2,38 @@
 
 use super::Advice;
 use super::case::{Case, Cure, Nova};
-use super::size::{self, Size};
+use super::size::{self, Basis, Size};
+use crate::identify::Bottleneck;
+use crate::identify::footprint::{RESIDENT, SWAP_WAIT, lost_to_swap};
 use crate::knob::Name;
+use crate::reason::cause;
 
 /// In a smaller process, qemu's own small pages count too much.
 const RESIDENT_MIN_KIB: f64 = 1024.0 * 1024.0;
 
-pub(super) fn of(case: Case) -> [Option<Advice>; 2] {
-    [split_pages(case), balloon(case)]
+pub(super) fn of(case: Case) -> [Option<Advice>; 3] {
+    [swap(case), split_pages(case), balloon(case)]
+}
+
+/// A guest that waits for little else seems idle, so its role does not count.
+fn swap(case: Case) -> Option<Advice> {
+    let Case { host, guest, .. } = case;
+    let lost = Some(lost_to_swap(&guest.readings, &guest.finding.features));
+    let lost = lost.filter(|lost| lost * 100.0 >= host.config.identify.contention_pct)?;
+    let cure = "Move guests away, or add memory. If zswap is off, `echo 1 > /sys/module/zswap/parameters/enabled` keeps swapped pages compressed in memory.";
+    case.advise(
+        "swap",
+        Size::seen(Basis::AtLeast, lost).of_load(guest.readings.get(&SWAP_WAIT)? / lost),
+        format!("It {}.", cause(host, guest, Bottleneck::Swap)),
+        Cure::by_hand(cure),
+    )
 }
 
 fn split_pages(case: Case) -> Option<Advice> {
-    let reading = |name| case.guest.readings.get(&Name::new(name)).copied();
-    let part = reading("huge_pages").filter(|part| *part < 0.5 && !case.definition.lacks_huge_pages)?;
-    reading("resident_kib").filter(|kib| *kib >= RESIDENT_MIN_KIB)?;
+    let reading = |name| case.guest.readings.get(&name).copied();
+    let part =
+        reading(Name::new("huge_pages")).filter(|part| *part < 0.5 && !case.definition.lacks_huge_pages)?;
+    reading(RESIDENT).filter(|kib| *kib >= RESIDENT_MIN_KIB)?;
     let reason = format!(
         "Only {:.0} % of its memory is in huge pages. Ballooning, swapping and KSM split them.",
         100.0 * part

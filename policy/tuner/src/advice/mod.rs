@@ -8,6 +8,7 @@ mod memory;
 mod network;
 mod numa;
 mod plan;
+mod room;
 mod settings;
 mod size;
 mod tally;
@@ -16,6 +17,7 @@ mod tests;
 mod waiting;
 
 pub use jobs::{may_be_job, spinning};
+pub use room::{Room, room};
 pub use size::{Basis, Size};
 pub use tally::Tally;
 

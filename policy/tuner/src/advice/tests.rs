@@ -3,14 +3,16 @@
 use super::*;
 use crate::control::placement::{EMULATOR, vcpu};
 use crate::identify::features::RoleLoad;
+use crate::identify::footprint::{RESERVED, RESIDENT, SWAP_FAULTS, SWAP_WAIT, SWAPPED, WORKING_SET};
 use crate::identify::{Bottleneck, GuestRole};
-use crate::knob::KnobValue;
+use crate::knob::{KnobValue, Name};
 use crate::reconcile::Knobs;
 use crate::sample::{Definition, Governor, HostSettings, Origin, ThreadRole, VirtualCell};
 use std::sync::Arc;
 use trimtab_base::topology::{Cpu, Topology};
 
 const ALL: &str = "0-15";
+const GIB: f64 = 1024.0 * 1024.0;
 
 /// Two sockets of four cores. CPU `n + 8` is the sibling of CPU `n`.
 fn host<const N: usize>(guests: [Guest; N]) -> Host {
@@ -203,4 +205,40 @@ fn a_disk_does_not_get_the_name_of_one_that_another_process_serves() {
         (it.emulated_disks, it.vhost_user_disks) = (vec!["hda".to_owned()], vec!["vda".to_owned()]);
     })]));
     assert!(script.contains("target=hda --disk target.dev=vdb,"), "{script}");
+}
+
+fn with_readings(mut guest: Guest, readings: &[(Name, f64)]) -> Guest {
+    guest.readings.extend(readings.iter().copied());
+    guest
+}
+
+#[test]
+fn a_guest_that_waits_for_the_hosts_swap_is_told_so_even_if_it_seems_idle() {
+    let swapping = |wait| {
+        let readings = [(SWAPPED, 3.0 * GIB), (SWAP_FAULTS, 7000.0), (SWAP_WAIT, wait)];
+        let mut guest = with_readings(guest("db", &[ALL], |_| ()), &readings);
+        (guest.finding.role, guest.finding.features.roles[0].run) = (GuestRole::Idle, 0.01);
+        all(&host([guest])).into_iter().find(|it| it.kind == "swap")
+    };
+    let advice = swapping(0.7).unwrap();
+    assert_eq!((advice.size.percent, advice.size.millicpus), (70, 700));
+    assert!(advice.reason.contains("3072 MiB") && advice.reason.contains("7000 major faults"), "{advice:?}");
+    assert_eq!(swapping(0.02), None, "two thirds of what an idle guest wants are no loss");
+}
+
+#[test]
+fn cold_memory_makes_room_unless_it_is_pinned() {
+    let room_of = |is_pinned, more: &[(Name, f64)]| {
+        let one = with_readings(guest("a", &[ALL], |it| it.is_pinned = is_pinned), &[(RESIDENT, 10.0 * GIB)]);
+        let one = with_readings(one, more);
+        let memory_kib = Some((100 << 20, 75 << 20));
+        room(&Host { memory_kib, ..host([one.clone(), one]) }).map(|it| (it.guests, it.with_swap))
+    };
+    // Of 100 GiB, the host needs 5 and keeps 20 available.
+    assert_eq!(room_of(false, &[]), Some((5, None)));
+    assert_eq!(room_of(false, &[(WORKING_SET, 4.0 * GIB)]), Some((5, Some((10, 45 << 20)))));
+    assert_eq!(room_of(false, &[(WORKING_SET, 0.0)]), Some((5, Some((18, 125 << 20)))));
+    assert_eq!(room_of(true, &[(WORKING_SET, 4.0 * GIB)]), Some((5, Some((5, 0)))));
+    assert_eq!(room_of(false, &[(SWAPPED, 30.0 * GIB)]), Some((0, None)));
+    assert_eq!(room_of(true, &[(RESERVED, 4.0 * GIB)]), None);
 }

@@ -22,7 +22,9 @@ pub(super) fn of(case: Case) -> Option<Advice> {
     let (shown, by_hand) = (case.guest.shown(), Cure::by_hand);
     let lost = shown.lost?;
     let (kind, part, cure) = match finding.bottleneck {
-        Bottleneck::Unknown | Bottleneck::None | Bottleneck::Vcpus | Bottleneck::Quota => return None,
+        Bottleneck::Unknown | Bottleneck::None | Bottleneck::Vcpus | Bottleneck::Quota | Bottleneck::Swap => {
+            return None;
+        }
         Bottleneck::DiskLimit if case.guest.limited => return None,
         Bottleneck::CoScheduling => ("waiting", lost.cpu, against_spinning("Make its threads give way")),
         Bottleneck::Cpu if case.guest.may_spin() => {

@@ -12,6 +12,7 @@
 use super::{Controller, Family, Plan, Proof, Resource, Situation, Spec, Undo, Want, step};
 use crate::decision::Step;
 use crate::host::{Guest, Host};
+use crate::identify::footprint::lost_to_swap;
 use crate::identify::memory::RESERVE;
 use crate::identify::{Bottleneck, GuestRole};
 use crate::knob::{Knob, KnobValue, Name};
@@ -106,7 +107,16 @@ impl Controller for Loans {
 
     fn bottlenecks(&self, host: &Host) -> Vec<(GuestId, Bottleneck, f64)> {
         let shortage = host.present().filter(|guest| guest.memory_use.shortage().is_some());
-        shortage.map(|guest| (guest.id, Bottleneck::Memory, guest.finding.features.blocked())).collect()
+        let shortage = shortage.map(|guest| (guest.id, Bottleneck::Memory, guest.finding.features.blocked()));
+        let swap = host.present().filter_map(|guest| {
+            let lost = lost_to_swap(&guest.readings, &guest.finding.features);
+            (lost * 100.0 >= host.config.identify.contention_pct).then_some((
+                guest.id,
+                Bottleneck::Swap,
+                lost,
+            ))
+        });
+        shortage.chain(swap).collect()
     }
 }
 

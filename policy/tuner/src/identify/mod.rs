@@ -6,6 +6,7 @@
 pub mod cache;
 pub mod disks;
 pub mod features;
+pub mod footprint;
 pub mod habits;
 pub mod lost;
 pub mod memory;
@@ -84,6 +85,8 @@ pub enum Bottleneck {
     DiskLimit,
     /// It is short of memory and pages data back in.
     Memory,
+    /// It waits for memory that the host has put into its swap.
+    Swap,
     /// All its vCPUs are busy and none waits, while the host has idle CPUs.
     Vcpus,
     /// It is throttled by a CPU quota that is not Trimtab's to lift.
@@ -106,6 +109,7 @@ impl fmt::Display for Bottleneck {
             Self::Disk => "disk",
             Self::DiskLimit => "disk-limit",
             Self::Memory => "memory",
+            Self::Swap => "swap",
             Self::Vcpus => "vcpus",
             Self::Quota => "quota",
             Self::Cache => "cache",
@@ -271,7 +275,7 @@ impl Finding {
         }
         let part = match bottleneck {
             Bottleneck::Disk | Bottleneck::DiskLimit => &mut self.lost.disk,
-            Bottleneck::Memory => &mut self.lost.memory,
+            Bottleneck::Memory | Bottleneck::Swap => &mut self.lost.memory,
             Bottleneck::Quota => &mut self.lost.quota,
             Bottleneck::Cache => &mut self.lost.cache,
             Bottleneck::Network => &mut self.lost.network,
@@ -320,6 +324,9 @@ impl Finding {
             }
             Bottleneck::Vcpus => "keeps all its vCPUs busy while the host has idle CPUs".to_owned(),
             Bottleneck::Memory => "has too little memory and reads back what it had to give up".to_owned(),
+            Bottleneck::Swap => {
+                format!("loses {:.0} % of its speed to the host's swap", self.lost.memory * 100.0)
+            }
             Bottleneck::Quota => format!(
                 "is limited by its quota: kept from running {throttled:.2} seconds a second, while it runs {run:.2}"
             ),

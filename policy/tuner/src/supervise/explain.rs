@@ -64,6 +64,7 @@ impl Supervisor {
             Bottleneck::Cache => "only a layout gives guests caches and cores of their own".to_owned(),
             Bottleneck::Quota | Bottleneck::DiskLimit => "that limit is not Trimtab's to lift".to_owned(),
             Bottleneck::Network if !guest.is_held_back() => "that limit is not Trimtab's to lift".to_owned(),
+            Bottleneck::Swap => "the host needs more memory, or fewer guests".to_owned(),
             Bottleneck::PinnedIn => "it is its admin who has pinned it".to_owned(),
             _ if guest.may_spin() && guest.coupling() == Coupling::Unknown && !host.can_sample() => {
                 format!("its vCPUs {}", may_spin(host, guest))

@@ -1,5 +1,6 @@
 //! `trimtabctl checkup`: says what the guests of a host lose. It needs no daemon, and changes nothing.
 
+mod memory;
 mod page;
 mod text;
 

@@ -1,10 +1,11 @@
 //! The report as one HTML page.
 
+use super::memory;
 use super::text::{UNSEEN, summary};
 use crate::advice::{notes, paragraphs, title};
 use trimtab_client::records::{CoreRecord, LossRecord};
 use trimtab_stats::chart::{Axis, Bar, Chart, Group, Plot};
-use trimtab_stats::page::{Block, Page};
+use trimtab_stats::page::{Block, Page, Table};
 use trimtabd::checkup::Report;
 
 /// So many losses are in the chart, and unfolded.
@@ -33,6 +34,12 @@ pub(super) fn of(report: &Report) -> Page {
         } else {
             blocks.push(Block::Details(title(rank, loss), parts));
         }
+    }
+    if !report.memory.is_empty() {
+        let rows = memory::rows(report).into_iter().map(Vec::from).collect();
+        let table = Table { head: memory::COLUMNS.map(str::to_owned).into(), rows };
+        blocks.extend([Block::Heading(memory::HEADING.to_owned()), Block::Table(table)]);
+        blocks.extend(memory::room(report).map(Block::Text));
     }
     let notes = notes(report.losses.iter()).into_iter().map(str::to_owned).collect();
     for (heading, items) in [("Before you run a command", notes), (UNSEEN, report.unseen.clone())] {

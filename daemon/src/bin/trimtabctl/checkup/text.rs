@@ -1,13 +1,17 @@
 //! The report for a terminal.
 
+use super::memory;
 use crate::advice::{WIDTH, list};
 use crate::output::{Output, Style};
+use crate::table::{Align, Table};
 use crate::text::{duration, wrapped};
 use std::collections::BTreeMap;
 use trimtabd::checkup::Report;
 
 /// Guests are often alike, so only this many losses of each kind are shown at first.
 const OF_A_KIND: usize = 3;
+/// The same for the guests in the table of memory.
+const LARGEST_GUESTS: usize = 10;
 
 pub(super) const UNSEEN: &str = "What could not be seen";
 
@@ -24,6 +28,22 @@ pub(super) fn summary(report: &Report) -> String {
         many => format!("{many} losses, the largest first"),
     };
     format!("Watched {guests} on {} for {}: {found}.", report.host, duration(report.seconds as f64))
+}
+
+fn memory_part(report: &Report, all: bool, output: &Output, width: usize) -> String {
+    let align = |column| if column == memory::COLUMNS[0] { Align::Left } else { Align::Right };
+    let mut table = Table::new(&memory::COLUMNS.map(|column| (column, align(column))));
+    let shown = if all { usize::MAX } else { LARGEST_GUESTS };
+    for row in memory::rows(report).into_iter().take(shown) {
+        table.row(row.map(Into::into).into());
+    }
+    let more = report.memory.len().checked_sub(shown).filter(|more| *more > 0);
+    let more = more.map(|more| format!("--all shows {more} more."));
+    let after = Vec::from_iter(more.into_iter().chain(memory::room(report))).join(" ");
+    let heading = output.paint(Style::Bold, memory::HEADING);
+    format!("{heading}\n{}\n{}", table.render(output).trim_end(), wrapped(&after, 0, width))
+        .trim_end()
+        .to_owned()
 }
 
 pub(super) fn of(report: &Report, all: bool, output: &Output) -> String {
@@ -52,6 +72,9 @@ pub(super) fn of(report: &Report, all: bool, output: &Output) -> String {
             0,
             width,
         ));
+    }
+    if !report.memory.is_empty() {
+        parts.push(memory_part(report, all, output, width));
     }
     if !report.unseen.is_empty() {
         let items: String = report.unseen.iter().map(|it| format!("\n- {}", wrapped(it, 2, width))).collect();

@@ -1,6 +1,7 @@
 //! Extracts from a domain's XML the settings that only a restart can change.
 
 mod devices;
+mod features;
 mod vectors;
 
 use crate::absent::sysfs_number;
@@ -61,6 +62,10 @@ pub(super) fn parse(domain: Node<'_, '_>) -> Definition {
             .filter(devices::refuses_vhost)
             .filter_map(devices::mac)
             .collect(),
+        is_windows: features::is_windows(domain),
+        has_hyperv_timers: features::has_hyperv_timers(domain),
+        lacks_topoext: features::lacks_topoext(domain),
+        has_disk_limit: false,
     }
 }
 

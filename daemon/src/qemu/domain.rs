@@ -21,7 +21,9 @@ pub(super) fn xml(line: &CommandLine) -> String {
         .take(MAX_DEVICES)
         .map(|it| globals.iter().rfold(it, Options::with_global))
         .collect();
-    let parts = [arch.unwrap_or_default(), cpu(line), memory(line), io_threads(line)].concat();
+    let parts =
+        [arch.unwrap_or_default(), cpu(line), features(line), memory(line, &devices), io_threads(line)]
+            .concat();
     let devices =
         [disks(line, &devices), controllers(&devices), nics(line, &devices), passed_through(&devices)]
             .concat();
@@ -55,7 +57,7 @@ fn cpu(line: &CommandLine) -> String {
         "" | "host" | "max" => String::new(),
         model => format!("<model>{}</model>", word(model)),
     };
-    for flag in ["avx2", "avx512f"] {
+    for flag in ["avx2", "avx512f", "topoext"] {
         let signed = cpu.all("").find_map(|it| it.strip_suffix(flag)).map(|sign| sign != "-");
         let policy = cpu.switch(flag).or(signed).map(|is_on| if is_on { "require" } else { "disable" });
         inner.extend(policy.map(|policy| format!("<feature policy='{policy}' name='{flag}'/>")));
@@ -73,19 +75,57 @@ fn cpu(line: &CommandLine) -> String {
     format!("<vcpu>{}</vcpu><cpu>{inner}</numa></cpu>", vcpus.map(|it| it.to_string()).unwrap_or_default())
 }
 
-fn memory(line: &CommandLine) -> String {
-    let size = line.last("m").main("size").to_ascii_lowercase();
-    let (number, unit) = size.split_at(size.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(size.len()));
-    let power = if unit.is_empty() {
-        Some(1)
-    } else {
-        (0..).zip(["k", "m", "g", "t"]).find(|it| it.1 == unit).map(|it| it.0)
+/// Hyper-V's enlightenments, which qemu takes with `_` and with `-`.
+fn features(line: &CommandLine) -> String {
+    let cpu = line.last("cpu");
+    let is_on = |name: &str| {
+        let is_it = |flag: String| {
+            cpu.switch(&flag).unwrap_or_else(|| cpu.all("").any(|it| it.trim_start_matches('+') == flag))
+        };
+        ["hv_", "hv-"].into_iter().any(|prefix| is_it(format!("{prefix}{name}")))
     };
-    let kib = number
-        .parse::<f64>()
-        .ok()
-        .zip(power)
-        .map(|(number, power)| format!("{:.0}", number * 1024f64.powi(power)));
+    let named = ["relaxed", "vapic", "time", "stimer"].into_iter().filter(|name| is_on(name));
+    let all: String = named.map(|name| format!("<{name} state='on'/>")).collect();
+    format!(
+        "<features><hyperv{}>{all}</hyperv></features>",
+        when(is_on("passthrough"), " mode='passthrough'")
+    )
+}
+
+/// A size with one of qemu's suffixes, in KiB. Without any, it has the `usual` one.
+fn kib(size: &str, usual: &str) -> Option<f64> {
+    let size = size.to_ascii_lowercase();
+    let (number, unit) = size.split_at(size.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(size.len()));
+    let unit = if unit.is_empty() { usual } else { unit };
+    let (power, _) = (-1..).zip(["b", "k", "m", "g", "t"]).find(|it| it.1 == unit)?;
+    Some(number.parse::<f64>().ok()? * 1024f64.powi(power))
+}
+
+/// The memory that is plugged in beyond that of `-m`. Proxmox gives a guest with hot-plugging all but 1 GiB in this way.
+fn plugged_kib(line: &CommandLine, devices: &[Options]) -> f64 {
+    let backends: Vec<Options> = line.all("object").take(MAX_DEVICES).collect();
+    let size = |device: &Options| match device.main("driver") {
+        "pc-dimm" => kib(backends.iter().find(|it| it.get("id") == device.get("memdev"))?.get("size")?, "b"),
+        "virtio-mem-pci" => kib(device.get("requested-size")?, "b"),
+        _ => None,
+    };
+    devices.iter().filter_map(size).sum()
+}
+
+/// Whether a drive or a throttle group has a limit. Proxmox gives every disk a group, mostly without any.
+pub(super) fn has_disk_limit(line: &CommandLine) -> bool {
+    let is_limit = |key: &str| {
+        let name =
+            ["throttling.", "limits.", "x-"].into_iter().find_map(|it| key.strip_prefix(it)).unwrap_or(key);
+        name.starts_with("iops") || name.starts_with("bps")
+    };
+    let groups = line.all("object").filter(|it| it.main("qom-type") == "throttle-group");
+    line.all("drive").chain(groups).any(|it| it.parts().any(|(key, value)| is_limit(key) && value != "0"))
+}
+
+fn memory(line: &CommandLine, devices: &[Options]) -> String {
+    let kib =
+        kib(line.last("m").main("size"), "m").map(|kib| format!("{:.0}", kib + plugged_kib(line, devices)));
     let any = |has: fn(&Options) -> bool| line.all("object").any(|it| has(&it));
     // A file may be on hugetlbfs, and a configuration file may ask for one.
     let may_be_huge = line.has("mem-path")

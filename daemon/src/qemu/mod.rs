@@ -19,6 +19,7 @@ pub(crate) fn command_line(pid: i32) -> Option<CommandLine> {
 pub(crate) fn describe(pid: i32, line: &CommandLine) -> Option<Metadata> {
     let mut found = metadata::of_domain(&domain::xml(line)).ok()?;
     found.definition.origin = line.origin();
+    found.definition.has_disk_limit = domain::has_disk_limit(line);
     found.definition.is_kvm &= !lacks_kvm(pid);
     Some(found)
 }

@@ -36,6 +36,10 @@ impl Options {
         self.0.iter().filter(move |it| it.0 == key).map(|it| it.1.as_str())
     }
 
+    pub(super) fn parts(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.iter().map(|(key, value)| (key.as_str(), value.as_str()))
+    }
+
     pub(super) fn get(&self, key: &str) -> Option<&str> {
         self.0.iter().rfind(|it| it.0 == key).map(|it| it.1.as_str())
     }

@@ -41,6 +41,40 @@ fn a_guest_of_proxmox_is_read() {
 }
 
 #[test]
+fn plugged_memory_counts() {
+    let dimms = r#"kvm -m size=1024,slots=255,maxmem=4194304M -object memory-backend-ram,id=a,size=512M -device pc-dimm,memdev=a
+        -object {"qom-type":"memory-backend-ram","id":"b","size":2147483648} -device {"driver":"pc-dimm","memdev":"b"}
+        -object memory-backend-ram,id=c,size=64G -device virtio-mem-pci,memdev=c,requested-size=4G"#;
+    assert_eq!(read(dimms).memory_kib, Some((1024 + 512 + 2048 + 4096) << 10));
+}
+
+#[test]
+fn enlightenments_are_read_in_both_spellings() {
+    for (flags, expected) in [
+        ("hv_vendor_id=x", (false, false)),
+        ("hv_relaxed,hv_time", (true, false)),
+        ("hv-relaxed=on,hv-stimer=off", (true, false)),
+        ("hv_time,+hv-stimer", (true, true)),
+    ] {
+        let it = read(&format!("kvm -cpu host,{flags}"));
+        assert_eq!((it.is_windows, it.has_hyperv_timers), expected, "{flags}");
+    }
+}
+
+#[test]
+fn only_a_limit_above_zero_limits_a_disk() {
+    for (more, expected) in [
+        ("-drive file=a,throttling.iops-total=50", true),
+        ("-drive file=a,bps_wr=1000", true),
+        ("-drive file=iops,bps=0,throttling.group=a", false),
+        (r#"-object {"id":"t","limits":{},"qom-type":"throttle-group"}"#, false),
+        (r#"-object {"id":"t","limits":{"bps-read":1048576},"qom-type":"throttle-group"}"#, true),
+    ] {
+        assert_eq!(domain::has_disk_limit(&line(&format!("kvm {more}")).unwrap()), expected, "{more}");
+    }
+}
+
+#[test]
 fn a_guest_of_a_libvirt_out_of_reach_is_read() {
     let (it, line) = (read(NOVA), line(NOVA).unwrap());
     assert_eq!(

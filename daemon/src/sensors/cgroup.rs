@@ -72,7 +72,7 @@ impl Hierarchies {
 #[derive(Debug)]
 pub(super) struct GuestGroup {
     pressure: Option<Pressure>,
-    /// The machine-level group of the cpu controller, and the root of its tree.
+    /// Its group of the cpu controller, at the machine's level if it has that, and the root of its tree.
     cpu: Option<(PathBuf, PathBuf)>,
     /// The files that report its throttled time; empty if no quota applies.
     throttled: Vec<PathBuf>,
@@ -91,8 +91,12 @@ impl GuestGroup {
             Some(root.as_ref()?.join(path.trim_start_matches('/')))
         };
         let memory = memory_dir(proc_root, pid, hierarchies);
-        let cpu = v1(&hierarchies.v1_cpu, "cpu").or_else(|| dir.clone());
         let root = hierarchies.v1_cpu.clone().or_else(|| hierarchies.v2.clone());
+        // A quota holds for a process in whatever group it is, such as that of a pod.
+        let any = |root: &PathBuf| {
+            group_dir(proc_root, pid, root, if hierarchies.v1_cpu.is_some() { "cpu" } else { "" })
+        };
+        let cpu = v1(&hierarchies.v1_cpu, "cpu").or_else(|| dir.clone()).or_else(|| root.as_ref().map(any));
         Self {
             cpu: cpu.zip(root),
             throttled: Vec::new(),
@@ -110,7 +114,9 @@ impl GuestGroup {
             entries.map(|entry| entry.path()).filter(|path| path.is_dir()).collect::<Vec<_>>()
         };
         let inner = own.join("libvirt");
-        let of_threads = groups(if inner.is_dir() { &inner } else { own });
+        // What lies below any other group may be somebody else's.
+        let is_own = own.to_str().and_then(machine_level).is_some();
+        let of_threads = if is_own { groups(if inner.is_dir() { &inner } else { own }) } else { Vec::new() };
         let above = own.ancestors().take_while(|dir| *dir != root).map(Path::to_path_buf);
         let all = above.chain([inner]).chain(of_threads.iter().cloned());
         let limited: Vec<PathBuf> = all.filter(|dir| has_quota(dir)).collect();

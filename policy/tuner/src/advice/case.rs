@@ -121,12 +121,18 @@ impl<'a> Case<'a> {
 
     /// The part of the time in which a request to its disks is under way.
     pub(super) fn on_disk(self) -> f64 {
-        self.guest.finding.features.in_flight.unwrap_or_default().min(1.0)
+        self.guest.finding.features.in_flight.unwrap_or_else(|| self.serving()).min(1.0)
     }
 
     /// How much it depends on its NIC, from 0 to 1.
     pub(super) fn on_network(self) -> f64 {
-        (self.guest.traffic.packets / MANY_PACKETS).min(1.0)
+        let is_counted = self.guest.finding.features.net_bps.is_some() || self.guest.traffic.packets > 0.0;
+        if is_counted { self.guest.traffic.packets / MANY_PACKETS } else { self.serving() }.min(1.0)
+    }
+
+    /// The CPUs that its other threads use. That stands for the load on a device without counters.
+    fn serving(self) -> f64 {
+        self.guest.finding.features.service().0
     }
 }
 

@@ -8,8 +8,8 @@ use crate::control::{gang, priority};
 use crate::identify::Bottleneck;
 use crate::sample::Vectors;
 
-pub(super) fn of(case: Case) -> [Option<Advice>; 5] {
-    [emulation(case), model(case), quota(case), shares(case), vcpus(case)]
+pub(super) fn of(case: Case) -> [Option<Advice>; 6] {
+    [emulation(case), model(case), enlightenments(case), quota(case), shares(case), vcpus(case)]
 }
 
 fn emulation(case: Case) -> Option<Advice> {
@@ -37,7 +37,7 @@ fn model(case: Case) -> Option<Advice> {
         Vectors::Avx512 => return None,
     };
     let allowing = format!("--xml \"./cpu/feature[@name='{flag}']/@policy=optional\"");
-    let cure = if case.definition.has_named_cpu {
+    let mut cure = if case.definition.has_named_cpu {
         Cure {
             what: "Give it the host's CPU model. It can then move only to hosts whose CPUs \
                    are at least as new."
@@ -57,8 +57,37 @@ fn model(case: Case) -> Option<Advice> {
             nova: Nova::Configured("[libvirt] cpu_model_extra_flags"),
         }
     };
+    if case.definition.is_windows {
+        cure.what += " Measure it before and after: with the host's CPU, Windows may turn on virtualisation and mitigations of its own, \
+                      and become slower.";
+    }
     let reason = format!("Its CPU model hides the host's {hidden}, so that numerical code runs slower.");
     case.advise("cpu-model", size::CPU_MODEL.of_load(case.computing()), reason, cure)
+}
+
+/// The timers need `vpindex`, `synic` and the clock (qemu: docs/system/i386/hyperv.rst). Nova 31 gives no guest the timers.
+fn enlightenments(case: Case) -> Option<Advice> {
+    let Case { definition, guest, .. } = case;
+    if !definition.is_windows || definition.has_hyperv_timers || !definition.is_kvm {
+        return None;
+    }
+    let names = ["relaxed", "vapic", "vpindex", "synic", "stimer"];
+    let switches: String =
+        names.iter().map(|name| format!("--xml ./features/hyperv/{name}/@state=on ")).collect();
+    let elements: String = names.iter().map(|name| format!("<{name} state='on'/>")).collect();
+    let cure = Cure {
+        what: "Turn on Hyper-V's enlightenments, with its clock and its timers.".to_owned(),
+        xml: format!(
+            "<hyperv>{elements}</hyperv>  <!-- in <features> -->\n<timer name='hypervclock' present='yes'/>  <!-- in <clock> -->"
+        ),
+        edits: vec![format!("{switches}--xml \"./clock/timer[@name='hypervclock']/@present=yes\"")],
+        nova: Nova::Cannot,
+    };
+    let (in_guest, (run, _)) = (guest.finding.features.in_guest, guest.finding.features.vcpu());
+    let size =
+        in_guest.filter(|_| run > 0.0).map(|it| Size::seen(Basis::AtMost, 1.0 - it / run).of_load(run));
+    let reason = "It runs Windows without Hyper-V's timers, so it keeps leaving for emulated ones, even while it is idle.";
+    case.advise("enlightenments", size.unwrap_or_default(), reason, cure)
 }
 
 /// Only the admin's quotas count, not one that Trimtab has set.

@@ -12,8 +12,8 @@ const POLL_NS: u32 = 32_768;
 /// Removes what libvirt refuses on a virtio disk. A WWN stays and makes the command fail, since the guest may look for it.
 const DROPPED: &str = ",target.rotation_rate=,xpath0.set=./target/@removable=,xpath1.delete=./address";
 
-pub(super) fn of(case: Case) -> [Option<Advice>; 5] {
-    [emulated(case), io_threads(case), polling(case), cache_mode(case), queues(case)]
+pub(super) fn of(case: Case) -> [Option<Advice>; 6] {
+    [limit(case), emulated(case), io_threads(case), polling(case), cache_mode(case), queues(case)]
 }
 
 fn edit(disk: &str, change: &str) -> String {
@@ -29,6 +29,21 @@ fn threads(definition: &Definition) -> (Vec<u32>, Option<String>) {
         definition.disks.len() + definition.scsi_without_thread.len() + definition.emulated_disks.len();
     let count = devices.min(definition.vcpus.unwrap_or(1) as usize).clamp(1, MAX_THREADS);
     ((1..).take(count).collect(), Some(format!("--xml ./iothreads={count}")))
+}
+
+/// With counters, a limit is a loss only while it holds the guest back.
+fn limit(case: Case) -> Option<Advice> {
+    if !case.definition.has_disk_limit || case.guest.finding.features.ops_per_s.is_some() {
+        return None;
+    }
+    let reason =
+        "One of its disks has a limit. Without counters, it is not known whether that holds it back.";
+    case.advise(
+        "disk-limit",
+        Size::default(),
+        reason,
+        Cure::by_hand("Raise the limit unless it is intended."),
+    )
 }
 
 fn emulated(case: Case) -> Option<Advice> {

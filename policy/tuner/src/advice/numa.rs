@@ -126,11 +126,17 @@ fn nova_cells(case: Case, count: usize) -> Nova {
 fn cells(case: Case, planned: Option<&Vec<Pins>>) -> Option<Advice> {
     let (vcpus, kib) = (plan::vcpus(case)?, case.definition.memory_kib?);
     let width = Some(plan::width(case)).filter(|width| *width > 1 && !case.definition.has_several_cells)?;
+    let plugged = plan::plugged(case)?;
     let reason = format!(
-        "With {vcpus} vCPUs and {} MiB it needs {width} NUMA nodes, but it sees one, and so cannot keep threads near their memory.",
+        "With {plugged} vCPUs and {} MiB it needs {width} NUMA nodes, but it sees one, and so cannot keep threads near their memory.",
         kib >> 10
     );
     let advise = |cure| case.advise("numa-cells", size::NUMA.of_load(case.computing()), &reason, cure);
+    if plugged < vcpus {
+        return advise(Cure::by_hand(format!(
+            "Give it {width} NUMA cells, each with as many of the vCPUs that are plugged in."
+        )));
+    }
     let Some(cells) = plan::cells(case) else {
         return advise(Cure::by_hand(format!(
             "Give it a number of vCPUs that {width} divides, and {width} NUMA cells."
@@ -205,9 +211,9 @@ fn remote(case: Case) -> Option<Advice> {
 fn smt(case: Case) -> Option<Advice> {
     let (host, vcpus, threads) = (&case.host.topology, plan::vcpus(case)?, plan::threads_per_core(case.host));
     let pins = plan::pins(case).filter(|pins| pins.len() == vcpus as usize)?;
-    if threads == 1
-        || (is_mirrored(case, &pins, threads) && case.definition.threads_per_core == Some(threads as u32))
-    {
+    let sees_threads = case.definition.threads_per_core == Some(threads as u32)
+        && !(case.host.settings.is_amd && case.definition.lacks_topoext);
+    if threads == 1 || (sees_threads && is_mirrored(case, &pins, threads)) {
         return None;
     }
     let (mut sorted, cells) = (pins.clone(), plan::cells(case)?);
@@ -234,7 +240,13 @@ fn sockets(case: Case) -> Option<Advice> {
     let Case { host, definition, .. } = case;
     let real = host.topology.cpus.iter().map(|it| it.package).collect::<BTreeSet<_>>().len() as u32;
     let (vcpus, right) = (plan::vcpus(case)?, definition.cells.len().max(1) as u32);
-    let sockets = definition.sockets.filter(|it| *it > real.max(right) && host.topology.cpus.len() > 2)?;
+    let in_use = |sockets: u32| {
+        plan::plugged(case).map(|now| now.div_ceil((vcpus / sockets.max(1)).max(1)).min(sockets))
+    };
+    let sockets = definition
+        .sockets
+        .and_then(in_use)
+        .filter(|it| *it > real.max(right) && host.topology.cpus.len() > 2)?;
     let cure = vcpus.is_multiple_of(right).then(|| Cure {
         what: "Give it one socket for each NUMA node that it sees.".to_owned(),
         nova: Nova::Flavor(vec![format!("hw:cpu_sockets={right}")]),

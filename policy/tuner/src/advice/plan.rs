@@ -40,18 +40,23 @@ pub(super) fn vcpus(case: Case) -> Option<u32> {
     case.definition.vcpus.filter(|vcpus| (1..=MAX_CPU).contains(vcpus))
 }
 
+/// The vCPUs that are plugged in. oVirt and KubeVirt keep many more in reserve.
+pub(super) fn plugged(case: Case) -> Option<u32> {
+    vcpus(case).map(|most| case.guest.vcpus.map_or(most, |now| now.clamp(1, most)))
+}
+
 /// The number of NUMA nodes that the guest needs for its vCPUs and its memory.
 pub(super) fn width(case: Case) -> u32 {
     let nodes = nodes(case.host);
     let cpus = nodes.values().map(CpuSet::len).max().unwrap_or(1) as u32;
     let kib = case.host.topology.nodes.iter().filter_map(|it| it.mem_total_kib).max().filter(|kib| *kib > 0);
     let by_memory = case.definition.memory_kib.zip(kib).map_or(1, |(needs, has)| needs.div_ceil(has) as u32);
-    let by_cpus = vcpus(case).unwrap_or(1).div_ceil(cpus);
+    let by_cpus = plugged(case).unwrap_or(1).div_ceil(cpus);
     // Two vCPUs on a core cost more than a second node, as long as the host has a core for each.
     let (threads, all) = (threads_per_core(case.host) as u32, case.host.topology.cpus.len() as u64);
     let wanted: u64 = case.host.present().map(|it| u64::from(it.known_vcpus())).sum();
     let has_cores = wanted * u64::from(threads) <= all && !is_placed(case);
-    let by_cores = if has_cores { (vcpus(case).unwrap_or(1) * threads).div_ceil(cpus) } else { 1 };
+    let by_cores = if has_cores { (plugged(case).unwrap_or(1) * threads).div_ceil(cpus) } else { 1 };
     by_memory.max(by_cpus).max(by_cores).min(nodes.len() as u32).max(1)
 }
 

@@ -5,9 +5,10 @@ use crate::control::placement::{EMULATOR, vcpu};
 use crate::identify::features::RoleLoad;
 use crate::identify::footprint::{RESERVED, RESIDENT, SWAP_FAULTS, SWAP_WAIT, SWAPPED, WORKING_SET};
 use crate::identify::{Bottleneck, GuestRole};
+use crate::knob::cpu::SHARES;
 use crate::knob::{KnobValue, Name};
 use crate::reconcile::Knobs;
-use crate::sample::{Definition, Governor, HostSettings, Origin, ThreadRole, VirtualCell};
+use crate::sample::{CpuGroups, Definition, Governor, HostSettings, Origin, ThreadRole, VirtualCell};
 use std::sync::Arc;
 use trimtab_base::topology::{Cpu, Topology};
 
@@ -241,4 +242,100 @@ fn cold_memory_makes_room_unless_it_is_pinned() {
     assert_eq!(room_of(true, &[(WORKING_SET, 4.0 * GIB)]), Some((5, Some((5, 0)))));
     assert_eq!(room_of(false, &[(SWAPPED, 30.0 * GIB)]), Some((0, None)));
     assert_eq!(room_of(true, &[(RESERVED, 4.0 * GIB)]), None);
+}
+
+fn found(host: &Host, kind: &str) -> Option<Advice> {
+    all(host).into_iter().find(|it| it.kind == kind)
+}
+
+/// A guest whose vCPUs run for this part of the time, and wait for the rest.
+fn waiting(mut guest: Guest, run: f64, bottleneck: Bottleneck) -> Guest {
+    guest.finding.features.roles.iter_mut().for_each(|it| (it.run, it.wait) = (run, 1.0 - run));
+    (guest.finding.speed, guest.finding.lost.cpu, guest.finding.bottleneck) =
+        (Some(run), 1.0 - run, bottleneck);
+    guest
+}
+
+fn with_main_thread(mut guest: Guest, run: f64) -> Guest {
+    guest.finding.features.roles.push(RoleLoad { role: ThreadRole::Emulator, run, wait: 0.0 });
+    guest
+}
+
+#[test]
+fn vcpus_in_reserve_need_no_node_and_fill_no_socket() {
+    let reserve = |plugged: usize| {
+        host([guest("a", &vec![ALL; plugged], |it| (it.vcpus, it.sockets) = (Some(64), Some(16)))])
+    };
+    assert_eq!((found(&reserve(4), "numa-cells"), found(&reserve(4), "sockets")), (None, None));
+    let cells = found(&reserve(12), "numa-cells").unwrap();
+    assert!(cells.reason.starts_with("With 12 vCPUs") && cells.commands.is_empty(), "{cells:?}");
+}
+
+#[test]
+fn shares_are_judged_beside_the_neighbours() {
+    let with = |shares| Guest {
+        knobs: Knobs::untouched([(SHARES, KnobValue::Number(shares))].into()),
+        ..guest("a", &[ALL], |_| ())
+    };
+    let beside = |others: [i64; 3]| {
+        let host =
+            Host { cpu_groups: CpuGroups::V2, ..host([2048, others[0], others[1], others[2]].map(with)) };
+        found(&host, "shares").map(|it| it.cure)
+    };
+    assert_eq!(beside([100, 100, 400]).as_deref(), Some("Give it 200 shares."));
+    assert_eq!(beside([2000, 2000, 4000]), None);
+}
+
+#[test]
+fn dedicated_vcpus_stay_and_qemus_threads_leave() {
+    let cure = |main_run| {
+        let mut one =
+            waiting(guest("a", &["4", "5"], |it| it.origin = Origin::Nova), 0.7, Bottleneck::PinnedIn);
+        let pins = [(vcpu(0), "4"), (vcpu(1), "5"), (EMULATOR, "4-5")];
+        one.knobs =
+            Knobs::untouched(pins.map(|(knob, cpus)| (knob, KnobValue::Cpus(cpus.parse().unwrap()))).into());
+        found(&host([with_main_thread(one, main_run)]), "pinned-in").unwrap().commands.concat()
+    };
+    assert!(
+        cure(0.6).contains("hw:emulator_threads_policy")
+            && !cure(0.01).contains("hw:emulator_threads_policy")
+    );
+}
+
+#[test]
+fn vcpus_on_one_isolated_cpu_are_told_so() {
+    let on = |cpus: [u32; 2]| {
+        let one = waiting(guest("a", &["16-19"; 2], |_| ()), 0.5, Bottleneck::Cpu);
+        kinds(&host([Guest { last_cpus: (0..).zip(cpus).collect(), ..one }]))
+    };
+    assert_eq!([on([16, 16]), on([16, 17])], [["isolated-cpus"], ["waiting"]]);
+}
+
+#[test]
+fn windows_needs_the_timers_of_hyperv() {
+    let has = |is_windows, timers| {
+        let one = guest("a", &[ALL], |it| (it.is_windows, it.has_hyperv_timers) = (is_windows, timers));
+        found(&host([one]), "enlightenments").is_some()
+    };
+    assert_eq!([has(true, false), has(true, true), has(false, false)], [true, false, false]);
+}
+
+#[test]
+fn siblings_on_amd_are_seen_only_with_topoext() {
+    let has = |is_amd| {
+        let one = guest("a", &["0", "8"], |it| (it.threads_per_core, it.lacks_topoext) = (Some(2), true));
+        let host = Host { settings: HostSettings { is_amd, ..HostSettings::default() }, ..host([one]) };
+        found(&host, "smt").map(|it| it.commands.concat().contains("topoext"))
+    };
+    assert_eq!([has(true), has(false)], [Some(true), None]);
+}
+
+#[test]
+fn a_device_without_counters_is_as_busy_as_the_threads_that_serve_it() {
+    let one = guest("a", &["0"], |it| (it.emulated_disks, it.emulated_cards) = (vec!["hda".to_owned()], 1));
+    let host = host([with_main_thread(one, 0.9)]);
+    assert_eq!(
+        ["emulated-disk", "emulated-nic"].map(|kind| found(&host, kind).unwrap().size.millicpus),
+        [450, 603]
+    );
 }

@@ -6,10 +6,13 @@ use super::plan::{nodes, pin_cure, pins};
 use super::size::{Basis, Size};
 use crate::control::network;
 use crate::control::placement::seats::Seats;
+use crate::control::placement::{EMULATOR, vcpu};
 use crate::identify::Bottleneck;
 use crate::identify::network::Direction;
+use crate::knob::KnobValue;
 use crate::layout::union;
 use crate::reason::{UNKNOWN, cause, others};
+use std::collections::BTreeSet;
 use trimtab_base::topology::CpuSet;
 
 const CROWDED: &str =
@@ -26,12 +29,24 @@ pub(super) fn of(case: Case) -> Option<Advice> {
             return None;
         }
         Bottleneck::DiskLimit if case.guest.limited => return None,
+        Bottleneck::CoScheduling | Bottleneck::Cpu | Bottleneck::IoService | Bottleneck::PinnedIn
+            if is_stuck(case) =>
+        {
+            let size = Size::seen(Basis::AtLeast, lost.cpu).of_load(case.computing());
+            let reason = "Its vCPUs wait for each other on one isolated CPU. The kernel moves no thread between isolated CPUs.";
+            let cure = "Pin each vCPU to an isolated CPU of its own, or take those CPUs out of isolcpus=.";
+            return case.advise("isolated-cpus", size, reason, by_hand(cure));
+        }
         Bottleneck::CoScheduling => ("waiting", lost.cpu, against_spinning("Make its threads give way")),
         Bottleneck::Cpu if case.guest.may_spin() => {
             ("waiting", lost.cpu, against_spinning("If its threads spin, make them give way"))
         }
         Bottleneck::Cpu | Bottleneck::IoService => ("waiting", lost.cpu, by_hand(CROWDED)),
-        Bottleneck::PinnedIn => ("pinned-in", lost.cpu, widened(case).unwrap_or_else(|| by_hand(CROWDED))),
+        Bottleneck::PinnedIn => (
+            "pinned-in",
+            lost.cpu,
+            without_own_threads(case).or_else(|| widened(case)).unwrap_or_else(|| by_hand(CROWDED)),
+        ),
         Bottleneck::Cache => (
             "shared-cores",
             lost.cache,
@@ -51,6 +66,31 @@ pub(super) fn of(case: Case) -> Option<Advice> {
     let rivals = (finding.bottleneck == Bottleneck::PinnedIn).then(|| others(case.host, case.guest));
     reason.extend(rivals.filter(|it| it != UNKNOWN).map(|it| format!(" It competes with {it}.")));
     case.advise(kind, size, reason, cure)
+}
+
+/// Whether two of its vCPUs are on the same isolated CPU, although they may use others.
+fn is_stuck(case: Case) -> bool {
+    let (usable, mut seen) = (case.host.cpus(), BTreeSet::new());
+    let may_move = |n: u32| {
+        case.guest.knobs.original(vcpu(n)).and_then(KnobValue::cpus).is_some_and(|cpus| cpus.len() > 1)
+    };
+    let mut isolated =
+        case.guest.last_cpus.iter().filter(|(n, cpu)| !usable.contains(**cpu) && may_move(**n));
+    isolated.any(|(_, cpu)| !seen.insert(cpu))
+}
+
+/// vCPUs that each have a CPU of their own keep it, if it is mostly qemu's other threads that they wait for.
+fn without_own_threads(case: Case) -> Option<Cure> {
+    let (now, features) = (pins(case)?, &case.guest.finding.features);
+    let used = union(&now);
+    let is_dedicated = used.len() == now.len() && now.iter().all(|pin| pin.len() == 1);
+    let meets = case.guest.knobs.original(EMULATOR)?.cpus()?.is_subset(&used);
+    let others = Seats::of(case.host).open_to(case.guest.id).minus(&used);
+    (is_dedicated && meets && 2.0 * features.service().0 >= features.vcpu().1 && !others.is_empty()).then(|| Cure {
+        what: format!("Move qemu's other threads off the CPUs of its vCPUs, to those of {others} that you keep for nothing else."),
+        nova: Nova::Flavor(vec!["hw:emulator_threads_policy=isolate".to_owned()]),
+        ..pin_cure(case, &now, Some(&others))
+    })
 }
 
 /// The cure inside the guest comes first, because it costs the neighbours nothing.

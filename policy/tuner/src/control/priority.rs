@@ -256,11 +256,15 @@ fn unit(host: &Host) -> Option<i64> {
     Some(if v1_style.len() > others.len() { V1_DEFAULT } else { default })
 }
 
-/// If the guest has v1-style shares while most others do not: its shares, and the equivalent on this host.
+/// If the guest has v1-style shares while most others have the default: its shares, and the equivalent on this host.
 pub(crate) fn leftover_v1_shares(host: &Host, guest: &Guest) -> Option<(i64, i64)> {
     let own = guest.knobs.original(SHARES)?.number().filter(|own| is_v1_style(*own))?;
     let unit = unit(host).filter(|unit| *unit != V1_DEFAULT)?;
-    Some((own, own / V1_DEFAULT * unit))
+    // CloudStack's shares are cores times MHz, and may be a multiple of 1024 by chance.
+    let others =
+        host.present().filter(|it| it.id != guest.id).filter_map(|it| it.knobs.original(SHARES)?.number());
+    let (usual, special): (Vec<i64>, Vec<i64>) = others.partition(|shares| *shares == unit);
+    (usual.len() >= special.len()).then_some((own, own / V1_DEFAULT * unit))
 }
 
 /// The shares for `times` the guest's weight. The scale is fixed at the host's usual value, so that the result is also

@@ -86,6 +86,14 @@ pub struct Definition {
     pub emulated_macs: Vec<String>,
     /// Those of the virtio NICs for which vhost is switched off.
     pub macs_without_vhost: Vec<String>,
+    /// Whether it says that the guest runs Windows, or has any of Hyper-V's enlightenments.
+    pub is_windows: bool,
+    /// Whether it has Hyper-V's clock and timers.
+    pub has_hyperv_timers: bool,
+    /// Whether it has several threads in a core, but not the feature by which AMD's CPUs tell that.
+    pub lacks_topoext: bool,
+    /// Whether qemu's command line limits a disk. Other limits are knobs.
+    pub has_disk_limit: bool,
 }
 
 /// Where a definition comes from.

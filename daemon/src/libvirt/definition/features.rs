@@ -1,0 +1,82 @@
+//! The features of a guest's CPU that its operating system needs in order to run well.
+
+use super::{child, threads_per_core};
+use roxmltree::Node;
+
+const LIBOSINFO: &str = "http://libosinfo.org/xmlns/libvirt/domain/1.0";
+
+fn hyperv<'a, 'b>(domain: Node<'a, 'b>) -> Option<Node<'a, 'b>> {
+    child(child(domain, "features")?, "hyperv")
+}
+
+/// A vendor's id alone only hides the hypervisor from a driver, which guests with Linux do, too.
+pub(super) fn is_windows(domain: Node<'_, '_>) -> bool {
+    let is_microsofts =
+        |os: Node<'_, '_>| os.attribute("id").is_some_and(|id| id.starts_with("http://microsoft.com/"));
+    let is_enlightenment =
+        |it: Node<'_, '_>| it.attribute("state") == Some("on") && !it.has_tag_name("vendor_id");
+    let mut metadata = child(domain, "metadata").into_iter().flat_map(|it| it.descendants());
+    metadata.any(|it| it.has_tag_name((LIBOSINFO, "os")) && is_microsofts(it))
+        || hyperv(domain).is_some_and(|it| it.children().any(is_enlightenment))
+}
+
+/// qemu refuses `stimer` without Hyper-V's clock. Any other mode than `custom` gives all that the host has.
+pub(super) fn has_hyperv_timers(domain: Node<'_, '_>) -> bool {
+    hyperv(domain).is_some_and(|it| {
+        it.attribute("mode").is_some_and(|mode| mode != "custom")
+            || child(it, "stimer").is_some_and(|timer| timer.attribute("state") == Some("on"))
+    })
+}
+
+/// qemu's models of EPYC have the feature. With the host's own CPU, it has to be asked for.
+pub(super) fn lacks_topoext(domain: Node<'_, '_>) -> bool {
+    let Some(cpu) = child(domain, "cpu").filter(|_| threads_per_core(domain) > Some(1)) else { return false };
+    let feature = cpu.children().find(|it| it.attribute("name") == Some("topoext"));
+    let by_model =
+        || child(cpu, "model").and_then(|it| it.text()).is_some_and(|model| model.starts_with("EPYC"));
+    !feature.map_or_else(by_model, |it| !matches!(it.attribute("policy"), Some("disable" | "forbid")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read<T>(inner: &str, of: fn(Node<'_, '_>) -> T) -> T {
+        of(roxmltree::Document::parse(&format!("<domain>{inner}</domain>")).unwrap().root_element())
+    }
+
+    #[test]
+    fn windows_is_known_by_its_id_or_its_enlightenments() {
+        let os = |id| {
+            format!("<metadata><l:libosinfo xmlns:l='{LIBOSINFO}'><l:os id='{id}'/></l:libosinfo></metadata>")
+        };
+        let hyperv = |inner| format!("<features><hyperv {inner}</hyperv></features>");
+        for (xml, expected) in [
+            (os("http://microsoft.com/win/11"), (true, false)),
+            (os("http://debian.org/debian/13"), (false, false)),
+            (hyperv("><vendor_id state='on' value='x'/><vapic state='off'/>"), (false, false)),
+            (hyperv("mode='custom'><relaxed state='on'/><stimer state='off'/>"), (true, false)),
+            (hyperv("><stimer state='on'/>"), (true, true)),
+            (os("http://microsoft.com/win/2k22") + &hyperv("mode='passthrough'>"), (true, true)),
+        ] {
+            assert_eq!(read(&xml, |it| (is_windows(it), has_hyperv_timers(it))), expected, "{xml}");
+        }
+    }
+
+    #[test]
+    fn topoext_comes_with_a_model_of_epyc_or_by_name() {
+        for (threads, more, expected) in [
+            (1, "", false),
+            (2, "", true),
+            (2, "<feature policy='require' name='topoext'/>", false),
+            (2, "<model>EPYC-Milan</model>", false),
+            (2, "<model>EPYC</model><feature policy='disable' name='topoext'/>", true),
+        ] {
+            assert_eq!(
+                read(&format!("<cpu><topology threads='{threads}'/>{more}</cpu>"), lacks_topoext),
+                expected,
+                "{more}"
+            );
+        }
+    }
+}

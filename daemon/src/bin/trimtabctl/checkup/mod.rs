@@ -1,7 +1,9 @@
 //! `trimtabctl checkup`: says what the guests of a host lose. It needs no daemon, and changes nothing.
 
+mod fleet;
 mod memory;
 mod page;
+mod remote;
 mod text;
 
 use crate::exit::{Failure, Kind};
@@ -14,6 +16,7 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use tempfile::NamedTempFile;
+use trimtab_stats::page::Page;
 use trimtabd::checkup::{INTERVAL, Report, Watch, of_recording};
 use trimtabd::recording::{RecordingError, Writer};
 
@@ -34,6 +37,9 @@ pub(crate) struct CheckupArgs {
     /// Report on a recording instead of this host
     #[arg(long, value_name = "FILE", conflicts_with_all = ["length", "record"])]
     from: Option<PathBuf>,
+    /// Check these hosts instead, all at once through ssh; separate them by commas or spaces. Exit status 3 if one cannot be checked
+    #[arg(long, value_name = "LIST", value_parser = fleet::parse_hosts, conflicts_with_all = ["record", "from", "all"])]
+    hosts: Option<fleet::Hosts>,
     /// Replace the files of --html and --record if they exist
     #[arg(long)]
     force: bool,
@@ -46,6 +52,18 @@ fn unwritten(path: &Path) -> impl Fn(io::Error) -> Failure {
 /// Examines the host or a recording, and prints the report.
 pub(crate) async fn run(output: &Output, args: &CheckupArgs) -> Result<(), Failure> {
     check_files(args)?;
+    if let Some(hosts) = &args.hosts {
+        let fleet = fleet::check(hosts, args.length).await?;
+        output.print(&fleet, |output| fleet.text(output))?;
+        write_page(args, || fleet.page())?;
+        return match fleet.failed.len() {
+            0 => Ok(()),
+            count => Err(Failure {
+                kind: Kind::Away,
+                message: format!("{count} of the hosts could not be checked"),
+            }),
+        };
+    }
     let (report, recording) = match &args.from {
         Some(file) => (replay(file, output)?, None),
         None => watch(args).await?,
@@ -54,9 +72,13 @@ pub(crate) async fn run(output: &Output, args: &CheckupArgs) -> Result<(), Failu
     if let Some((path, file)) = args.record.as_ref().zip(recording) {
         keep(file.map_err(unwritten(path))?, path, args.force)?;
     }
+    write_page(args, || page::of(&report))
+}
+
+fn write_page(args: &CheckupArgs, page: impl FnOnce() -> Page) -> Result<(), Failure> {
     let Some(path) = &args.html else { return Ok(()) };
     let mut file = beside(path, 0o666).map_err(unwritten(path))?;
-    file.write_all(page::of(&report).html().as_bytes()).map_err(unwritten(path))?;
+    file.write_all(page().html().as_bytes()).map_err(unwritten(path))?;
     keep(file, path, args.force)
 }
 

@@ -82,11 +82,17 @@ pub fn run(options: &Options) -> Result<bool> {
             continue;
         }
         let measured = stage.and_then(|stage| stage.play(|stage| options.measure(stage)));
-        let new = measured.unwrap_or_else(|why| {
+        let mut new = measured.unwrap_or_else(|why| {
             interrupt::wait_if_interrupted();
             progress.say(&format!("{} could not be measured: {why}", mix.name()));
             rows::of_guests(mix, &Gains::of(mix.members()))
         });
+        // A figure under a manager must not replace that under plain libvirt.
+        if let Some(name) =
+            options.platform.to_possible_value().filter(|_| options.platform != Platform::Libvirt)
+        {
+            new.iter_mut().flat_map(|row| &mut row.id).for_each(|id| *id += &format!(".{}", name.get_name()));
+        }
         new.iter().for_each(|row| progress.say(&row.to_string()));
         rows.extend(new);
         report::json(options.json.as_deref(), &rows)?;

@@ -1,7 +1,7 @@
 //! Finds out which of some pages their processes touch, through the kernel's DAMON (admin-guide/mm/damon/usage).
 //!
 //! A guest reaches its memory through KVM's page tables, whose accessed bits /proc does not show. DAMON asks KVM for them. Each page is a
-//! region of its own that touches no other, so that the kernel can neither split nor merge it.
+//! region of its own and adjacent to no other, so that the kernel can neither split nor merge it.
 
 use std::collections::BTreeSet;
 use std::io;

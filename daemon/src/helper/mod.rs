@@ -1,4 +1,5 @@
-//! All that takes a capability: opening perf events, measuring working sets, and setting the guests' threads and cgroups. docs/reference/TRUST.md has the promises.
+//! All that takes a capability: opening perf events, measuring working sets, and setting the guests' threads and cgroups.
+//! docs/reference/TRUST.md has the promises.
 //!
 //! `service` does it, in `trimtabd --helper` for the packaged daemon, and else in the caller's own process as far as that is allowed.
 //! [`Helper`] is the caller's end of both. Must not: use another module of the daemon, or take an event or a policy from the caller.

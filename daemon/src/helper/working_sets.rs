@@ -132,8 +132,8 @@ fn size(ranges: &[Range<u64>]) -> u64 {
     ranges.iter().map(|range| range.end - range.start).sum()
 }
 
-/// One page by chance from each of up to [`PAGES`] equal parts of the memory. Memory that is used together lies together, so that is more
-/// exact than a free choice. It takes only every second page, so that no two touch.
+/// One random page from each of up to [`PAGES`] equal parts of the memory. Memory that is used together lies together, so that is more
+/// exact than a simple random sample. It takes only every second page, so that no two are adjacent.
 fn sample(ranges: &[Range<u64>], page: u64, random: impl Fn(u64) -> u64) -> Vec<u64> {
     let slots = |range: &Range<u64>| (range.end - range.start) / (2 * page);
     let all: u64 = ranges.iter().map(slots).sum();
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn the_sample_is_spread_evenly_and_no_two_pages_touch() {
+    fn the_sample_is_spread_evenly_and_no_two_pages_are_adjacent() {
         let spread = |n: u64| n.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 7;
         for (ranges, page) in
             [(memory(MAPS), 4096), (vec![0..MAPPING_MIN, 1 << 40..(1 << 40) + MAPPING_MIN], 65536)]

@@ -13,6 +13,7 @@ pub(crate) use watch::Watch;
 
 use crate::helper::{self, Helper};
 use crate::libvirt::LibvirtError;
+use crate::sensors::stat_field;
 use std::io;
 
 /// A qemu process. The kernel gives its number to another, but not in the same clock tick.
@@ -27,12 +28,6 @@ impl Process {
     pub(crate) fn of(pid: i32) -> Option<Self> {
         Some(Self { pid, started: stat_field(format!("/proc/{pid}/stat"), 22)? })
     }
-}
-
-/// A field of a `stat` file, by its number in proc_pid_stat(5).
-fn stat_field<T: std::str::FromStr>(file: impl AsRef<std::path::Path>, number: usize) -> Option<T> {
-    let text = String::from_utf8_lossy(&std::fs::read(file).ok()?).into_owned();
-    text.rsplit_once(") ")?.1.split(' ').nth(number - 3)?.parse().ok()
 }
 
 /// Asks the helper in a thread that may wait.

@@ -139,6 +139,12 @@ impl HostFile {
     }
 }
 
+/// A field of a `stat` file, by its number in proc_pid_stat(5).
+pub(crate) fn stat_field<T: std::str::FromStr>(file: impl AsRef<Path>, number: usize) -> Option<T> {
+    let text = String::from_utf8_lossy(&std::fs::read(file).ok()?).into_owned();
+    text.rsplit_once(") ")?.1.split(' ').nth(number - 3)?.parse().ok()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

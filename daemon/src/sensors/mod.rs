@@ -28,6 +28,7 @@ mod vhost;
 
 pub(crate) use cgroup::has_quota;
 pub use energy::Energy;
+pub(crate) use files::stat_field;
 pub use hardware::Hardware;
 pub use stalls::{StallsFor, count_events};
 

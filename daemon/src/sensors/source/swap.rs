@@ -5,7 +5,7 @@
 
 use super::{Source, value};
 use crate::sensors::cgroup::{Hierarchies, memory_dir};
-use crate::sensors::{SensorsConfig, parse};
+use crate::sensors::{SensorsConfig, parse, stat_field};
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -86,9 +86,7 @@ impl Source for Swap {
         let swapped = bytes.map_or(of_process, |bytes| bytes / 1024.0);
         readings.insert(SWAPPED, swapped);
 
-        let of_threads = || {
-            text(proc_root.join(format!("{pid}/stat"))).rsplit_once(") ")?.1.split(' ').nth(9)?.parse().ok()
-        };
+        let of_threads = || stat_field(proc_root.join(format!("{pid}/stat")), 12);
         let faults =
             value(&stat, "total_pgmajfault").or_else(|| value(&stat, "pgmajfault")).or_else(of_threads);
         let vmstat = text(proc_root.join("vmstat"));

@@ -1,6 +1,6 @@
 //! The daemon's library: all of Trimtab's host I/O. Decisions are made in policy/; the journal is in trimtab-store.
 //!
-//! docs/internals/ARCHITECTURE.md lists which module may use which.
+//! docs/internals/ARCHITECTURE.md maps the modules, and xtask/tests/rules/modules.rs lists which may use which.
 
 mod absent;
 pub mod actuators;

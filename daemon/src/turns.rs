@@ -1,5 +1,5 @@
 //! Has the periods of a guest's CPU quota begin at the whole tenths of the wall clock's seconds, so that a job's nodes on all hosts get
-//! their turns at the same moment (docs/internals/algorithms/jobs.md).
+//! their turns at the same moment (docs/internals/MOVES.md).
 //!
 //! The kernel starts a group's period timer at a random offset, and from then on advances it by whole periods (`init_cfs_bandwidth` and
 //! `sched_cfs_period_timer` in kernel/sched/fair.c). So one period of another length shifts all later ones. `nr_periods` in cpu.stat

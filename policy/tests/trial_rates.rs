@@ -1,4 +1,4 @@
-//! The trial's error rates stay within the bounds that docs/internals/algorithms/trial.md promises.
+//! The trial's error rates stay within the bounds that docs/internals/TUNER.md promises.
 
 #[path = "../examples/trial_rates/sim.rs"]
 mod sim;

@@ -1,4 +1,4 @@
-//! The files of one cluster's checkpoints, in a directory that all its hosts share (docs/internals/design/0010).
+//! The files of one cluster's checkpoints, in a directory that all its hosts share (docs/internals/DECISIONS.md).
 //!
 //! ```text
 //! PARK_DIR/.checkpoints/CLUSTER/TERM-BEAT.token   who coordinates it. It is only ever renamed

@@ -54,6 +54,7 @@ const START_PAUSED: u32 = 32;
 const COPY_DISKS: u32 = 64;
 const UNSAFE: u32 = 512;
 const ABORT_ON_IO_ERROR: u32 = 4096;
+/// Throttles a guest that outruns the link. Post-copy is not used instead, because a fault during it can lose the guest.
 const AUTO_CONVERGE: u32 = 8192;
 const ENCRYPTED: u32 = 1 << 16;
 const PARALLEL: u32 = 1 << 17;

@@ -1,4 +1,4 @@
-//! What the hosts of one MPI job tell each other (docs/internals/design/0009). The tuner writes and reads it, and the cluster carries it.
+//! What the hosts of one MPI job tell each other (docs/internals/DECISIONS.md). The tuner writes and reads it, and the cluster carries it.
 
 use crate::units::{HostId, UnixMs};
 use serde::{Deserialize, Serialize};

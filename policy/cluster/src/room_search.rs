@@ -1,4 +1,4 @@
-//! Asks peers to make room for evacuees that fit nowhere (docs/internals/design/0005).
+//! Asks peers to make room for evacuees that fit nowhere (docs/internals/MOVES.md).
 //!
 //! ```text
 //! ask all that are large enough ──offers──> ask the cheapest to do it, again and again ──there is room──> the guest can go

@@ -1,4 +1,4 @@
-//! Measures the false-keep and false-revert rates of the trial test, and prints the tables behind docs/internals/algorithms/trial.md:
+//! Measures the false-keep and false-revert rates of the trial test, and prints them as tables:
 //! `cargo run -p trimtab-policy --release --example trial_rates`.
 
 mod sim;

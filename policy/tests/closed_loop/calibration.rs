@@ -1,4 +1,6 @@
 //! Holds the steady-state simulator to the live demos and to plain arithmetic. Knobs are set by hand; no engine runs.
+//!
+//! The ranges of the constants were fitted to these demos, so this shows consistency, and not that the simulator predicts anything.
 
 use super::hosts::{self, Shape};
 use super::hours::random_host;

@@ -1,6 +1,8 @@
 //! Prints every decision on many random hosts, so that two versions of the tuner can be compared with `diff`.
 //!
-//! docs/internals/algorithms/simulator.md has the command.
+//! ```sh
+//! FIRST_SEED=0 cargo test -p trimtab-policy --test closed_loop -- --ignored --nocapture decisions_of_many_hosts
+//! ```
 
 use super::world::World;
 use super::world::host::{Changes, Draw, Guest, Load};

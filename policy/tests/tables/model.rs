@@ -28,7 +28,7 @@ fn turned(host: &Host, name: &str, knob: Knob, to: KnobValue) -> Prediction {
     Baseline::of(host).predict(host, &[change]).unwrap()
 }
 
-/// Lost time of the writer relative to untouched, as fitted to real hosts (docs/internals/algorithms/model.md).
+/// Lost time of the writer relative to untouched, as fitted to real hosts.
 fn lost(host: &Host, then: &Prediction) -> f64 {
     let lost = |speed: f64| 1.0 / speed - 1.0;
     lost(term(then, "w").speed) / lost(host.score.term(id("w")).unwrap().speed)

@@ -1,4 +1,7 @@
-//! What Trimtab has really brought a guest (docs/internals/algorithms/trial.md).
+//! What Trimtab has really brought a guest (docs/internals/TUNER.md).
+//!
+//! The gain leaves out the daemon's own sampling, and what a switch costs while it settles. Two changes that cure the same wait are each
+//! measured while the other is on, so their joint gain is understated.
 
 use crate::objective::Term;
 use crate::trial::{Pair, t_quantile};

@@ -1,8 +1,8 @@
 //! Remembers which recipes helped under which workload profile.
 //!
 //! A recipe that was kept is tried first next time. One that failed backs off exponentially, and for longer if the
-//! admin undid it. Measured gains are combined with the model's prediction by their uncertainty, which grows with age
-//! (docs/internals/algorithms/trial.md). Times are monotonic, except that stored lessons are aged by the wall clock when loaded.
+//! admin undid it. Measured gains are combined with the model's prediction by their uncertainty, which grows with age.
+//! Times are monotonic, except that stored lessons are aged by the wall clock when loaded.
 //! The least recently updated lesson is evicted when there are too many.
 
 use crate::config::ArbiterConfig;

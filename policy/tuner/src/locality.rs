@@ -6,7 +6,8 @@ use crate::sample::ThreadRole;
 use std::collections::BTreeMap;
 use trimtab_base::topology::CpuSet;
 
-/// How much longer work takes on a node other than that of the memory or PCI device (docs/internals/algorithms/simulator.md).
+/// How much longer work takes on a node other than that of the memory or PCI device. Remote memory has about a fifth more latency
+/// (xapi-project/xen-api#6763).
 pub(crate) const REMOTE_COST: f64 = 0.2;
 
 /// The part of the guest's memory that is on the same nodes as its vCPUs, in their proportions; `None` if either is unknown.

@@ -1,7 +1,8 @@
-//! The objective: weighted speedup, subject to a floor for each guest (docs/internals/algorithms/objective.md).
+//! The objective: weighted speedup, subject to a floor for each guest (docs/internals/TUNER.md).
 //!
 //! It is sum(w_i s_i) / sum(w_i) over the active guests, where s_i is the estimated speed relative to running alone. A
-//! score has one term per guest, and prints as a table.
+//! score has one term per guest, and prints as a table. This is the weighted speedup of Snavely and Tullsen (ASPLOS 2000), which alone
+//! could be raised by starving some guests.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;

@@ -7,7 +7,7 @@ use crate::reach::role;
 use crate::sample::ThreadRole;
 use trimtab_base::topology::{CpuGroups, CpuSet};
 
-/// The measured fraction of a gang's CPU time in which its vCPUs overlap when it takes turns (docs/internals/algorithms/gang.md).
+/// The measured fraction of a gang's CPU time in which its vCPUs overlap when it takes turns.
 pub(crate) const OVERLAP_IN_TURNS: f64 = 0.8;
 
 /// The weight that stands for a reservation, which goes before all shares.

@@ -1,12 +1,17 @@
-//! Whether a guest's busy vCPUs spin while they wait for each other (docs/internals/algorithms/spinning.md).
+//! Whether a guest's busy vCPUs spin while they wait for each other (docs/internals/TUNER.md).
 //!
 //! A vCPU that does not depend on the others runs the same code whether they have a CPU or not. One that waits for them is found in its
 //! waiting loop more often while they have none. The sensor counts that, and this module draws the conclusion.
+//!
+//! Ranks that compute for many time slices between two messages look independent, and lose little by running apart. The samples cannot
+//! show a wait for a rank in another guest.
 
 use serde::{Deserialize, Serialize};
 use trimtab_base::units::MonoNs;
 
 /// vCPUs spin if this much more of their samples fall into waiting code while they run apart. Measured: xz up to 0.04, LAMMPS from 0.12.
+/// That was in plain processes and emulated guests. Two threads that only compete for memory bandwidth had at most 0.03. Threads that
+/// yield after 3,000 spins, as KVM has vCPUs do on AMD, had 0.27 with 0.3 ms of work between barriers, and 0.03 with 1 ms.
 const EXCESS: f64 = 0.08;
 /// A verdict has to rule out the values this far on the other side of `EXCESS`, by so many standard errors.
 const MARGIN: f64 = 0.04;

@@ -1,5 +1,4 @@
-//! The distribution of a guest's stalls: how long a request that reaches it at a random moment waits for host CPUs
-//! (docs/internals/algorithms/services.md).
+//! The distribution of a guest's stalls: how long a request that reaches it at a random moment waits for host CPUs.
 //!
 //! A mean wait hides a rare long stall. One of 30 ms in every 100 adds little to the mean over hundreds of time slices, and delays a third
 //! of all requests.

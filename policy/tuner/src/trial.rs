@@ -1,4 +1,4 @@
-//! The statistical test that decides whether a change helps (docs/internals/algorithms/trial.md has its error rates).
+//! The statistical test that decides whether a change helps (policy/examples/trial_rates prints its error rates).
 //!
 //! The input is pairs of neighbouring blocks, one without the change and one with it. Whatever changes slowly is the same in both, and
 //! cancels. The test is Student's t on the differences. A few of them may agree by chance, so the scatter of the ticks within the blocks

@@ -1,4 +1,7 @@
 //! The mixes: which guests share the host, and what the first of them has to gain.
+//!
+//! Mixes that are kept aside are meant to show how the tuner does on unfamiliar work. `raxml` and `sqlite` have each led to a change of
+//! the tuner, so that takes new mixes.
 
 use super::app::{App, ROUND_S};
 use trimtab_stats::row::Bound;

@@ -1,4 +1,4 @@
-//! Real applications in guests without marks, each judged by its own figure. docs/internals/APPLICATIONS.md has the method.
+//! Real applications in guests without marks, each judged by its own figure. docs/internals/METHODS.md has the method.
 
 mod alone;
 mod app;

@@ -67,7 +67,8 @@ fn fares(floor: f64, got: &Got, had: &Got, errors: f64) -> f64 {
 /// Scores the worst guest by the daemon's rule; at least 1 if no guest is harmed.
 ///
 /// A guest is harmed if it gets less CPU than its floor, less than it did untouched, and also does less work. The shortfall must be
-/// significant for the guest or for the burners' mean (docs/internals/algorithms/objective.md).
+/// significant for the guest or for the burners' mean. One burner is too noisy to show a shortfall of a few per cent. Without the second
+/// condition, a writer that is below its floor anyway would count as harmed by what helps it.
 pub fn harmless(weights: &[f64; 3], got: &Seen, had: &Seen, solo_cpu: &[f64; 3], capacity: f64) -> f64 {
     let floors = floors(weights, solo_cpu, capacity);
     let fares_of = |(i, &floor): (usize, &f64)| {

@@ -1,4 +1,4 @@
-//! Lets a deputy take over a cluster with checkpoints when its coordinator is lost, and never sooner (docs/internals/design/0010).
+//! Lets a deputy take over a cluster with checkpoints when its coordinator is lost, and never sooner (docs/internals/DECISIONS.md).
 //!
 //! A coordinator gives orders for [`TENURE`] after it has renamed the cluster's token, or while it has the promise of every host that
 //! could take over. A deputy takes over when it has seen no rename for [`SILENCE`], and its promise has run out. So one has stopped

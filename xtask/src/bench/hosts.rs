@@ -1,4 +1,4 @@
-//! The policy on many simulated hosts (policy/tests/closed_loop, docs/internals/algorithms/simulator.md).
+//! The policy on many simulated hosts (policy/tests/closed_loop, docs/internals/METHODS.md).
 
 use super::rows::table;
 use crate::workspace;

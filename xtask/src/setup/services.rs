@@ -5,6 +5,9 @@
 //! disabled, so that they do not start at the next boot; previously enabled ones are left alone.
 //!
 //! The original /usr/sbin/policy-rc.d is always restored; after a kill -9, the next run does it.
+//!
+//! Unpacking the packages under target/ would not do, since libvirtd and systemd look for helpers, firmware, users and polkit rules at
+//! fixed paths. Masking the units would leave symlinks that surprise the admin later.
 
 use crate::cmd;
 use anyhow::{Context, Result, bail};

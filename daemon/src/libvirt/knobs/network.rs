@@ -1,4 +1,6 @@
 //! Limits on network cards (`<bandwidth>`). They are read from the domain XML, and libvirtd sets them with `tc` (src/util/virnetdevbandwidth.c).
+//!
+//! That needs the kernel's `sch_htb`, `sch_sfq`, `sch_ingress`, `cls_u32`, `cls_fw` and `act_police`.
 
 use super::super::definition::{card, child};
 use super::super::proxies::AFFECT_LIVE;

@@ -1,4 +1,4 @@
-//! Measures how long requests wait for host CPUs, for all guests at once (docs/internals/algorithms/services.md).
+//! Measures how long requests wait for host CPUs, for all guests at once (docs/internals/TUNER.md).
 //!
 //! The kernel records each CPU's context switches and wake-ups from one tick to the next. The size of the rings bounds the cost: once one
 //! is full, the observed time ends.

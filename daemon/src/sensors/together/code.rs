@@ -1,4 +1,4 @@
-//! Learns which code a vCPU runs while it waits for another (docs/internals/algorithms/spinning.md).
+//! Learns which code a vCPU runs while it waits for another (docs/internals/TUNER.md).
 //!
 //! An address is reduced to the number of a bin as soon as it is read. Only counts leave this module.
 

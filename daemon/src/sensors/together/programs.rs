@@ -1,4 +1,4 @@
-//! Tells the programs of a guest apart by where their samples fall, so that each has its own verdict (docs/internals/algorithms/spinning.md).
+//! Tells the programs of a guest apart by where their samples fall, so that each has its own verdict (docs/internals/TUNER.md).
 //!
 //! There is no threshold for being the same program. A tick belongs to the program that it resembles clearly more than the present one.
 //! It begins a new program if it resembles the tick before clearly more than any known program. So a guest whose code never repeats, as

@@ -1,5 +1,5 @@
 //! All that one host decides about its cluster, as one state machine: time and event in, effects out
-//! (docs/internals/design/0007).
+//! (docs/internals/DECISIONS.md).
 //!
 //! ```text
 //! Facts, Event ─> Controller ─┬─ contact    membership, the node, requests to peers ─┐

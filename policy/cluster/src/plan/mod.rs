@@ -1,7 +1,8 @@
 //! The planner: decides which guests should move where, and gives a reason for every guest that stays.
 //!
 //! Guests move for an evacuation, a shortage of CPU or memory, a violated `apart`, or to make room; never just to even out load.
-//! Each move is judged on the state that the earlier ones leave. See docs/internals/algorithms/cluster.md.
+//! A guest that gets the CPU time it wants gains nothing from an emptier host, and loads keep changing, so such moves would never end.
+//! Each move is judged on the state that the earlier ones leave. See docs/internals/MOVES.md.
 
 mod evacuation;
 mod host;

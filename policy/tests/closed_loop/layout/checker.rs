@@ -186,6 +186,7 @@ fn awkward_guests(topology: &Topology) -> Vec<Cell> {
         .collect()
 }
 
+/// Run it with `MACHINES=DIR cargo test --release -p trimtab-policy --test closed_loop -- --ignored --nocapture real_machines`.
 /// `MACHINES` is a directory with the output of `lscpu --parse=CPU,CORE,NODE,CACHE` for each machine.
 #[test]
 #[ignore = "needs the topologies of real machines"]

@@ -83,7 +83,7 @@ impl ArbiterConfig {
     }
 }
 
-// docs/internals/algorithms/trial.md has the error rates behind these defaults.
+// policy/examples/trial_rates prints the error rates behind these defaults.
 config_section! {
     /// How a change is measured: in short blocks with and without it.
     TrialConfig at "policy.trial" {
@@ -130,7 +130,7 @@ config_section! {
 }
 
 config_section! {
-    /// When the host is short of memory, the working sets of its guests are protected from its swap (algorithms/memory.md).
+    /// When the host is short of memory, the working sets of its guests are protected from its swap (MEMORY.md).
     MemoryConfig at "policy.memory" {
         /// Frees memory ahead of need: the guests' cold pages go to the host's swap or zswap, and idle guests with
         /// `<memballoon autodeflate='on'>` and memory statistics lend what is free inside them.
@@ -145,14 +145,14 @@ config_section! {
     /// Where the guests' threads run.
     PlacementConfig at "policy.placement" {
         /// On a host with several last-level caches or NUMA nodes, give the busy guests cores, caches and nodes of their own for as
-        /// long as they all fit (algorithms/layout.md).
+        /// long as they all fit (TUNER.md).
         layout: bool = true;
         /// Let a layout send a guest away from its memory, to a node where it gets caches of its own. The kernel then moves the
         /// memory, so this needs `kernel.numa_balancing` and room on that node. Off, because the guest is slower meanwhile.
         move_memory: bool = false;
         /// On a host with 8 or more CPUs, try setting up to a quarter of them aside for the threads that do the guests'
         /// I/O. This changes every vCPU of every busy guest in one decision, so `policy.arbiter.changes_per_decision`
-        /// must allow that many. Off, because the gain has only been simulated (algorithms/large-hosts.md).
+        /// must allow that many. Off, because the gain has only been simulated.
         service_cores: bool = false;
         /// Also pin guests that belong to a manager, such as OpenStack Nova or Proxmox. These pins are set on the host, so the
         /// manager does not see them, and they stay behind when it migrates the guest.
@@ -167,7 +167,7 @@ config_section! {
         /// virtual. With 0 each port's own speed counts.
         link_mbit_per_s: f64 = 0.0, range 0.0..=1e7;
         /// Try limits by weight on the guests that fill a link while others wait for it. Off, because libvirt then removes every other
-        /// qdisc and tc filter from those guests' tap devices, which Trimtab cannot see (algorithms/network.md).
+        /// qdisc and tc filter from those guests' tap devices, which Trimtab cannot see.
         share: bool = false;
     }
 }

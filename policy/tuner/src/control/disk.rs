@@ -1,4 +1,4 @@
-//! Disk: shares a contended device among guests in proportion to their weights (docs/internals/algorithms/disk.md).
+//! Disk: shares a contended device among guests in proportion to their weights (docs/internals/TUNER.md).
 //!
 //! | recipe | change |
 //! |---|---|
@@ -8,6 +8,9 @@
 //! hosts use. Limits work everywhere but must add up to the device's throughput, so they are refitted every two
 //! seconds. Unused bandwidth goes to the other guests, and without competition there is no limit. Disks that the admin
 //! has limited are left alone.
+//!
+//! One guest's gain is another's loss here, so the objective cannot judge the limits. They are judged by the weights and by the total.
+//! On a device that is not full nobody gains, and the trial ends.
 
 pub use crate::knob::device::NO_LIMIT;
 
@@ -70,6 +73,7 @@ const BUSY_IN_FLIGHT_LIMITED: f64 = 0.3;
 const IDLE_CPUS: f64 = 0.2;
 /// The sum of the limits relative to the measured throughput. Less would waste bandwidth; more would not enforce the
 /// weights.
+/// Without a margin, spare capacity would never be found. One of 3 % matches the weights better, but follows the device too slowly.
 const HEADROOM: f64 = 1.05;
 /// If every guest reaches this fraction of its limit, the device has spare capacity and the limits grow by `GROWTH`.
 const AT_LIMIT: f64 = 0.97;

@@ -1,4 +1,4 @@
-//! Network: shares a full link among guests in proportion to their weights (docs/internals/algorithms/network.md).
+//! Network: shares a full link among guests in proportion to their weights (docs/internals/TUNER.md).
 //!
 //! | recipe | change |
 //! |---|---|

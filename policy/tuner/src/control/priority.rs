@@ -55,6 +55,7 @@ pub static FAMILY: Family = Family {
 const SLEEPER_TIMES: u32 = 8;
 /// The same for a service, whose tail goes on shrinking beyond that. With more than a gang of two has, the kernel would make room for it
 /// by putting both of the gang's vCPUs on one CPU.
+/// The shares only get it a CPU sooner, since its clients decide how much CPU time it uses.
 const SERVICE_TIMES: u32 = 32;
 /// Raised shares end when their guest uses this many times its entitlement.
 pub(super) const OVERDRAWN: f64 = 1.05;

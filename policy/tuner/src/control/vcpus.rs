@@ -1,4 +1,4 @@
-//! vCPUs: hot-plugs a vCPU into a saturated guest while the host has idle CPUs (docs/internals/algorithms/vcpus.md).
+//! vCPUs: hot-plugs a vCPU into a saturated guest while the host has idle CPUs (docs/internals/TUNER.md).
 //!
 //! | recipe | change |
 //! |---|---|

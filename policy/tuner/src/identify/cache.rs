@@ -1,4 +1,4 @@
-//! What sharing cores and caches costs a guest, which its CPU time does not show (docs/internals/algorithms/placement.md).
+//! What sharing cores and caches costs a guest, which its CPU time does not show (docs/internals/TUNER.md).
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, VecDeque};
 use trimtab_base::units::{GuestId, MonoNs};
 
 /// vCPUs that overlap for less than this fraction of their run time are badly co-scheduled. Measured: 0.3 beside a busy
-/// neighbour, 0.8 when taking turns with it (docs/internals/algorithms/gang.md).
+/// neighbour, 0.8 when taking turns with it.
 const LOW_OVERLAP: f64 = 0.6;
 
 /// A vCPU that is runnable for this fraction of the time never sleeps. The kernel books a wait only when it ends, hence the slack.

@@ -1,4 +1,4 @@
-//! Learns what is normal for each kind of load, by nearest-centroid clustering (docs/internals/algorithms/habits.md).
+//! Learns what is normal for each kind of load, by nearest-centroid clustering.
 //!
 //! A backup always waits for its disk and a database rarely does, so no single threshold fits both. A guest's activity
 //! is normalised per CPU second, which contention hardly affects. Each cluster, called a habit, tracks how much time

@@ -1,4 +1,4 @@
-//! Tracks a guest's free memory and detects shortages (docs/internals/algorithms/memory.md).
+//! Tracks a guest's free memory and detects shortages (docs/internals/MEMORY.md).
 
 use crate::sample::MemoryStats;
 use serde::{Deserialize, Serialize};

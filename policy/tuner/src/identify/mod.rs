@@ -1,6 +1,6 @@
 //! Classifies each guest's load and finds its bottleneck.
 //!
-//! The role comes from the features, with hysteresis. The speed is estimated as in docs/internals/algorithms/objective.md.
+//! The role comes from the features, with hysteresis. The speed is estimated as in docs/internals/TUNER.md.
 //! The bottleneck is the resource to which the guest loses most.
 
 pub mod cache;
@@ -146,7 +146,7 @@ pub fn role(features: &Features, was: GuestRole, config: &IdentifyConfig) -> Gue
     }
 }
 
-/// The speed relative to running alone as far as it follows from waiting for CPUs, 0.01..=1 (docs/internals/algorithms/objective.md).
+/// The speed relative to running alone as far as it follows from waiting for CPUs, 0.01..=1.
 ///
 /// `cpus` is the number of host CPUs, which limits a guest even when it runs alone.
 pub fn speed(features: &Features, role: GuestRole, cpus: usize) -> Option<f64> {

@@ -1,4 +1,4 @@
-//! The host's links, each guest's traffic on them, and who waits in the queue of a full one (docs/internals/algorithms/network.md).
+//! The host's links, each guest's traffic on them, and who waits in the queue of a full one (docs/internals/TUNER.md).
 //!
 //! Drop counters stay at 0 while a queue of 100 ms stands. Only the link's use shows it, in both directions.
 

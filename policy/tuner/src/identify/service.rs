@@ -1,4 +1,4 @@
-//! Guests that serve requests at their clients' rate, and so are judged by their latency (docs/internals/algorithms/services.md).
+//! Guests that serve requests at their clients' rate, and so are judged by their latency (docs/internals/TUNER.md).
 
 use crate::figure::FigureKind;
 use crate::rates::{CardRates, GuestRates};

@@ -18,7 +18,8 @@ pub(crate) const NICE_STEP: f64 = 1.25;
 pub const QUOTA: Knob = Name::new("cpu.quota");
 /// Value of [`QUOTA`] without a limit.
 pub const NO_LIMIT: i64 = -1;
-/// The period that [`QUOTA`] is stated for, in microseconds.
+/// The period that [`QUOTA`] is stated for, in microseconds. Turns in shorter periods lose their gain: each CPU takes quota in slices of
+/// 5 ms, and an unthrottled vCPU waits for the next tick. With 16 and 32 ms, GROMACS ran at most a tenth faster than untouched.
 pub const PERIOD_US: i64 = 100_000;
 /// The period that the kernel applies the quota in. It is read, and never written.
 pub const PERIOD: Knob = Name::new("cpu.period");
@@ -27,6 +28,7 @@ pub const PERIOD: Knob = Name::new("cpu.period");
 /// without a reservation. Only a guest whose vCPUs may run on all CPUs has this knob.
 pub const RESERVATION: Knob = Name::new("cpu.reservation");
 /// The period of [`RESERVATION`]: a whole number of the kernel's ticks, and so short that a turn is no longer than a time slice.
+/// With 12 ms, the tail of a busy memcached beside the gang already grew by a quarter.
 pub const RESERVATION_PERIOD_US: i64 = 8_000;
 
 /// Whether it is one of the two knobs that can hold a gang to its turns.

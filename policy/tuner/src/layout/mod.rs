@@ -1,4 +1,4 @@
-//! Computes where the threads of guests belong on a host that has room for all of them (docs/internals/algorithms/layout.md).
+//! Computes where the threads of guests belong on a host that has room for all of them (docs/internals/TUNER.md).
 //!
 //! [`compute`] decides in turn how many cores each cell gets, on which NUMA nodes, in which caches, and which core each vCPU takes.
 

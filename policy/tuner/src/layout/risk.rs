@@ -2,6 +2,9 @@
 //!
 //! Nobody knows which guest floods a cache, which one minds that, or what remote memory costs. So a layout is compared with the kernel's
 //! own placement in a fixed set of scenarios that cover the plausible values.
+//!
+//! The simulator has the same ranges and the same form of the losses, so it cannot show that they are wrong. All remote nodes count as
+//! equally far.
 
 use super::division::Division;
 use super::machine::Machine;

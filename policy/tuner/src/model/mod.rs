@@ -5,8 +5,9 @@
 //! light load) are slowed by every wait, which grows with the number and weight of the runnable competitors on their
 //! CPUs.
 //!
-//! The model only predicts the factor by which current measurements change. Its constants were measured on real guests
-//! (docs/internals/algorithms/model.md). The unit is CPUs.
+//! The model only predicts the factor by which current measurements change. The unit is CPUs. Its constants are fitted to a writer
+//! and two burners (emulated, cgroup v1, 2 CPUs), with 2 to 64 times the shares and with pins. It tends to underestimate gains, which
+//! delays a trial but hurts no guest.
 
 mod load;
 mod shortfall;
@@ -42,7 +43,7 @@ const SINGLE_CPU_FACTOR: f64 = 0.6;
 /// within one last-level cache (`select_idle_sibling`).
 const STAYS_IN_CACHE: f64 = 0.5;
 
-/// On at least this many CPUs that only serve I/O, a woken thread mostly finds an idle one.
+/// On at least this many CPUs that only serve I/O, a woken thread mostly finds an idle one. That is assumed, not measured.
 const SERVING_MIN: f64 = 4.0;
 
 /// The predicted effect of a plan.
@@ -123,7 +124,7 @@ pub struct Baseline {
 }
 
 /// An elastic guest whose share covers this fraction of its demand has enough. Any loss that remains is due to
-/// crowding.
+/// crowding. That has not been checked on real guests, and its only effect is that `pin-all` gets a trial.
 const SATISFIED: f64 = 0.999;
 
 impl Baseline {

@@ -3,6 +3,8 @@
 //!
 //! Both sides get the same options, file size, directory, ranks and binding, and each reads back its own file. A failed
 //! or unverified run fails its rows without stopping the benchmark.
+//!
+//! iozone needs `HAVE_PREAD` and `HAVE_PREADV` when it is built, or it lacks tests 9 to 12.
 
 mod figures;
 mod scratch;

@@ -1,7 +1,7 @@
 //! Simulates hosts by their steady state, since stepping a scheduler through hours or 128 CPUs would take too long.
 //!
-//! It follows Linux and the hardware, and uses nothing of the tuner's model. docs/internals/algorithms/simulator.md
-//! describes it, and has the source of each constant.
+//! It follows Linux and the hardware, and uses nothing of the tuner's model. docs/internals/METHODS.md says what it leaves out, and
+//! `constants.rs` has the source of each constant.
 
 mod cells;
 mod constants;

@@ -1,4 +1,4 @@
-//! Gang: makes the vCPUs of an MPI guest run at the same time (docs/internals/algorithms/gang.md).
+//! Gang: makes the vCPUs of an MPI guest run at the same time (docs/internals/TUNER.md).
 //!
 //! | recipe | change |
 //! |---|---|
@@ -6,6 +6,7 @@
 //! | `try-turns` | the same for guests that may be spinning; with perf events, the trial shows whether they are |
 //! | `job-turns` | the same for the nodes of a job; the daemon has their periods begin by the wall clock, on all hosts at once |
 //!
+//! This is gang scheduling (Ousterhout, 1982), for which the kernel has no switch.
 //! Ranks spin while they wait for one whose vCPU is descheduled. The turns are refitted every tick, and rest while there is no competition
 //! or no spinning. This file says who takes turns, `form.rs` by which knob, `budget.rs` for how long, and `turns.rs` with which values.
 

@@ -1,4 +1,4 @@
-//! Memory: three controllers for a host that is short of it (docs/internals/algorithms/memory.md).
+//! Memory: three controllers for a host that is short of it (docs/internals/MEMORY.md).
 //!
 //! | controller | change | needs |
 //! |---|---|---|

@@ -1,5 +1,6 @@
-//! The controller that keeps guests on the NUMA node of their PCI device or memory
-//! (docs/internals/algorithms/large-hosts.md).
+//! The controller that keeps guests on the NUMA node of their PCI device or memory.
+//!
+//! It moves threads, not memory. A vCPU that neither sleeps nor waits stays on its node when a trial lifts its pin, so it needs a layout.
 
 use super::seats::{Seats, home_node};
 use super::{FAMILY, affinities, is_placed_as_a_whole, is_refit_due, layout, role, strays};

@@ -1,4 +1,4 @@
-//! Placement: the CPU affinity of vCPUs, emulator and IOThreads (docs/internals/algorithms/placement.md).
+//! Placement: the CPU affinity of vCPUs, emulator and IOThreads (docs/internals/TUNER.md).
 //!
 //! K is a set of whole cores for the guests that wait on I/O, and R is the rest. Burners are CPU-bound guests.
 //!
@@ -18,6 +18,8 @@
 //! All burners are treated alike, because the kernel's group shares do not compensate for uneven pins: confining only
 //! some of equal weight left one with 0.02 CPU and another with 1.27. Plans always stay within a thread's original
 //! affinity.
+//!
+//! No recipe pins a writer's vCPU to one contended CPU and its service threads to another: that cost it three quarters of its throughput.
 
 pub mod home_node;
 pub mod layout;

@@ -1,4 +1,4 @@
-//! Assigns a dedicated core to every vCPU of the busy guests (recipe `pin-all`; docs/internals/algorithms/placement.md).
+//! Assigns a dedicated core to every vCPU of the busy guests (recipe `pin-all`).
 //!
 //! Each guest in turn goes into one last-level cache if it fits, else one NUMA node, else anywhere. Emptiest-first
 //! gives each guest the most cache and memory bandwidth; tightest-first packs better, and is used only if it splits

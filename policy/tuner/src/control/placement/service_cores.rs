@@ -1,6 +1,10 @@
-//! The controller that sets cores aside for the threads that do the guests' I/O (docs/internals/algorithms/large-hosts.md).
+//! The controller that sets cores aside for the threads that do the guests' I/O (docs/internals/TUNER.md).
 //!
 //! A trial decides whether there are such cores. Their number then follows the I/O, and guests that come later join the decision.
+//!
+//! A thread that serves a request runs for microseconds, but on a full host it may first wait for the end of a vCPU's time slice.
+//! libvirt has no call for a vhost thread, so `emulatorpin` moves that with the emulator, provided that the host has the cpuset controller.
+//! This has not been tried with a real vhost. Interrupts, the kernel's workers and vhost-user back ends are not moved.
 
 use super::home_node::gain;
 use super::seats::{Seats, home_node};

@@ -1,4 +1,4 @@
-//! The jobs that have nodes on this host, and the reports by which their hosts find each other (docs/internals/design/0009).
+//! The jobs that have nodes on this host, and the reports by which their hosts find each other (docs/internals/DECISIONS.md).
 
 mod local;
 mod members;

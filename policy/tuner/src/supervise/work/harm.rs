@@ -1,4 +1,4 @@
-//! Whether a change costs any guest more than it may (docs/internals/algorithms/objective.md).
+//! Whether a change costs any guest more than it may (docs/internals/TUNER.md).
 //!
 //! A guest may lose what it has beyond its entitlement, and a little in any case. One that spins must not lose time in which all its vCPUs
 //! run, whatever CPU time it keeps. A service must not answer more slowly than it did untouched, and nobody who answers packets may have

@@ -30,7 +30,7 @@ pub(in crate::supervise) enum Unit {
     /// Bytes over the network.
     Network,
     /// Bytes that a node sends, which grow as fast as its job advances. Packets would not do: the slower the job, the more of them
-    /// are mere acknowledgements.
+    /// are mere acknowledgements. Beside burners, HPL, LU, FT and MG sent at most 1 % more bytes than alone, but 11 to 275 % more packets.
     Progress,
     /// Time in which all vCPUs run at once. Unless it `is_watched`, they are taken to be scheduled independently. `by_instructions`
     /// multiplies it by the instructions of a CPU second, which is all that shows a better core, cache or memory node.

@@ -28,6 +28,7 @@ pub(in crate::supervise) struct GuestPair {
     /// By each of the subject's measures, if both blocks show it.
     speeds: Vec<Option<Pair>>,
     /// Its work if it spins more than was measured. The samples miss waiting code that also runs while all vCPUs do.
+    /// For LAMMPS, they showed less than half of the true gain of turns.
     if_tighter: Option<Pair>,
     /// Its work, if both blocks show it.
     pub(in crate::supervise) work: Option<(Measure, Pair)>,

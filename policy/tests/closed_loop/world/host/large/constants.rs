@@ -1,4 +1,5 @@
-//! The constants of a host and of a guest's program. docs/internals/algorithms/simulator.md has their sources.
+//! The constants of a host and of a guest's program. Their ranges are assumed, unless a source is named. Those that are fitted make
+//! the median host reproduce the live demos (`calibration.rs`).
 
 use crate::world::host::Draw;
 
@@ -8,16 +9,22 @@ pub(crate) struct Constants {
     /// Whether instructions, cycles and cache misses are counted.
     pub(crate) has_pmu: bool,
     /// The part of the wake-ups on a busy CPU that do not preempt a vCPU of equal weight.
+    /// Fitted to the writer. It decides what shares and service cores gain.
     pub(crate) unlucky: f64,
     /// The part of those that no weight would have changed.
+    /// Fitted to the writer.
     pub(crate) stubborn: f64,
     /// The mean rest of a time slice, for which a woken thread then waits.
+    /// A time slice is taken to last about 3 ms.
     pub(crate) rest_of_slice_s: f64,
     /// What a vCPU loses when another thread interrupts it.
+    /// An exit costs 2,000 cycles at 2.93 GHz, and at times ten times that in cold caches (Landau, Ben-Yehuda, Gordon: `SplitX`).
     pub(crate) interruption_s: f64,
     /// The chance that a waiting vCPU is queued behind another of the same guest.
+    /// Fitted to the gang.
     pub(crate) stacking: f64,
     /// The part of a period for which CPUs idle when a guest's quota runs out.
+    /// Fitted to the gang's neighbour.
     pub(crate) turn_gap: f64,
     /// The part of the second after a change of knobs in which the former state lasts.
     pub(crate) lag: f64,
@@ -26,10 +33,12 @@ pub(crate) struct Constants {
     /// The part of the wake-ups that take a core's second thread although a whole core is idle.
     pub(crate) careless: f64,
     /// Handing a request to another last-level cache.
+    /// That is 64 lines, each of 23 ns within a cache of an EPYC 7R13 and 107 ns between two (nviennot/core-to-core-latency).
     pub(crate) other_cache_s: f64,
     /// The cycles that a miss in the last-level cache costs.
     pub(crate) miss_cycles: f64,
     /// How much longer work takes with all its memory, or with its card, on another node.
+    /// The latency is about 20 % longer for memory (xapi-project/xen-api#6763), and up to 28 % for a card (Smolyar et al., ASPLOS 2020).
     pub(crate) remote_memory: f64,
     pub(crate) remote_card: f64,
     /// The part of the threads and pages that automatic NUMA balancing brings together; 0 if it is off.
@@ -107,6 +116,7 @@ pub(crate) struct Traits {
     /// Its misses per instruction in a cache of its own.
     pub(crate) misses: f64,
     /// How much longer its work takes when others have displaced all its data from the cache.
+    /// With a pressure P of the others, it takes this times P / (1 + P) longer. The form is after Bubble-Up (Mars et al., MICRO 2011).
     pub(crate) sensitivity: f64,
     /// How many cores' part of a cache each of its running threads fills.
     pub(crate) pressure: f64,

@@ -1,4 +1,4 @@
-//! Describes the busy guests to [`crate::layout`], and turns its answer into affinities (docs/internals/algorithms/layout.md).
+//! Describes the busy guests to [`crate::layout`], and turns its answer into affinities (docs/internals/TUNER.md).
 
 use super::pages::{KIB_PER_MS, Memory, Pages};
 use crate::control::placement::seats::{Seats, vcpu_bounds};

@@ -1,4 +1,4 @@
-//! The controller that sets a layout where the busy guests fit, and keeps it in line with them (docs/internals/algorithms/layout.md).
+//! The controller that sets a layout where the busy guests fit, and keeps it in line with them (docs/internals/TUNER.md).
 //!
 //! It has no trial: Linux leaves a thread where it is when its pin is lifted, so "off" would look like "on". One decision holds all its
 //! pins, including those of guests that come later, so that undoing it undoes everything.

@@ -463,11 +463,11 @@ mod tests {
 
     #[test]
     fn the_manual_has_what_rules_can_ask_for() {
-        let manual = include_str!("../../../docs/reference/CONFIGURATION.md");
+        let manual = include_str!("../../../docs/reference/METRICS.md");
         let usable = METRICS.iter().filter(|metric| matches!(metric.get, Get::Guest(_) | Get::Host(_)));
         let row = |m: &Metric| format!("| `{}` | {} | {} |\n", m.name, m.unit, m.about.trim_end_matches('.'));
-        let missing: String = usable.map(row).filter(|row| !manual.contains(row)).collect();
-        assert!(missing.is_empty(), "docs/reference/CONFIGURATION.md lacks:\n{missing}");
+        let rows: String = usable.map(row).collect();
+        assert!(manual.ends_with(&format!("---|\n{rows}")), "docs/reference/METRICS.md must end in:\n{rows}");
     }
 
     #[test]

@@ -38,7 +38,7 @@ pub fn can_run_with(program: &str) -> bool {
     is_there
 }
 
-/// Whether the test can run and an emulated Linux survives a migration: qemu 7 loses some of its memory (docs/guide/CLUSTER.md).
+/// Whether the test can run and an emulated Linux survives a migration: qemu 7 loses some of its memory (docs/guide/FAULTS.md).
 /// If not, the test is skipped aloud.
 ///
 /// # Panics

@@ -45,7 +45,7 @@ fn unidentified_server(guest: &Inventory) -> Option<Tie> {
         .map(|it| &it.source);
     let source = sources.find(|it| matches!(it, Source::Network(image, _) if !image.starts_with("rbd ")))?;
     let why = format!(
-        "its disk {source} is known only by an address, at which another host may reach another server: see NBD in CLUSTER.md"
+        "its disk {source} is known only by an address, at which another host may reach another server: see NBD in FAULTS.md"
     );
     Some(Tie { token: Some("server-address".to_owned()), why })
 }

@@ -1,6 +1,6 @@
 //! Recordings of what the daemon sensed: their file format, and their replay.
 //!
-//! `trimtab_tuner::engine::recording` says what they hold, and docs/guide/RECORDING.md how they are used.
+//! `trimtab_tuner::engine::recording` says what they hold, and docs/guide/MONITORING.md how they are used.
 
 mod file;
 mod hide;

@@ -133,7 +133,7 @@ fn memory(
 }
 
 /// Whether it would lose memory on its way: qemu copies what it emulates while several vCPUs write to it, and misses some of that (seen with
-/// 7.2; docs/guide/CLUSTER.md).
+/// 7.2; docs/guide/FAULTS.md).
 fn is_unsafe_to_migrate(guest: &GuestFacts<'_>) -> bool {
     guest.is_emulated && guest.vcpus.is_none_or(|vcpus| vcpus > 1)
 }

@@ -48,7 +48,7 @@ fn compare_ceph(there: &Findings, reasons: &mut Reasons<'_>) {
             }
             _ => {
                 let host = if here.is_some() { "there" } else { "here" };
-                reasons.add(format!("the Ceph cluster of {names} cannot be identified on port 6789 {host}: see RBD in CLUSTER.md"));
+                reasons.add(format!("the Ceph cluster of {names} cannot be identified on port 6789 {host}: see RBD in FAULTS.md"));
             }
         }
     }

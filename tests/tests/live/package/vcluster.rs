@@ -1,4 +1,4 @@
-//! The package trimtab-vc under real systemd, set up as docs/guide/VCLUSTER.md says.
+//! The package trimtab-vc under real systemd, set up as docs/guide/SITE.md says.
 
 use super::{SOON, install, packages, said};
 use std::process::Command;

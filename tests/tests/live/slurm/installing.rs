@@ -1,4 +1,4 @@
-//! Installs, uses and removes virtual nodes at a running Slurm site, following docs/guide/VCLUSTER.md. No physical node may go down, no job
+//! Installs, uses and removes virtual nodes at a running Slurm site, following docs/guide/SLURM.md. No physical node may go down, no job
 //! be lost, and no setting change.
 
 use std::collections::BTreeSet;
@@ -295,7 +295,7 @@ impl Admin<'_> {
         self.compare(&before, &[])
     }
 
-    /// Follows docs/guide/VCLUSTER.md, but with a SuspendTime that suits a test. Returns the reconciler.
+    /// Follows docs/guide/SLURM.md, but with a SuspendTime that suits a test. Returns the reconciler.
     fn install(&self) -> Result<Process> {
         // Emulated guests with more vCPUs starve the daemons of a small machine.
         let vcpus = if self.profile.nodes == Nodes::Guests { 1 } else { 2 };

@@ -1,4 +1,4 @@
-//! The results of an area, in docs/qualification/AREA.toml. They are committed, so that one qualification can go on on another machine.
+//! The results of an area, in tests/qualification/AREA.toml. They are committed, so that one qualification can go on on another machine.
 
 use super::areas::{Area, Part};
 use crate::suite::report::{Outcome, Totals};
@@ -11,6 +11,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{fs, io};
 
+/// Where the records are. They are no sources, or each result would void the others.
+const DIR: &str = "tests/qualification";
 const HEADER: &str = "# Written by `cargo xtask qualify`. Each test has its outcome and its seconds.\n";
 
 /// What is known of one part.
@@ -47,7 +49,7 @@ fn hash_sources(root: &Path, without: &[&str]) -> Result<u64> {
     let mut git = Command::new("git");
     git.current_dir(root).args(["ls-files", "-z", "--cached", "--others", "--exclude-standard", "--"]);
     let listed =
-        cmd::output(git.args(["docs", "*.md"].iter().chain(without).map(|path| format!(":!{path}"))))?;
+        cmd::output(git.args(["docs", "*.md", DIR].iter().chain(without).map(|path| format!(":!{path}"))))?;
     let mut names = Vec::from_iter(listed.split_terminator('\0').filter(|name| root.join(name).is_file()));
     names.sort_unstable();
     let mut hasher = DefaultHasher::new();
@@ -60,7 +62,7 @@ fn hash_sources(root: &Path, without: &[&str]) -> Result<u64> {
 impl Record {
     /// The results that hold for the area's present sources.
     pub(super) fn of(area: Area) -> Result<Self> {
-        Self::open(workspace::root().join(format!("docs/qualification/{area}.toml")), sources(area)?)
+        Self::open(workspace::root().join(format!("{DIR}/{area}.toml")), sources(area)?)
     }
 
     /// Reads a record. It has no results if the file is missing, or is for other sources.
@@ -198,6 +200,7 @@ mod tests {
         };
         let first = after("git init -q; mkdir docs other; touch a.rs b.rs");
         assert_eq!(after("git add a.rs; touch docs/a.svg README.md other/a.rs"), first);
+        assert_eq!(after(&format!("mkdir -p {DIR}; touch {DIR}/lab.toml")), first);
         assert_ne!(after("echo 1 > a.rs"), first);
         assert_ne!(after("rm a.rs"), first);
         assert_eq!(after("touch a.rs"), first);

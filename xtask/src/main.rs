@@ -41,7 +41,7 @@ enum Command {
     Demo(demo::Args),
     /// Run the benchmarks, and compare each result with its bound
     Bench(Box<bench::Args>),
-    /// Write docs/reference/PERFORMANCE.md and the README's headlines from docs/figures.toml
+    /// Write docs/reference/PERFORMANCE.md and the README's figures from docs/figures.toml
     Figures(figures::Args),
     /// Start two private libvirt hosts with guests and run a command, such as an experiment
     Hosts(hosts::Args),

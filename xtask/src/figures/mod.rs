@@ -1,6 +1,7 @@
-//! `cargo xtask figures`: writes the page of figures, and the README's headlines, from the recorded results.
+//! `cargo xtask figures`: writes the page of figures, and the README's headlines and picture, from the recorded results.
 
 mod page;
+mod picture;
 mod record;
 mod results;
 
@@ -15,6 +16,7 @@ use std::process::ExitCode;
 const RESULTS: &str = "docs/figures.toml";
 const PAGE: &str = "docs/reference/PERFORMANCE.md";
 const README: &str = "README.md";
+const PICTURE: &str = "docs/images/apps.svg";
 
 /// Arguments of `cargo xtask figures`.
 #[derive(clap::Args)]
@@ -49,7 +51,7 @@ pub(crate) fn record(rows: &[Value]) -> Result<()> {
 /// The pages that have to change, with their new text.
 fn outdated(results: &Results) -> Result<Vec<(&'static str, String)>> {
     let readme = page::with_headlines(&read(README)?, results).context(README)?;
-    let pages = [(PAGE, page::render(results)), (README, readme)];
+    let pages = [(PAGE, page::render(results)), (README, readme), (PICTURE, picture::draw(results)?)];
     Ok(pages.into_iter().filter(|(path, text)| read(path).ok().as_ref() != Some(text)).collect())
 }
 

@@ -4,40 +4,37 @@ use super::PAGE;
 use super::results::{Figure, Kind, Results, Section, short};
 use anyhow::{Context, Result};
 
-const HEADING: &str =
-    "| what | value | bound | settings | kind | command | hardware, date |\n|---|---|---|---|---|---|---|\n";
+const HEADING: &str = "| what | value | settings | measured |\n|---|---|---|---|\n";
 
 /// The whole page of figures.
 pub(super) fn render(results: &Results) -> String {
-    let missed = results.figures().filter(|figure| figure.missed.is_some()).count();
-    let sections: String = results.sections.iter().map(section).collect();
+    let sections: String = results.sections.iter().filter_map(section).collect();
     format!(
-        "<!-- Written by `cargo xtask figures` from docs/figures.toml. Make changes there. -->\n# Performance\n\n{}\n\n\
-         Of the {} figures, {missed} miss their bound. They are in bold, with the reason.\n{sections}",
+        "<!-- Written by `cargo xtask figures` from docs/figures.toml. Make changes there. -->\n# Performance\n\n{}\n{sections}",
         results.text.trim(),
-        results.figures().count(),
     )
 }
 
-fn section(section: &Section) -> String {
-    let rows: String = section.figures.iter().map(row).collect();
-    format!("\n## {}\n\n{}\n\n{HEADING}{rows}", section.title, section.text.trim())
+/// `None` if all its figures are internal.
+fn section(section: &Section) -> Option<String> {
+    let (mut rows, mut above) = (String::new(), String::new());
+    for figure in section.figures.iter().filter(|figure| !figure.internal) {
+        let simulated = if figure.kind == Kind::Simulated { "simulated: " } else { "" };
+        let measured = format!("{simulated}`{}`; {}; {}", figure.command, figure.hardware, figure.date);
+        rows += &row(figure, if measured == above { "as above" } else { &measured });
+        above = measured;
+    }
+    (!rows.is_empty())
+        .then(|| format!("\n## {}\n\n{}\n\n{HEADING}{rows}", section.title, section.text.trim()))
 }
 
-fn row(figure: &Figure) -> String {
-    let (what, value) = match &figure.missed {
-        Some(why) => (format!("{}. **Missed:** {why}", figure.what), format!("**{}**", figure.shown())),
-        None => (figure.what.clone(), figure.shown()),
-    };
+fn row(figure: &Figure, measured: &str) -> String {
     let range = figure.range.map(|[low, high]| format!(" ({} to {})", short(low), short(high)));
     let cells = [
-        format!("<a id=\"{}\"></a>{what}", figure.id),
-        value + &range.unwrap_or_default(),
-        figure.bound.as_ref().map_or_else(|| "-".to_owned(), |bound| figure.in_unit(bound)),
+        format!("<a id=\"{}\"></a>{}", figure.id, figure.what),
+        figure.shown() + &range.unwrap_or_default(),
         figure.settings.clone(),
-        if figure.kind == Kind::Live { "live" } else { "simulated" }.to_owned(),
-        format!("`{}`", figure.command),
-        format!("{}, {}", figure.hardware, figure.date),
+        measured.to_owned(),
     ];
     format!("| {} |\n", cells.map(|cell| cell.replace('|', "\\|").replace('\n', " ")).join(" | "))
 }
@@ -49,12 +46,8 @@ pub(super) fn with_headlines(readme: &str, results: &Results) -> Result<String> 
     let mut text = parts.next().unwrap_or_default().to_owned();
     for rest in parts {
         if let Some(id) = rest.split(')').next().filter(|anchor| anchor.contains('.')) {
-            let figure = results
-                .figures()
-                .find(|it| it.id == id)
-                .with_context(|| format!("there is no figure {id}"))?;
             text.truncate(text.rfind('[').with_context(|| format!("the link to {id} has no text"))? + 1);
-            text += &figure.shown();
+            text += &results.figure(id)?.shown();
         }
         text += &link;
         text += rest;
@@ -67,15 +60,28 @@ mod tests {
     use super::super::results::tests::FILE;
     use super::*;
 
+    fn page(text: &str) -> String {
+        render(&Results::parse(text).unwrap())
+    }
+
     #[test]
-    fn a_missed_bound_is_bold_and_has_its_reason() {
-        let page = |text: &str| render(&Results::parse(text).unwrap());
-        let met =
-            "| <a id=\"a.b\"></a>in \\| out | 1.23 s | <= 2 s | none | live | `run` | A CPU, 2026-01-01 |\n";
-        assert!(page(FILE).ends_with(met), "{}", page(FILE));
-        let missed = page(&(FILE.replace("1.234", "3") + "missed = 'It rains.'\nrange = [2.5, 4]"));
-        assert!(missed.contains("out. **Missed:** It rains. | **3 s** (2.5 to 4) | <= 2 s |"), "{missed}");
-        assert!(missed.contains("Of the 1 figures, 1 miss"), "{missed}");
+    fn a_row_has_its_value_and_range_but_no_bound() {
+        let page = page(&(FILE.replace("1.234", "3") + "missed = 'It rains.'\nrange = [2.5, 4]"));
+        let row = "| <a id=\"a.b\"></a>in \\| out | 3 s (2.5 to 4) | none | `run`; A CPU; 2026-01-01 |\n";
+        assert!(page.ends_with(row), "{page}");
+    }
+
+    #[test]
+    fn only_the_same_measurement_is_as_above() {
+        let second = FILE[FILE.find("[[section.figure]]").unwrap()..].replace("a.b", "a.c");
+        assert!(page(&format!("{FILE}{second}")).ends_with("| none | as above |\n"));
+        let simulated = page(&format!("{FILE}{}", second.replace("live", "simulated")));
+        assert!(simulated.ends_with("| simulated: `run`; A CPU; 2026-01-01 |\n"), "{simulated}");
+    }
+
+    #[test]
+    fn an_internal_figure_is_left_out_and_so_is_its_empty_section() {
+        assert!(page(&format!("{FILE}internal = true")).ends_with("# Performance\n\nOpening.\n"));
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 /// The file's only comment, since recording writes it anew.
 const HEAD: &str = "\
-# The recorded results. After a change here, `cargo xtask figures` writes reference/PERFORMANCE.md and the README's headlines.
+# The recorded results. After a change here, `cargo xtask figures` writes reference/PERFORMANCE.md and the README's figures.
 # `cargo xtask bench GROUP --record` updates the figures whose id a benchmark reports. xtask/src/figures/results.rs explains the keys.
 
 ";
@@ -38,12 +38,13 @@ pub(super) struct Figure {
     pub(super) what: String,
     /// The guests' marks and the settings that it needed, or `none`.
     pub(super) settings: String,
+    /// The median of all runs.
     pub(super) value: f64,
     /// Absent for a ratio or a count.
     pub(super) unit: Option<String>,
     /// The lowest and highest of the runs.
     pub(super) range: Option<[f64; 2]>,
-    /// `<= 2` or `>= 0.9`; absent if the figure is only reported.
+    /// `<= 2` or `>= 0.9`; absent if the figure is only reported. The page shows neither this nor `missed`.
     pub(super) bound: Option<String>,
     /// Why the bound is missed, in one sentence. Present exactly if it is.
     pub(super) missed: Option<String>,
@@ -52,6 +53,9 @@ pub(super) struct Figure {
     pub(super) hardware: String,
     /// YYYY-MM-DD.
     pub(super) date: String,
+    /// Only developers need it, so the page leaves it out.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) internal: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,6 +86,10 @@ impl Results {
     pub(super) fn figures(&self) -> impl Iterator<Item = &Figure> {
         self.sections.iter().flat_map(|section| &section.figures)
     }
+
+    pub(super) fn figure(&self, id: &str) -> Result<&Figure> {
+        self.figures().find(|it| it.id == id).with_context(|| format!("there is no figure {id}"))
+    }
 }
 
 impl Figure {
@@ -106,14 +114,10 @@ impl Figure {
         }
     }
 
-    /// `text` followed by the figure's unit.
-    pub(super) fn in_unit(&self, text: &str) -> String {
-        self.unit.as_ref().map_or_else(|| text.to_owned(), |unit| format!("{text} {unit}"))
-    }
-
     /// The value as all pages show it.
     pub(super) fn shown(&self) -> String {
-        self.in_unit(&short(self.value))
+        let value = short(self.value);
+        self.unit.as_ref().map_or_else(|| value.clone(), |unit| format!("{value} {unit}"))
     }
 }
 

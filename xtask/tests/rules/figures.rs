@@ -1,4 +1,4 @@
-//! A measured figure stands once, in docs/figures.toml. Only the page that is written from it and the README's headlines show its value.
+//! A measured figure stands once, in docs/figures.toml. Only the page that is written from it and the README show its value.
 
 use crate::tree;
 use std::process::Command;
@@ -59,7 +59,7 @@ fn repetition<'a>(paragraph: &'a str, value: f64, unit: &str) -> Option<&'a str>
 }
 
 #[test]
-fn the_page_and_the_headlines_are_those_of_the_recorded_results() {
+fn the_page_the_headlines_and_the_picture_are_those_of_the_recorded_results() {
     let check = Command::new(env!("CARGO_BIN_EXE_xtask"))
         .args(["figures", "--check"])
         .output()

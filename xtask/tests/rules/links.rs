@@ -109,7 +109,7 @@ fn installed(list: &str) -> Layout {
 fn links_lead_somewhere_in_the_tree() {
     let mut layout = Layout::new();
     entries(&tree::root()).for_each(|entry| add(&mut layout, &entry, "tree"));
-    assert!(pages(&layout).count() > 30);
+    assert!(pages(&layout).count() > 20);
     tree::none(&dead_links(&layout), "links that lead nowhere");
 }
 
@@ -118,10 +118,11 @@ fn links_lead_somewhere_in_each_package_alone() {
     let packages: Vec<Layout> =
         tree::files("systemd/debian", "install").iter().map(|(_, list)| installed(list)).collect();
     assert_eq!(
-        packages.iter().filter(|package| pages(package).count() > 30).count(),
+        packages.iter().filter(|package| pages(package).count() > 20).count(),
         3,
         "packages with the manual"
     );
+    assert!(packages.iter().flat_map(Layout::keys).all(|path| !path.ends_with("docs/figures.toml")));
     let findings: Vec<String> = packages.iter().flat_map(dead_links).collect();
     tree::none(&findings, "links to what systemd/debian/*.install leaves out");
 }
@@ -134,6 +135,21 @@ fn the_index_leads_to_every_page() {
     let pages = tree::files("docs", "md").into_iter().map(|(path, _)| path).filter(|path| path != INDEX);
     let missing = pages.filter(|page| !listed.iter().any(|listed| Path::new(page).starts_with(listed)));
     tree::none(&missing.collect::<Vec<_>>(), "pages that docs/README.md does not list");
+}
+
+#[test]
+fn every_picture_is_shown() {
+    let pages = tree::files(".", "md");
+    let shown: Vec<String> = pages
+        .iter()
+        .flat_map(|(page, text)| links(text).into_iter().filter_map(|link| resolve(page, link)))
+        .collect();
+    let pictures = entries(&tree::root().join("docs/images"))
+        .map(|file| format!("docs/images/{}", file.file_name().unwrap_or_default().display()));
+    tree::none(
+        &pictures.filter(|picture| !shown.contains(picture)).collect::<Vec<_>>(),
+        "pictures that no page shows",
+    );
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Locks, opens and checks the journal file, and replaces it if it is corrupt.
 
+use crate::check;
 use crate::clock::now_ms;
 use crate::error::{Fault, StoreError, damaged};
 use crate::legacy::{self, Legacy};
@@ -111,10 +112,6 @@ fn start(options: &Options, path: &Path) -> Result<(Connection, Loaded), StoreEr
 }
 
 fn prepare(conn: &mut Connection, options: &Options, path: &Path) -> rusqlite::Result<Loaded> {
-    let verdict: String = conn.query_row("PRAGMA quick_check(1)", [], |row| row.get(0))?;
-    if verdict != "ok" {
-        return Err(damaged(verdict));
-    }
     schema::migrate(conn, schema::VERSION)?;
     let log_bytes = LOG_PAGES * prune::PAGE;
     // No mmap: a truncated file would raise SIGBUS instead of a read error.
@@ -124,6 +121,7 @@ fn prepare(conn: &mut Connection, options: &Options, path: &Path) -> rusqlite::R
          PRAGMA trusted_schema = OFF; PRAGMA mmap_size = 0; PRAGMA busy_timeout = 1000",
         prune::max_pages(options)
     ))?;
+    check::run(conn, check::SAMPLES)?;
     for mirror in legacy::import_mirrors(conn, options.legacy_dir.as_deref(), path)? {
         if let Err(error) = fs::remove_file(&mirror) {
             tracing::warn!(file = %mirror.display(), %error, "not deleted, though it is out of date");
@@ -133,10 +131,8 @@ fn prepare(conn: &mut Connection, options: &Options, path: &Path) -> rusqlite::R
 }
 
 fn load(conn: &Connection) -> rusqlite::Result<Loaded> {
-    // quick_check does not always notice a missing table. The other tables are read below.
-    for table in ["notes", "samples"] {
-        conn.prepare(&format!("SELECT 1 FROM {table}"))?;
-    }
+    // The check misses a table that is gone. The other tables are read below.
+    conn.prepare("SELECT 1 FROM notes")?;
     let mut warnings = Vec::new();
     let mut pending = read::decisions(conn, |row| row.verdict == "pending", usize::MAX)?;
     pending.reverse();
@@ -155,7 +151,7 @@ fn load(conn: &Connection) -> rusqlite::Result<Loaded> {
 pub(crate) fn load_read_only(options: &Options) -> Loaded {
     let read = || {
         let mut memory = Connection::open_in_memory()?;
-        copy(&options.journal(), &mut memory)?;
+        copy(&options.journal(), &mut memory, Some("samples"))?;
         schema::migrate(&mut memory, schema::VERSION)?;
         legacy::import_mirrors(&mut memory, options.legacy_dir.as_deref(), &options.journal())?;
         load(&memory)
@@ -178,8 +174,9 @@ fn version(conn: &Connection) -> rusqlite::Result<i64> {
     }
 }
 
-/// Copies the schema and all readable rows of `from` into an empty database. Only errors of the destination are returned.
-fn copy(from: &Path, to: &mut Connection) -> rusqlite::Result<()> {
+/// Copies the schema and all readable rows of `from` into an empty database, but for those of the table `without`. Only errors of the
+/// destination are returned.
+fn copy(from: &Path, to: &mut Connection, without: Option<&str>) -> rusqlite::Result<()> {
     let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let Ok(from) = Connection::open_with_flags(from, flags) else { return Ok(()) };
     // Best effort: do not checkpoint into a file that the admin may want to examine, and lock exclusively so that the WAL index needs no
@@ -187,8 +184,8 @@ fn copy(from: &Path, to: &mut Connection) -> rusqlite::Result<()> {
     let _ = from.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true);
     let _ = from.pragma_update_and_check(None, "locking_mode", "EXCLUSIVE", |_| Ok(()));
     schema::migrate(to, version(&from).unwrap_or(0).min(schema::VERSION))?;
-    let tables =
-        rows(to, "SELECT name FROM sqlite_schema WHERE type = 'table'", [], |row| row.get::<_, String>(0))?;
+    let sql = "SELECT name FROM sqlite_schema WHERE type = 'table' AND name IS NOT ?1";
+    let tables = rows(to, sql, [without], |row| row.get::<_, String>(0))?;
     let tx = to.transaction()?;
     for table in tables {
         // If corruption stops the scan, salvage rows from the other end too.
@@ -229,7 +226,7 @@ fn copy_table(from: &Connection, to: &Connection, table: &str, order: &str) -> r
 fn replace(path: &Path) -> Result<PathBuf, StoreError> {
     let new = with_suffix(path, ".new");
     let _ = fs::remove_file(&new); // left by an interrupted start
-    let copied = Connection::open(&new).and_then(|mut conn| copy(path, &mut conn));
+    let copied = Connection::open(&new).and_then(|mut conn| copy(path, &mut conn, None));
     if let Err(error) = copied {
         let _ = fs::remove_file(&new);
         return Err(StoreError::Sqlite { file: path.to_owned(), error });

@@ -5,6 +5,7 @@
 //!
 //! Rows are plain structs whose structured parts are JSON supplied by the caller. Times are in ms since the Unix epoch.
 
+mod check;
 mod clock;
 mod error;
 mod file;
@@ -16,6 +17,7 @@ mod queue;
 mod read;
 mod rows;
 mod schema;
+mod speeds;
 mod store;
 mod write;
 mod writer;

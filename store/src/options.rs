@@ -18,7 +18,7 @@ pub struct Options {
     pub decisions_days: u32,
     /// Interval for writing batched samples and for retrying after a failure.
     pub write_every: Duration,
-    /// Interval of full integrity checks, which find corruption in pages that no query reads. Checking 64 MiB takes 0.2 s of CPU.
+    /// Interval of the checks that find corruption in pages that no query reads.
     pub check_every: Duration,
     /// Timeout of blocking reads, [`Store::flush`](crate::Store::flush) and closing.
     pub timeout: Duration,

@@ -2,12 +2,11 @@
 
 use crate::error::{Fault, StoreError};
 use crate::queue::Row;
-use crate::rows::{DecisionRow, LessonRow, MoveRow, NoteRow, SampleRow, SpeedRow};
+use crate::rows::{DecisionRow, LessonRow, MoveRow, NoteRow, SampleRow};
 use rusqlite::{Connection, OpenFlags, OptionalExtension as _, Params, params};
 use std::cell::RefCell;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::Range;
 use std::path::Path;
 
 /// Selects decisions.
@@ -46,7 +45,7 @@ pub struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    fn fail(&self, error: rusqlite::Error) -> StoreError {
+    pub(crate) fn fail(&self, error: rusqlite::Error) -> StoreError {
         if Fault::of(&error) == Fault::Damaged {
             self.damage.replace(Some(error.to_string()));
         }
@@ -117,19 +116,6 @@ impl Reader<'_> {
         Ok(rows)
     }
 
-    /// The speed history of all guests, or of the one with this UUID, averaged to at most `points` each. Queued samples are not included.
-    ///
-    /// # Errors
-    /// `Sqlite`.
-    pub fn speeds(
-        &self,
-        guest: Option<&str>,
-        within_ms: Range<i64>,
-        points: u32,
-    ) -> Result<Vec<SpeedRow>, StoreError> {
-        speeds(self.conn, guest, within_ms, points).map_err(|error| self.fail(error))
-    }
-
     fn waiting_decisions(&self) -> impl Iterator<Item = &DecisionRow> {
         self.waiting.iter().filter_map(|row| if let Row::Decision(row) = row { Some(row) } else { None })
     }
@@ -197,52 +183,6 @@ pub(crate) fn decisions(
         })
     };
     all.query_map([], row)?.filter(|row| row.as_ref().map_or(true, &wanted)).take(limit).collect()
-}
-
-/// Sums of the samples that are averaged into one point.
-struct Bucket {
-    number: i64,
-    count: i64,
-    /// Sum of the offsets from the start of the queried range.
-    time_ms: i64,
-    speed_permille: i64,
-}
-
-/// Aggregates in Rust while scanning in key order, because GROUP BY would sort a million samples first.
-fn speeds(
-    conn: &Connection,
-    guest: Option<&str>,
-    within_ms: Range<i64>,
-    points: u32,
-) -> rusqlite::Result<Vec<SpeedRow>> {
-    let length = within_ms.end.saturating_sub(within_ms.start).max(1);
-    let step = length.saturating_add(i64::from(points.max(1)) - 1) / i64::from(points.max(1));
-    let mut buckets: BTreeMap<i64, Vec<Bucket>> = BTreeMap::new();
-    let mut samples = conn.prepare_cached(
-        "SELECT guest, time_ms - ?1, speed_permille FROM samples WHERE time_ms >= ?1 AND time_ms < ?2 \
-         AND speed_permille IS NOT NULL AND (?3 IS NULL OR guest = (SELECT n FROM guests WHERE uuid = ?3)) ORDER BY time_ms",
-    )?;
-    let mut samples = samples.query(params![within_ms.start, within_ms.end, guest])?;
-    while let Some(row) = samples.next()? {
-        let (guest, time_ms, speed_permille): (i64, i64, i64) = (row.get(0)?, row.get(1)?, row.get(2)?);
-        let of_guest = buckets.entry(guest).or_default();
-        match of_guest.last_mut().filter(|last| last.number == time_ms / step) {
-            Some(last) => {
-                last.count += 1;
-                last.time_ms += time_ms;
-                last.speed_permille += speed_permille;
-            }
-            None => of_guest.push(Bucket { number: time_ms / step, count: 1, time_ms, speed_permille }),
-        }
-    }
-    let point = |of: &Bucket| {
-        (within_ms.start + of.time_ms / of.count, of.speed_permille as f64 / (1e3 * of.count as f64))
-    };
-    let named = rows(conn, "SELECT n, uuid, name FROM guests ORDER BY name, uuid", [], |row| {
-        let points = buckets.remove(&row.get(0)?).unwrap_or_default().iter().map(point).collect();
-        Ok(SpeedRow { guest: row.get(1)?, guest_name: row.get(2)?, points })
-    })?;
-    Ok(named.into_iter().filter(|row| !row.points.is_empty()).collect())
 }
 
 /// Stored moves, newest first.

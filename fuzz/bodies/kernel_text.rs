@@ -12,8 +12,7 @@ pub(crate) fn run(bytes: &[u8]) {
     parse::vhost_owner(bytes);
     parse::group_role(bytes);
     parse::host_stat(bytes, 10_000_000, |_, _| {});
-    parse::mem_info(bytes);
-    parse::arc_reclaimable(bytes);
+    let _ = parse::mem_info(bytes).with_arc(Some(bytes));
     parse::psi(bytes);
     CpuModel::parse(&String::from_utf8_lossy(bytes));
 }

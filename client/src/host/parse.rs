@@ -78,3 +78,26 @@ pub fn mem_info(text: &[u8]) -> MemInfo {
     }
     info
 }
+
+impl MemInfo {
+    /// With the reclaimable part of the ZFS ARC as available, which `MemAvailable` leaves out. `arc_stats` is the text of [`ARC_STATS`].
+    #[must_use]
+    pub fn with_arc(self, arc_stats: Option<&[u8]>) -> Self {
+        let cache_kib = arc_stats.and_then(arc_reclaimable).unwrap_or(0) / 1024;
+        Self { available_kib: self.available_kib.map(|kib| kib.saturating_add(cache_kib)), ..self }
+    }
+}
+
+/// The statistics of ZFS, below /proc.
+pub const ARC_STATS: &str = "spl/kstat/zfs/arcstats";
+
+/// Reclaimable bytes of the ZFS ARC: `size` minus `c_min` in `arcstats`, whose lines are `NAME TYPE VALUE`.
+fn arc_reclaimable(text: &[u8]) -> Option<u64> {
+    let value = |name: &[u8]| {
+        let mut of_line = lines(text).map(fields).filter_map(|mut words| {
+            (words.next()? == name).then(|| words.nth(1).and_then(whole_number)).flatten()
+        });
+        of_line.next()
+    };
+    Some(value(b"size")?.saturating_sub(value(b"c_min")?))
+}

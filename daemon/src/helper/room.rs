@@ -9,6 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
+use trimtab_client::host::parse::{ARC_STATS, mem_info};
 
 /// The time between two looks at the available memory.
 const LOOK: Duration = Duration::from_millis(100);
@@ -55,7 +56,7 @@ impl Room {
         let keep = move || {
             let mut wait = Duration::ZERO;
             while ended.recv_timeout(wait) == Err(RecvTimeoutError::Timeout) {
-                let is_short = available().is_some_and(|bytes| bytes < wanted);
+                let is_short = available(Path::new("/proc")).is_some_and(|bytes| bytes < wanted);
                 wait = if is_short && make(Path::new(ROOT), wanted / STEPS) { Duration::ZERO } else { LOOK };
             }
         };
@@ -68,10 +69,10 @@ fn watermark_pages(zoneinfo: &str) -> u64 {
     zoneinfo.lines().filter_map(|line| line.trim().strip_prefix("high ")?.trim().parse::<u64>().ok()).sum()
 }
 
-fn available() -> Option<u64> {
-    let text = std::fs::read_to_string("/proc/meminfo").ok()?;
-    let kib: u64 = text.split_once("MemAvailable:")?.1.split_ascii_whitespace().next()?.parse().ok()?;
-    Some(1024 * kib)
+/// In bytes. The kernel shrinks the cache of ZFS, too, before a guest has to give.
+fn available(proc: &Path) -> Option<u64> {
+    let [info, arc] = ["meminfo", ARC_STATS].map(|file| std::fs::read(proc.join(file)).ok());
+    Some(1024 * mem_info(&info?).with_arc(arc.as_deref()).available_kib?)
 }
 
 /// Returns whether the kernel has found that much.
@@ -112,6 +113,17 @@ mod tests {
         a.protect(1 << 20).and_then(|()| b.protect(1 << 20)).unwrap();
         assert_eq!(asked(8), None);
         assert!(!root.join("system").join(RECLAIM).exists());
+    }
+
+    #[test]
+    fn what_zfs_can_give_back_is_available() {
+        let proc = tempfile::tempdir().unwrap();
+        let (proc, arc) = (proc.path(), proc.path().join(ARC_STATS));
+        std::fs::write(proc.join("meminfo"), "MemAvailable: 8 kB\n").unwrap();
+        assert_eq!(available(proc), Some(8192));
+        std::fs::create_dir_all(arc.parent().unwrap()).unwrap();
+        std::fs::write(arc, "c_min 4 1024\nsize 4 3072\n").unwrap();
+        assert_eq!(available(proc), Some(8192 + 2048));
     }
 
     #[test]

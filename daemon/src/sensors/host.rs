@@ -28,7 +28,7 @@ impl HostSensor {
         Self {
             stat: HostFile::open(&proc_root.join("stat")),
             mem_info: HostFile::open(&proc_root.join("meminfo")),
-            arc_stats: HostFile::open(&proc_root.join("spl/kstat/zfs/arcstats")),
+            arc_stats: HostFile::open(&proc_root.join(parse::ARC_STATS)),
             pressure: Pressure::open(&proc_root.join("pressure"), ""),
             buffer: vec![0; STAT_BUFFER],
             tick_ns,
@@ -53,9 +53,7 @@ impl HostSensor {
     /// Reads `/proc/meminfo`, adding the reclaimable part of the ZFS ARC, which MemAvailable leaves out.
     pub(super) fn memory(&mut self) -> parse::MemInfo {
         let info = self.mem_info.read(&mut self.buffer).map(parse::mem_info).unwrap_or_default();
-        let cache_kib =
-            self.arc_stats.read(&mut self.buffer).and_then(parse::arc_reclaimable).unwrap_or(0) / 1024;
-        parse::MemInfo { available_kib: info.available_kib.map(|kib| kib + cache_kib), ..info }
+        info.with_arc(self.arc_stats.read(&mut self.buffer))
     }
     /// Reads `/proc/pressure`. Drops the CPU's `full` value, which is undefined system-wide and always 0.
     pub(super) fn psi(&self) -> PsiSet {

@@ -1,4 +1,4 @@
-//! `/proc/stat`, `/proc/cpuinfo`, the statistics of ZFS, pressure files.
+//! `/proc/stat`, `/proc/cpuinfo`, pressure files.
 
 use super::{fields, lines, number, whole_number};
 use trimtab_cluster::summary::hash;
@@ -34,17 +34,6 @@ fn cpu_line(rest: &[u8], tick_ns: u64) -> Option<(u32, CpuTimes)> {
         steal_ns,
     };
     Some((u32::try_from(cpu).ok()?, times))
-}
-
-/// Reclaimable bytes of the ZFS ARC: `size` minus `c_min` in `arcstats`, whose lines are `NAME TYPE VALUE`.
-pub fn arc_reclaimable(text: &[u8]) -> Option<u64> {
-    let value = |name: &[u8]| {
-        let mut of_line = lines(text).map(fields).filter_map(|mut words| {
-            (words.next()? == name).then(|| words.nth(1).and_then(whole_number)).flatten()
-        });
-        of_line.next()
-    };
-    Some(value(b"size")?.saturating_sub(value(b"c_min")?))
 }
 
 /// Hashes the first CPU's vendor and model in `/proc/cpuinfo`; guests can migrate between hosts with equal hashes. Flags are left out

@@ -6,10 +6,10 @@
 mod host;
 mod thread;
 
-pub use host::{arc_reclaimable, cpu_model, host_stat, psi};
+pub use host::{cpu_model, host_stat, psi};
 pub use thread::{
     Io, RoleByName, Sched, SchedStat, Stat, comm_role, group_role, io, sched, sched_stat, stat, vhost_owner,
 };
-pub use trimtab_client::host::parse::{MemInfo, mem_info};
+pub use trimtab_client::host::parse::{ARC_STATS, MemInfo, mem_info};
 
 pub(crate) use trimtab_client::host::parse::{fields, lines, number, whole_number};

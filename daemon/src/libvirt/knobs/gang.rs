@@ -3,7 +3,7 @@
 
 use super::super::proxies::AFFECT_LIVE;
 use super::super::stats::number;
-use super::{Answer, KnobIo, Parameters, Target, refused};
+use super::{Answer, KnobIo, Parameters, Target, qemu_pid, refused};
 use crate::absent::cpu_quota;
 use crate::helper::Helper;
 use std::collections::HashMap;
@@ -64,11 +64,12 @@ impl KnobIo for GangIo {
 }
 
 async fn reserve(target: &Target, runtime_us: Option<u64>) -> zbus::Result<()> {
-    let done = match runtime_us {
-        Some(us) => target.ask_helper(move |helper, pid| helper.reserve(pid, us)).await,
-        None => target.ask_helper(Helper::release).await.or(Some(Ok(()))),
-    };
-    done.ok_or_else(|| refused("it has no qemu process here"))?.map_err(|error| refused(error.to_string()))
+    match runtime_us {
+        Some(us) => target.set_by_helper(move |helper, pid| helper.reserve(pid, us)).await,
+        // A reservation ends with its qemu.
+        None if qemu_pid(&target.pid_dir, &target.name).is_none() => Ok(()),
+        None => target.set_by_helper(Helper::release).await,
+    }
 }
 
 /// Makes the periods of the guest's quota longer by `ms`, or with 0 ends that. A period of the admin's choice is left alone.

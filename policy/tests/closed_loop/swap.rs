@@ -98,6 +98,21 @@ fn a_neighbour_that_reads_all_its_memory_gets_what_the_others_leave() {
 }
 
 #[test]
+fn a_guest_that_wakes_up_comes_before_one_that_rests() {
+    let (mut w, ids @ [_, _, neighbour, sleeper]) = overcommitted(false);
+    w.seconds(80);
+    pages(&mut w, neighbour).wait = 0.8;
+    w.seconds(3);
+    pages(&mut w, neighbour).wait = 0.0;
+    w.seconds(3);
+    // Its working set is still that of its sleep, and it has not waited for the swap yet.
+    w.host.set_load(sleeper, Load::Burner);
+    w.seconds(6);
+    assert_eq!(mib(&w, PROTECTED, ids), [500, 1250, 0, 1850], "{}", w.story());
+    w.assert_clean();
+}
+
+#[test]
 fn working_sets_that_no_longer_fit_share_the_memory_by_weight() {
     let (mut w, ids @ [job, ..]) = overcommitted(false);
     mark(&mut w, job, |meta| meta.weight = Some(512));

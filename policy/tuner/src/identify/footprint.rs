@@ -33,17 +33,22 @@ pub struct Need {
     measured_kib: Option<f64>,
     /// The latest in which it lost no time to the swap, and which has therefore fitted beside the other guests'.
     fitted_kib: Option<f64>,
-    /// Whether it has lost time to the swap since.
+    /// Whether it has woken up or lost time to the swap since.
     has_grown: bool,
     /// Until these times, its last stall and its last work are within [`WINDOW_MS`].
     stalls_until: MonoNs,
     works_until: MonoNs,
+    /// Whether it neither works nor stalls at present.
+    #[serde(default)]
+    rests: bool,
 }
 
 impl Need {
     /// Takes in a tick.
     pub(crate) fn update(&mut self, now: MonoNs, readings: &BTreeMap<Name, f64>, works: bool, stalls: bool) {
+        self.rests = !works && !stalls;
         if works {
+            self.has_grown |= !self.is_at_work(now);
             self.works_until = now.after_ms(WINDOW_MS);
         }
         if stalls {
@@ -64,6 +69,11 @@ impl Need {
     /// Whether it has worked within the time that a working set stands for. A guest that waits for the swap only seems idle.
     pub(crate) fn is_at_work(&self, now: MonoNs) -> bool {
         now < self.works_until.max(self.stalls_until)
+    }
+
+    /// Whether it has neither worked nor stalled in the last tick.
+    pub(crate) fn rests(&self) -> bool {
+        self.rests
     }
 
     /// What it is known to need, and what it may need. That is all of its memory if its working set is unknown or has grown.

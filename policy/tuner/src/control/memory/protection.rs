@@ -1,7 +1,7 @@
 //! Has the kernel swap cold memory first: the working sets of the guests at work are protected, and shared by weight if they do not fit.
 //!
 //! The needs that are known to fit come first, and guests that have grown share the rest. So a neighbour that reads all of its memory gets
-//! what the others leave.
+//! what the others leave. Guests that rest come last, or one that wakes up would pay for them, as it does not under the kernel alone.
 
 use super::{
     FAMILY, PROTECTED, STEP_MIN, STEP_MS, is_pinned, needed_kib, reading, surplus_kib, swapped_kib,
@@ -124,14 +124,16 @@ fn refits(host: &Host) -> impl Iterator<Item = Step> {
     let resident: f64 = guests.iter().map(|guest| reading(guest, RESIDENT)).sum();
     let capacity = PROTECTED_PART * (resident + host.memory_kib.map_or(0, |(_, available)| available) as f64);
     let mut shares = vec![0.0; guests.len()];
-    for round in 0..2 {
+    for (serves_resting, need) in [(false, 0), (false, 1), (true, 0), (true, 1)] {
         let claim = |(guest, has): (&&Guest, &f64)| {
             let kib = match guest.knobs.original(PROTECTED).and_then(KnobValue::number) {
                 Some(admins @ 1..) => reading(guest, RESIDENT).min(admins as f64),
-                _ if guest.need.is_at_work(host.now) => needed_kib(guest)[round],
+                _ if guest.need.is_at_work(host.now) && guest.need.rests() == serves_resting => {
+                    needed_kib(guest)[need]
+                }
                 _ => 0.0,
             };
-            (kib - has, f64::from(guest.weight()))
+            ((kib - has).max(0.0), f64::from(guest.weight()))
         };
         let (left, claims) = (capacity - shares.iter().sum::<f64>(), guests.iter().zip(&shares).map(claim));
         let parts = divide(left, &Vec::from_iter(claims));

@@ -1,4 +1,4 @@
-//! Measures the guests' working sets by a sample of their pages (docs/internals/algorithms/memory.md).
+//! Measures the guests' working sets by a sample of their pages (docs/internals/MEMORY.md).
 //!
 //! The results go into a file that everybody can read, so that a checkup has them without a right of its own.
 

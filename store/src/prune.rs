@@ -32,6 +32,10 @@ const AGED_TO: &str = "aged_to";
 /// downtime is caught up in about three days.
 const CATCH_UP: i64 = 10;
 
+/// The oldest ?2 samples before the time ?1, and the others of their last instant. With a list of keys, SQLite would scan the table.
+const DELETE_SAMPLES: &str = "DELETE FROM samples WHERE time_ms <= \
+    (SELECT max(time_ms) FROM (SELECT time_ms FROM samples WHERE time_ms < ?1 ORDER BY time_ms LIMIT ?2))";
+
 /// Maximum number of pages in the main database file.
 pub(crate) fn max_pages(options: &Options) -> i64 {
     ((options.max_bytes.max(MIN_BYTES) - WAL_RESERVE) / PAGE) as i64
@@ -91,9 +95,7 @@ fn shrink(conn: &Connection) -> rusqlite::Result<bool> {
 }
 
 fn delete_samples(conn: &Connection, before_ms: i64) -> rusqlite::Result<usize> {
-    let sql = "DELETE FROM samples WHERE (time_ms, guest) IN \
-               (SELECT time_ms, guest FROM samples WHERE time_ms < ?1 ORDER BY time_ms LIMIT ?2)";
-    let deleted = conn.execute(sql, params![before_ms, SAMPLES_STEP])?;
+    let deleted = conn.execute(DELETE_SAMPLES, params![before_ms, SAMPLES_STEP])?;
     if deleted > 0 {
         let sql = "DELETE FROM guests WHERE last_ms < coalesce((SELECT min(time_ms) FROM samples), ?1)";
         conn.execute(sql, [i64::MAX])?;
@@ -146,6 +148,18 @@ mod tests {
         let left: (i64, i64, String) =
             conn.query_row(sql, [], |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?))).unwrap();
         assert_eq!(left, (MAX_LESSONS, 1, "{}".to_owned()));
+    }
+
+    #[test]
+    fn deleting_the_oldest_samples_reads_no_others() {
+        let conn = journal();
+        let fill = "WITH RECURSIVE t(i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM t LIMIT 9000) \
+                    INSERT INTO samples(time_ms, guest) SELECT i / 3, i % 3 FROM t";
+        conn.execute(fill, []).unwrap();
+        let mut delete = conn.prepare(DELETE_SAMPLES).unwrap();
+        assert_eq!([[100, 10], [5, 10], [5, 10]].map(|values| delete.execute(values).unwrap()), [12, 3, 0]);
+        let steps = delete.get_status(rusqlite::StatementStatus::VmStep);
+        assert!(steps < 1000, "{steps}");
     }
 
     #[test]

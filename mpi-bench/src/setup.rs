@@ -45,12 +45,14 @@ impl FromStr for Size {
         match text {
             "auto" => return Ok(Self::Auto),
             "quick" => return Ok(Self::Quick),
-            "S" | "W" | "A" | "B" | "C" => return Ok(Self::Class(text.chars().next().unwrap_or('S'))),
+            "S" | "W" | "A" | "B" | "C" | "D" | "E" => {
+                return Ok(Self::Class(text.chars().next().unwrap_or('S')));
+            }
             _ => {}
         }
-        parse_bytes(text)
-            .map(Self::Bytes)
-            .ok_or_else(|| "expected auto, quick, a class (S W A B C) or bytes per rank (256MiB)".to_owned())
+        parse_bytes(text).map(Self::Bytes).ok_or_else(|| {
+            "expected auto, quick, a class (S W A B C D E) or bytes per rank (256MiB)".to_owned()
+        })
     }
 }
 
@@ -210,7 +212,7 @@ impl Setup<'_> {
         }
     }
 
-    /// The NPB class: as given, `S` for quick, `A` for auto, or the largest that fits a size in bytes.
+    /// The NPB class: as given, `S` for quick, `A` for auto, or the largest up to `C` that fits a size in bytes.
     #[must_use]
     pub fn class(&self) -> char {
         match self.size {
@@ -258,7 +260,9 @@ fn class_bytes(class: char) -> u64 {
         'W' => 32 << 20,
         'A' => 256 << 20,
         'B' => 1 << 30,
-        _ => 4 << 30,
+        'C' => 4 << 30,
+        'D' => 64 << 30,
+        _ => 512 << 30,
     }
 }
 
@@ -311,6 +315,6 @@ mod tests {
         }
         assert_eq!("A".parse(), Ok(Size::Class('A')));
         assert_eq!("auto".parse(), Ok(Size::Auto));
-        assert!("D".parse::<Size>().is_err());
+        assert!("F".parse::<Size>().is_err());
     }
 }

@@ -1,7 +1,7 @@
 //! NPB: EP, CG, IS, MG and FT give their official values on any number of ranks, those included that the originals refuse; the
 //! whole family starts every lap afresh.
 
-use crate::launch::{is_feasible, run, run_json, text};
+use crate::launch::{in_namespace, is_feasible, mpirun, run, run_json, text, without_kill_delay};
 use trimtab_bench::kernel::Family;
 use trimtab_bench::registry;
 
@@ -46,6 +46,30 @@ fn a_second_lap_starts_from_the_same_input() {
     assert_eq!(rows.len(), 2 * kernels.len());
     for row in rows {
         assert_eq!(row["samples"].as_array().map(Vec::len), Some(2), "{row}");
+    }
+}
+
+#[test]
+fn classes_that_are_too_large_for_the_memory_or_for_mpi_s_counts_are_refused() {
+    let dir = tempfile::tempdir().expect("tempdir");
+    let meminfo = dir.path().join("meminfo");
+    std::fs::write(&meminfo, "MemTotal: 8000000 kB\nMemAvailable: 4000000 kB\n").expect("written");
+    let mount = format!("mount --bind {} /proc/meminfo", meminfo.display());
+    let memory = ["cg", "is", "mg", "bt", "sp", "lu"].map(|kernel| (kernel, "D", "size=D: needs"));
+    let counts = [
+        ("ft", "D", "class D needs 3 ranks"),
+        ("ft", "E", "class E needs 17 ranks"),
+        ("is", "E", "class E needs 17 ranks"),
+    ];
+    for (kernel, class, said) in memory.into_iter().chain(counts) {
+        let mut command = without_kill_delay(mpirun(2));
+        command.args(["run", &format!("npb-{kernel}"), "--size", class]);
+        let Some(output) = in_namespace("classes D and E", &mount, &command) else { return };
+        assert!(
+            output.status.code() == Some(2) && text(&output).contains(said),
+            "{kernel}: {}",
+            text(&output)
+        );
     }
 }
 

@@ -11,7 +11,12 @@ pub(super) enum Class {
     A,
     B,
     C,
+    D,
+    E,
 }
+
+/// A table with an entry for each class, smallest first.
+pub(super) type ByClass<T> = [T; 7];
 
 impl Class {
     /// The class that `--size` stands for.
@@ -25,24 +30,28 @@ impl Class {
             'A' => Ok(Self::A),
             'B' => Ok(Self::B),
             'C' => Ok(Self::C),
-            other => Err(setup.invalid("size", other, "the classes are S, W, A, B and C")),
+            'D' => Ok(Self::D),
+            'E' => Ok(Self::E),
+            other => Err(setup.invalid("size", other, "the classes are S, W, A, B, C, D and E")),
         }
     }
 
-    /// This class's entry of a table in the order S, W, A, B, C.
-    pub(super) fn pick<T>(self, [s, w, a, b, c]: [T; 5]) -> T {
+    /// This class's entry of a table.
+    pub(super) fn pick<T>(self, [s, w, a, b, c, d, e]: ByClass<T>) -> T {
         match self {
             Self::S => s,
             Self::W => w,
             Self::A => a,
             Self::B => b,
             Self::C => c,
+            Self::D => d,
+            Self::E => e,
         }
     }
 }
 
 impl std::fmt::Display for Class {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(self.pick(["S", "W", "A", "B", "C"]))
+        f.write_str(self.pick(["S", "W", "A", "B", "C", "D", "E"]))
     }
 }

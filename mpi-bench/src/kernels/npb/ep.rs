@@ -4,7 +4,7 @@
 //! counts as one operation. The original fills an array first; here each lane steps through the sequence with a stride,
 //! so everything is one vectorised loop. A rejected pair gets radius 1, which makes its deviates zero.
 
-use super::class::Class;
+use super::class::{ByClass, Class};
 use super::official::{Comparison, check_all};
 use super::randlc::{MULTIPLIER, Randlc, power};
 use super::simd::dispatch;
@@ -32,12 +32,14 @@ const RARE: usize = 3;
 const LIMIT: f64 = 1e-8;
 
 /// Sums of x and of y by class.
-const OFFICIAL: [[f64; 2]; 5] = [
+const OFFICIAL: ByClass<[f64; 2]> = [
     [-3.247_834_652_034_74e3, -6.958_407_078_382_297e3],
     [-2.863_319_731_645_753e3, -6.320_053_679_109_499e3],
     [-4.295_875_165_629_892e3, -1.580_732_573_678_431e4],
     [4.033_815_542_441_498e4, -2.660_669_192_809_235e4],
     [4.764_367_927_995_374e4, -8.084_072_988_043_731e4],
+    [1.982_481_200_946_593e5, -1.020_596_636_361_769e5],
+    [-5.319_717_441_53e5, -3.688_834_557_731e5],
 ];
 
 /// The EP kernel.
@@ -161,7 +163,7 @@ impl Kernel for Ep {
 
     fn setup(setup: &Setup<'_>) -> Result<Self> {
         let class = Class::of(setup)?;
-        Ok(Self { class, log_pairs: class.pick([24, 25, 28, 30, 32]), tally: Tally::default() })
+        Ok(Self { class, log_pairs: class.pick([24, 25, 28, 30, 32, 36, 40]), tally: Tally::default() })
     }
 
     fn params(&self) -> Facts {

@@ -5,12 +5,35 @@ use std::ops::Range;
 use mpi::datatype::{Equivalence, Partition, PartitionMut};
 use mpi::traits::CommunicatorCollectives;
 
+use super::class::Class;
+use crate::error::Result;
 use crate::mpi_raw;
+use crate::setup::Setup;
 use crate::team::Team;
 
 /// `rank`'s contiguous share of `total` items, split as evenly as possible.
 pub(super) fn share(total: usize, rank: usize, ranks: usize) -> Range<usize> {
     total * rank / ranks..total * (rank + 1) / ranks
+}
+
+/// Checks that MPI's `v` collectives can address a rank's buffer, whose length `elements` gives for a number of ranks.
+///
+/// # Errors
+/// There are too few ranks. The message says how many would do.
+pub(super) fn require_countable(
+    setup: &Setup<'_>,
+    class: Class,
+    elements: impl Fn(usize) -> usize,
+) -> Result<()> {
+    let ranks = setup.team.len();
+    match (ranks..=ranks.max(1024)).find(|ranks| elements(*ranks) <= mpi_raw::most()) {
+        Some(least) if least == ranks => Ok(()),
+        least => Err(setup.unsupported(format!(
+            "class {class} needs {} ranks, since MPI counts at most {} elements of a rank",
+            least.map_or_else(|| "more".to_owned(), |least| least.to_string()),
+            mpi_raw::most()
+        ))),
+    }
 }
 
 /// Counts and displacements for MPI's `v` collectives.

@@ -6,6 +6,7 @@ mod cases;
 use super::cfd::bundle::{Eliminator, Workspace, solve};
 use super::cfd::grid::Grid;
 use super::cfd::solver::{Case, Method, State};
+use super::class::ByClass;
 use crate::error::Result;
 use crate::kernel::Spec;
 use crate::team::Team;
@@ -20,7 +21,7 @@ pub(super) struct Bt {
 
 impl Method for Bt {
     const SPEC: Spec = super::spec("npb-bt", "Navier-Stokes, block-tridiagonal lines", "NPB 3.4 BT");
-    const CASES: [Case; 5] = CASES;
+    const CASES: ByClass<Case> = CASES;
 
     fn operations(n: f64) -> f64 {
         3478.8 * n.powi(3) - 17655.7 * n.powi(2) + 28023.7 * n

@@ -1,7 +1,7 @@
 //! The [`Kernel`] behind BT, SP and LU: runs a [`Method`]'s time steps and checks the residual and error norms against
 //! the official values.
 
-use super::super::class::Class;
+use super::super::class::{ByClass, Class};
 use super::super::official::{Comparison, check_all};
 use super::exact::{exact_at, fill, initial_at};
 use super::grid::Grid;
@@ -92,7 +92,7 @@ pub(in super::super) trait Method: Sized + 'static {
     /// The kernel's description.
     const SPEC: Spec;
     /// Sizes and official values, by class.
-    const CASES: [Case; 5];
+    const CASES: ByClass<Case>;
 
     /// Operations of a step on n^3 points by the original's count.
     fn operations(n: f64) -> f64;

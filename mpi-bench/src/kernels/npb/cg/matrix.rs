@@ -1,6 +1,6 @@
 //! Generates CG's matrix: a weighted sum of outer products of random sparse vectors, plus a shifted diagonal.
 //!
-//! The vectors are small, so every rank generates all of them and assembles only its own rows.
+//! Every rank generates all vectors, keeps those that have an element in one of its rows, and assembles these rows.
 
 use std::ops::Range;
 
@@ -21,10 +21,13 @@ pub(super) struct Problem {
 }
 
 impl Problem {
-    /// Approximate peak bytes per rank during assembly: two copies of the rows, plus the vectors.
+    /// Approximate peak bytes per rank during assembly: two copies of the rows, where each row begins in each block of columns, the
+    /// vectors that are kept, and three arrays with an entry for every column.
     pub(super) fn bytes(&self, ranks: usize) -> u64 {
-        let elements = self.n * (self.nonzeros + 1) * (self.nonzeros + 1);
-        (elements.div_ceil(ranks) * (12 + 11) + self.n * (16 * self.nonzeros + 64)) as u64
+        let (rows, len) = (self.n.div_ceil(ranks), self.nonzeros + 1);
+        let row = len * len * (12 + 11) + self.n.div_ceil(1 << 16) * 32 + len * 16;
+        let vectors = self.n.min(rows * len);
+        (rows * row + vectors * (16 * len + 48) + self.n * (8 + 8 + 1)) as u64
     }
 }
 
@@ -40,40 +43,40 @@ pub(super) struct Rows {
 type Vector = Vec<(u32, f64)>;
 
 /// The vectors whose outer products make the matrix.
-fn vectors(problem: &Problem) -> Vec<Vector> {
+fn vectors(problem: &Problem) -> impl Iterator<Item = Vector> {
     let mut random = Randlc::new(SEED);
     random.next();
     let power = problem.n.next_power_of_two() as f64;
-    (0..problem.n)
-        .map(|own| {
-            let mut vector = Vector::with_capacity(problem.nonzeros + 1);
-            while vector.len() < problem.nonzeros {
-                let (value, place) = (random.next(), (power * random.next()) as usize);
-                if place < problem.n && vector.iter().all(|(index, _)| *index as usize != place) {
-                    vector.push((place as u32, value));
-                }
+    (0..problem.n).map(move |own| {
+        let mut vector = Vector::with_capacity(problem.nonzeros + 1);
+        while vector.len() < problem.nonzeros {
+            let (value, place) = (random.next(), (power * random.next()) as usize);
+            if place < problem.n && vector.iter().all(|(index, _)| *index as usize != place) {
+                vector.push((place as u32, value));
             }
-            match vector.iter_mut().find(|(index, _)| *index as usize == own) {
-                Some(element) => element.1 = 0.5,
-                None => vector.push((own as u32, 0.5)),
-            }
-            vector
-        })
-        .collect()
+        }
+        match vector.iter_mut().find(|(index, _)| *index as usize == own) {
+            Some(element) => element.1 = 0.5,
+            None => vector.push((own as u32, 0.5)),
+        }
+        vector
+    })
 }
 
 /// The rows of the matrix in `range`.
 pub(super) fn rows(problem: &Problem, range: Range<usize>) -> Rows {
-    let vectors = vectors(problem);
+    let mut kept = Vec::new();
     // For every own row, the vectors that have an element there.
     let mut through: Vec<Vec<(u32, f64)>> = vec![Vec::new(); range.len()];
     let ratio = CONDITION.powf(1.0 / problem.n as f64);
     let mut weight = 1.0;
-    for (which, vector) in vectors.iter().enumerate() {
-        for (row, value) in vector {
-            if range.contains(&(*row as usize)) {
-                through[*row as usize - range.start].push((which as u32, weight * value));
-            }
+    for vector in vectors(problem) {
+        let is_own = |(row, _): &&(u32, f64)| range.contains(&(*row as usize));
+        for (row, value) in vector.iter().filter(is_own) {
+            through[*row as usize - range.start].push((kept.len() as u32, weight * value));
+        }
+        if vector.iter().any(|element| is_own(&element)) {
+            kept.push(vector);
         }
         weight *= ratio;
     }
@@ -84,7 +87,7 @@ pub(super) fn rows(problem: &Problem, range: Range<usize>) -> Rows {
     for (row, through) in range.zip(through) {
         let diagonal = [(row as u32, CONDITION - problem.shift)];
         let products = through.iter().flat_map(|(which, scale)| {
-            vectors[*which as usize].iter().map(move |(column, value)| (*column, value * scale))
+            kept[*which as usize].iter().map(move |(column, value)| (*column, value * scale))
         });
         for (column, value) in products.chain(diagonal) {
             let at = column as usize;

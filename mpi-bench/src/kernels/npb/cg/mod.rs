@@ -8,7 +8,7 @@
 mod matrix;
 mod sliced;
 
-use super::class::Class;
+use super::class::{ByClass, Class};
 use super::official::{Comparison, check_all};
 use super::shares::{Parts, all_gather, share};
 use super::simd::dispatch;
@@ -27,8 +27,15 @@ const STEPS: usize = 25;
 const LIMIT: f64 = 1e-10;
 
 /// zeta by class.
-const OFFICIAL: [f64; 5] =
-    [8.597_177_507_864_8, 10.362_595_087_124, 17.130_235_054_029, 22.712_745_482_631, 28.973_605_592_845];
+const OFFICIAL: ByClass<f64> = [
+    8.597_177_507_864_8,
+    10.362_595_087_124,
+    17.130_235_054_029,
+    22.712_745_482_631,
+    28.973_605_592_845,
+    52.514_532_105_794,
+    77.522_164_599_383,
+];
 
 /// The CG kernel.
 pub(super) struct Cg {
@@ -181,13 +188,13 @@ impl Kernel for Cg {
     fn setup(setup: &Setup<'_>) -> Result<Self> {
         let class = Class::of(setup)?;
         let problem = Problem {
-            n: class.pick([1400, 7000, 14_000, 75_000, 150_000]),
-            nonzeros: class.pick([7, 8, 11, 13, 15]),
-            shift: class.pick([10.0, 12.0, 20.0, 60.0, 110.0]),
+            n: class.pick([1400, 7000, 14_000, 75_000, 150_000, 1_500_000, 9_000_000]),
+            nonzeros: class.pick([7, 8, 11, 13, 15, 21, 26]),
+            shift: class.pick([10.0, 12.0, 20.0, 60.0, 110.0, 500.0, 1500.0]),
         };
         setup.require_memory("size", class, problem.bytes(setup.team.len()))?;
         let solver = Solver::new(&problem, setup.team)?;
-        let iterations = class.pick([15, 15, 15, 75, 75]);
+        let iterations = class.pick([15, 15, 15, 75, 75, 100, 100]);
         Ok(Self { class, problem, iterations, solver, zeta: f64::NAN, residual: f64::NAN })
     }
 

@@ -17,7 +17,7 @@ use rustfft::{Fft, FftDirection};
 use super::class::Class;
 use super::official::{Comparison, check_all};
 use super::randlc::{Randlc, SEED};
-use super::shares::{Parts, all_to_all, share};
+use super::shares::{Parts, all_to_all, require_countable, share};
 use crate::cpu::fft;
 use crate::error::Result;
 use crate::kernel::{Check, Facts, Kernel, Lap, Reading, Spec};
@@ -206,8 +206,15 @@ impl Kernel for Ft {
 
     fn setup(setup: &Setup<'_>) -> Result<Self> {
         let class = Class::of(setup)?;
-        let points: [usize; 3] =
-            class.pick([[64, 64, 64], [128, 128, 32], [256, 256, 128], [512, 256, 256], [512, 512, 512]]);
+        let points: [usize; 3] = class.pick([
+            [64, 64, 64],
+            [128, 128, 32],
+            [256, 256, 128],
+            [512, 256, 256],
+            [512, 512, 512],
+            [2048, 1024, 1024],
+            [4096, 2048, 2048],
+        ]);
         let [nx, ny, nz] = points;
         let ranks = setup.team.len();
         let most = ny.min(nz);
@@ -217,10 +224,13 @@ impl Kernel for Ft {
             );
         }
         let arrays = if ranks == 1 { 2 } else { 3 };
-        let local = nx * (ny * nz.div_ceil(ranks)).max(nz * ny.div_ceil(ranks));
-        setup.require_memory("size", class, (arrays * 16 * local) as u64)?;
+        let local = |ranks: usize| nx * (ny * nz.div_ceil(ranks)).max(nz * ny.div_ceil(ranks));
+        if ranks > 1 {
+            require_countable(setup, class, |ranks| 2 * local(ranks))?;
+        }
+        setup.require_memory("size", class, (arrays * 16 * local(ranks)) as u64)?;
         let part = Part::new(points, setup.team)?;
-        Ok(Self { class, steps: class.pick([6, 6, 6, 20, 20]), part, checksums: vec![] })
+        Ok(Self { class, steps: class.pick([6, 6, 6, 20, 20, 25, 25]), part, checksums: vec![] })
     }
 
     fn params(&self) -> Facts {

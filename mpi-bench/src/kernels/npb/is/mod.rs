@@ -6,45 +6,64 @@
 
 mod ranking;
 
-use super::class::Class;
+use super::class::{ByClass, Class};
 use super::randlc::{Randlc, SEED};
-use super::shares::share;
+use super::shares::{require_countable, share};
 use crate::error::Result;
 use crate::kernel::{Check, Facts, Kernel, Lap, Reading, Spec};
 use crate::memory::{Array, Pages};
 use crate::setup::Setup;
 use crate::team::Team;
-use ranking::{Ranking, Sizes, TESTS};
+use ranking::{Fullest, Ranking, Sizes, TESTS};
 
 /// Timed iterations.
 const ITERATIONS: u32 = 10;
 
 /// Indices of the test keys, by class.
-const PLACES: [[usize; TESTS]; 5] = [
+const PLACES: ByClass<[usize; TESTS]> = [
     [48_427, 17_148, 23_627, 62_548, 4431],
     [357_773, 934_767, 875_723, 898_999, 404_505],
     [2_112_377, 662_041, 5_336_171, 3_642_833, 4_250_760],
     [41_869, 812_306, 5_102_857, 18_232_239, 26_860_214],
     [44_172_927, 72_999_161, 74_326_391, 129_606_274, 21_736_814],
+    [1_317_351_170, 995_930_646, 1_157_283_250, 1_503_301_535, 1_453_734_525],
+    [21_492_309_536, 24_606_226_181, 12_608_530_949, 4_065_943_607, 3_324_513_396],
 ];
 
 /// Initial ranks of the test keys, by class.
-const RANKS: [[i64; TESTS]; 5] = [
+const RANKS: ByClass<[i64; TESTS]> = [
     [0, 18, 346, 64_917, 65_463],
     [1249, 11_698, 1_039_987, 1_043_896, 1_048_018],
     [104, 17_523, 123_928, 8_288_932, 8_388_264],
     [33_422_937, 10_244, 59_149, 33_135_281, 99],
     [61_147, 882_988, 266_290, 133_997_595, 133_525_895],
+    [1, 36_538_729, 1_978_098_519, 2_145_192_618, 2_147_425_337],
+    [3, 27_580_354, 3_248_475_153, 30_048_754_302, 31_485_259_697],
 ];
 
 /// (sign, offset) by class: iteration i shifts a test key's rank by sign * (i + offset).
-const DRIFTS: [[(i64, i64); TESTS]; 5] = [
+const DRIFTS: ByClass<[(i64, i64); TESTS]> = [
     [(1, 0), (1, 0), (1, 0), (-1, 0), (-1, 0)],
     [(1, -2), (1, -2), (-1, 0), (-1, 0), (-1, 0)],
     [(1, -1), (1, -1), (1, -1), (-1, -1), (-1, -1)],
     [(-1, 0), (1, 0), (1, 0), (-1, 0), (1, 0)],
     [(1, 0), (1, 0), (1, 0), (-1, 0), (-1, 0)],
+    [(1, 0), (1, 0), (-1, 0), (-1, 0), (-1, 0)],
+    [(1, -2), (1, -2), (1, -2), (-1, -2), (-1, -2)],
 ];
+
+/// The ranks of the test keys after an iteration.
+fn official_ranks(class: Class, iteration: u32) -> [i64; TESTS] {
+    let mut ranks = class.pick(RANKS);
+    for (rank, (sign, offset)) in ranks.iter_mut().zip(class.pick(DRIFTS)) {
+        *rank += sign * (i64::from(iteration) + offset);
+    }
+    if class == Class::E {
+        // NPB's only exception to a steady drift.
+        ranks[2] -= i64::from(iteration >= 3) + i64::from(iteration >= 5);
+    }
+    ranks
+}
 
 /// The IS kernel.
 pub(super) struct Is {
@@ -79,9 +98,7 @@ impl Is {
             self.ranking.keys[(iteration + ITERATIONS) as usize] = (1 << self.sizes.log_max_key) - iteration;
         }
         let found = self.ranking.rank(team);
-        let (ranks, drifts) = (self.class.pick(RANKS), self.class.pick(DRIFTS));
-        for ((found, rank), (sign, offset)) in found.into_iter().zip(ranks).zip(drifts) {
-            let expected = rank + sign * (i64::from(iteration) + offset);
+        for (found, expected) in found.into_iter().zip(official_ranks(self.class, iteration)) {
             self.passed_tests += u64::from(found == Some(expected));
         }
     }
@@ -93,14 +110,16 @@ impl Kernel for Is {
     fn setup(setup: &Setup<'_>) -> Result<Self> {
         let class = Class::of(setup)?;
         let sizes = Sizes {
-            keys: 1 << class.pick([16, 20, 23, 25, 27]),
-            log_max_key: class.pick([11, 16, 19, 21, 23]),
-            log_buckets: class.pick([9, 10, 10, 10, 10]),
+            keys: 1 << class.pick([16, 20, 23, 25, 27, 31, 35]),
+            log_max_key: class.pick([11, 16, 19, 21, 23, 27, 31]),
+            log_buckets: class.pick([9, 10, 10, 10, 10, 10, 10]),
             places: class.pick(PLACES),
         };
         let own = share(sizes.keys, setup.team.index(), setup.team.len());
-        // Four bytes a key: as generated, in buckets, received, in order.
-        setup.require_memory("size", class, 16 * own.len() as u64 + (4 << sizes.log_max_key))?;
+        require_countable(setup, class, |ranks| sizes.fullest(ranks).keys)?;
+        // Four bytes a key: as generated, in buckets, received, in order. Four for the count of each value.
+        let Fullest { keys, values } = sizes.fullest(setup.team.len());
+        setup.require_memory("size", class, 4 * (2 * own.len() + 2 * keys + values) as u64)?;
         // The first rank must have the keys that the iterations change.
         let most = sizes.keys / Self::CHANGED;
         if setup.team.len() > most {

@@ -10,8 +10,8 @@ use mpi::collective::SystemOperation;
 use super::super::shares::{Parts, all_gather, all_to_all, share};
 use crate::error::Result;
 use crate::memory::{self, Array, LINE, Line, Pages};
-use crate::mpi_raw;
 use crate::team::Team;
+use crate::{mpi_raw, trial};
 
 /// Keys that are looked up in each iteration.
 pub(super) const TESTS: usize = 5;
@@ -46,6 +46,37 @@ pub(super) struct Sizes {
     pub(super) log_buckets: u32,
     /// Indices of the test keys.
     pub(super) places: [usize; TESTS],
+}
+
+/// The most that any rank has to hold once the keys are redistributed.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Fullest {
+    pub(super) keys: usize,
+    /// The width of a range of values.
+    pub(super) values: usize,
+}
+
+impl Sizes {
+    /// What to expect on this many ranks. A key is a sum of four uniform numbers, so the middle buckets are the fullest, and the outer
+    /// ranks have the widest ranges. Chance can move the end of a range by one bucket.
+    pub(super) fn fullest(&self, ranks: usize) -> Fullest {
+        let buckets = 1usize << self.log_buckets;
+        // The Irwin-Hall distribution.
+        let below = |bucket: usize| {
+            let x = 4.0 * bucket as f64 / buckets as f64;
+            let terms = [1.0, -4.0, 6.0, -4.0].into_iter().zip(0..);
+            let sum: f64 = terms.map(|(factor, k)| factor * (x - f64::from(k)).max(0.0).powi(4)).sum();
+            (self.keys as f64 * sum / 24.0).round() as usize
+        };
+        let totals: Vec<u32> =
+            (0..buckets).map(|at| below(at + 1).saturating_sub(below(at)) as u32).collect();
+        let widest =
+            assign_buckets(&totals, self.keys, ranks).iter().map(Range::len).max().unwrap_or(buckets);
+        Fullest {
+            keys: self.keys.min(self.keys.div_ceil(ranks) + totals[buckets / 2] as usize),
+            values: buckets.min(widest + 1) << (self.log_max_key - self.log_buckets),
+        }
+    }
 }
 
 /// This rank's keys and the ranks of those in its range of values.
@@ -86,19 +117,12 @@ impl Ranking {
         })
     }
 
-    /// Times whole rankings with each [`Scatter`], twice in turns, and keeps the one with the best. Collective.
+    /// Tries whole rankings with each [`Scatter`], and keeps the fastest. Collective.
     pub(super) fn choose_scatter(&mut self, team: &Team) {
-        let mut best = (f64::INFINITY, self.scatter);
-        for scatter in SCATTERS.repeat(2) {
+        [self.scatter] = trial::fastest(&SCATTERS, |scatter| {
             self.scatter = scatter;
-            let begin = mpi::time();
-            self.rank(team);
-            let seconds = team.max(mpi::time() - begin);
-            if seconds < best.0 {
-                best = (seconds, scatter);
-            }
-        }
-        self.scatter = best.1;
+            [team.max(trial::timed(|| _ = self.rank(team)))]
+        });
     }
 
     fn shift(&self) -> u32 {
@@ -312,7 +336,23 @@ fn assign_buckets(totals: &[u32], keys: usize, ranks: usize) -> Vec<Range<usize>
 mod tests {
     use proptest::prelude::*;
 
-    use super::{SCATTERS, assign_buckets, count_buckets};
+    use super::{Fullest, SCATTERS, Sizes, TESTS, assign_buckets, count_buckets};
+
+    #[test]
+    fn the_fullest_rank_is_as_expected() {
+        let sizes = Sizes { keys: 1 << 20, log_max_key: 16, log_buckets: 10, places: [0; TESTS] };
+        let mut keys = vec![0; sizes.keys];
+        super::super::generate(&mut keys, 0, sizes.log_max_key);
+        let totals = count_buckets(&keys, 6, 1024);
+        for ranks in [1, 2, 7, 64, 300, 5000] {
+            let ranges = assign_buckets(&totals, sizes.keys, ranks);
+            let held = ranges.iter().map(|range| totals[range.clone()].iter().sum::<u32>()).max().unwrap();
+            let widest = ranges.iter().map(|range| range.len() << 6).max().unwrap();
+            let Fullest { keys, values } = sizes.fullest(ranks);
+            let ratios = [keys as f64 / f64::from(held), values as f64 / widest as f64];
+            assert!(ratios.iter().all(|ratio| (0.97..1.3).contains(ratio)), "{ranks} ranks: {ratios:?}");
+        }
+    }
 
     proptest! {
         #[test]

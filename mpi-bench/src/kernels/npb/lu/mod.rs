@@ -14,7 +14,7 @@ use mpi::topology::Rank;
 use super::cfd::grid::{GHOST, Grid, shift};
 use super::cfd::lanes::WIDTH;
 use super::cfd::solver::{Case, Method, State};
-use super::class::Class;
+use super::class::{ByClass, Class};
 use super::official::Comparison;
 use crate::error::Result;
 use crate::kernel::Spec;
@@ -110,7 +110,7 @@ impl Lu {
 
 impl Method for Lu {
     const SPEC: Spec = super::spec("npb-lu", "Navier-Stokes, symmetric over-relaxation", "NPB 3.4 LU");
-    const CASES: [Case; 5] = CASES;
+    const CASES: ByClass<Case> = CASES;
 
     fn operations(n: f64) -> f64 {
         1984.77 * n.powi(3) - 10923.3 * n.powi(2) + 27770.9 * n - 144_010.0

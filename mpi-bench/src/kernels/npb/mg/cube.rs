@@ -94,14 +94,15 @@ pub(super) struct Slabs {
 impl Slabs {
     /// For a finest level of 2^`log_n` planes, of which there are at least two per rank.
     pub(super) fn new(log_n: usize, rank: usize, ranks: usize) -> Self {
-        let fair = |level: usize| {
-            let n = 2usize << level;
-            // The largest share at most 7 % above the mean.
-            n >= ranks.max(4) && 100 * n.div_ceil(ranks) * ranks <= 107 * n
+        // The points of the busiest rank: a coarser level is less to replicate, but gives less even shares.
+        let work = |level: &usize| {
+            let (n, finest) = (2usize << level, 1usize << log_n);
+            n.pow(3) + (finest.pow(3) - n.pow(3)) / n * n.div_ceil(ranks)
         };
+        let shareable = (1..log_n - 1).filter(|level| 2usize << level >= ranks);
         let whole = match ranks {
             1 => log_n - 1,
-            _ => (0..log_n - 1).find(|level| fair(*level)).unwrap_or(log_n - 2),
+            _ => shareable.min_by_key(work).unwrap_or(log_n - 2),
         };
         Self { rank, ranks, whole }
     }
@@ -129,6 +130,11 @@ impl Slabs {
     /// The offset, in the local `coarse` grid, of the plane below the first local `fine` plane.
     pub(super) fn offset(&self, fine: usize, coarse: usize) -> usize {
         self.first(fine) / 2 - self.first(coarse)
+    }
+
+    /// The points of this rank's grid on a level, ghosts included.
+    pub(super) fn points(&self, level: usize) -> usize {
+        ((2usize << level) + 2).pow(2) * (self.range(level).len() + 2)
     }
 
     /// A grid of a level.
@@ -169,8 +175,17 @@ mod tests {
     use super::Slabs;
 
     #[test]
+    fn the_busiest_rank_of_class_d_has_less_than_three_even_shares() {
+        for ranks in 1..=128 {
+            let points = |rank| (0..10).map(|level| Slabs::new(10, rank, ranks).points(level)).sum::<usize>();
+            let even = (8 << 30) / 7 / ranks;
+            assert!((0..ranks).all(|rank| points(rank) < 3 * even), "{ranks} ranks");
+        }
+    }
+
+    #[test]
     fn slabs_cover_every_level_and_lie_over_each_other() {
-        for (log_n, most) in [(5, 16), (8, 20)] {
+        for (log_n, most) in [(5, 16), (8, 20), (11, 130)] {
             for ranks in 1..=most {
                 for level in 0..log_n {
                     let ranges: Vec<_> =

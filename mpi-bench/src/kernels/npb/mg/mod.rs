@@ -8,7 +8,7 @@ mod charges;
 mod cube;
 mod stencil;
 
-use super::class::Class;
+use super::class::{ByClass, Class};
 use super::official::{Comparison, check_all};
 use crate::error::Result;
 use crate::kernel::{Check, Facts, Kernel, Lap, Reading, Spec, facts};
@@ -22,15 +22,17 @@ use stencil::Scratch;
 const LIMIT: f64 = 1e-8;
 
 /// L2 norm of the residual by class.
-const OFFICIAL: [f64; 5] = [
+const OFFICIAL: ByClass<f64> = [
     0.530_770_700_573_4e-4,
     0.646_732_937_533_9e-5,
     0.243_336_530_906_9e-5,
     0.180_056_440_135_5e-5,
     0.570_673_228_574e-6,
+    0.158_327_506_044e-9,
+    0.563_044_258_471_1e-10,
 ];
 
-/// Smoothers: centre, face and edge neighbours. Classes B and C have the second.
+/// Smoothers: centre, face and edge neighbours. Classes from B on have the second.
 const SMOOTHERS: [[f64; 3]; 2] =
     [[-3.0 / 8.0, 1.0 / 32.0, -1.0 / 64.0], [-3.0 / 17.0, 1.0 / 33.0, -1.0 / 61.0]];
 
@@ -192,7 +194,7 @@ impl Kernel for Mg {
 
     fn setup(setup: &Setup<'_>) -> Result<Self> {
         let class = Class::of(setup)?;
-        let log_n: usize = class.pick([5, 7, 8, 8, 9]);
+        let log_n: usize = class.pick([5, 7, 8, 8, 9, 10, 11]);
         let n = 1usize << log_n;
         let ranks = setup.team.len();
         if ranks > n / 2 {
@@ -200,13 +202,13 @@ impl Kernel for Mg {
             return Err(setup.unsupported(why));
         }
         let slabs = Slabs::new(log_n, setup.team.index(), ranks);
-        // Three cubes of the finest level, two of those below: 3 + 2/7, and their ghosts.
-        let finest = 8 * (n + 2) * (n + 2) * (n.div_ceil(ranks) + 4);
-        setup.require_memory("size", class, 4 * finest as u64)?;
-        let smoother = class.pick([SMOOTHERS[0], SMOOTHERS[0], SMOOTHERS[0], SMOOTHERS[1], SMOOTHERS[1]]);
+        // u and r on every level, and v on the finest. All ranks refuse together, since choosing the charges is collective.
+        let points = 2 * (0..log_n).map(|level| slabs.points(level)).sum::<usize>() + slabs.points(log_n - 1);
+        setup.require_memory("size", class, setup.team.max_u64(8 * points as u64))?;
+        let smoother = SMOOTHERS[class.pick([0, 0, 0, 1, 1, 1, 1])];
         let charges = Charges::choose(setup.team, n, slabs.range(log_n - 1));
         let solver = Solver::new(log_n, smoother, slabs)?;
-        let cycles = class.pick([4, 4, 4, 20, 20]);
+        let cycles = class.pick([4, 4, 4, 20, 20, 50, 50]);
         Ok(Self { class, cycles, charges, solver, norms: [f64::NAN; 2] })
     }
 

@@ -6,6 +6,7 @@ mod penta;
 use super::cfd::bundle::{Eliminator, Workspace, solve};
 use super::cfd::grid::Grid;
 use super::cfd::solver::{Case, Method, State};
+use super::class::ByClass;
 use crate::error::Result;
 use crate::kernel::Spec;
 use crate::team::Team;
@@ -22,7 +23,7 @@ pub(super) struct Sp {
 
 impl Method for Sp {
     const SPEC: Spec = super::spec("npb-sp", "Navier-Stokes, scalar pentadiagonal lines", "NPB 3.4 SP");
-    const CASES: [Case; 5] = CASES;
+    const CASES: ByClass<Case> = CASES;
 
     fn operations(n: f64) -> f64 {
         881.174 * n.powi(3) - 4683.91 * n.powi(2) + 11484.5 * n - 19272.4

@@ -1,4 +1,4 @@
-//! `compare` as users call it, on the files of two runs: text, charts and exit codes. No MPI, so no launcher.
+//! `compare` as users call it, on the files of two runs: text, charts and exit codes.
 
 use std::fs;
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 
 use serde_json::{Value, json};
 
-use crate::launch::{PROGRAM, text};
+use crate::launch::{PROGRAM, run_json, text};
 
 /// A result file. Each row: kernel, metric, parameters, samples.
 fn write(path: &Path, rows: &[(&str, &str, Value, &[f64])]) {
@@ -161,5 +161,27 @@ fn what_cannot_be_compared_is_an_error_with_its_exit_code() {
         let output = compare(dir.path(), args);
         assert_eq!(output.status.code(), Some(code), "{args:?}: {}", text(&output));
         assert!(String::from_utf8_lossy(&output.stderr).contains(names), "{args:?}: {}", text(&output));
+    }
+}
+
+#[test]
+fn bandwidths_that_were_measured_with_unwritten_buffers_are_not_comparable() {
+    let dir = tempfile::tempdir().expect("tempdir");
+    let mut stored = run_json(2, &["run", "b-eff", "--param=bandwidth_bytes=4k"], dir.path(), 0);
+    for row in stored["results"].as_array_mut().expect("results") {
+        row["params"].as_object_mut().expect("parameters").remove("send_buffer");
+    }
+    fs::write(dir.path().join("stored.json"), stored.to_string()).expect("written");
+    let shown = text(&compare(dir.path(), &["stored.json", "out.json", "-v"]));
+    for (metric, is_comparable) in [
+        ("ping_pong_bandwidth_avg", false),
+        ("natural_ring_bandwidth", false),
+        ("ping_pong_latency_avg", true),
+    ] {
+        assert_eq!(
+            !line(&shown, &format!("b-eff {metric}")).contains("not comparable"),
+            is_comparable,
+            "{shown}"
+        );
     }
 }

@@ -69,6 +69,12 @@ const BANDWIDTH: Part = Part {
     most_clients: f64::INFINITY,
 };
 
+/// What a message holds between its first and last byte.
+///
+/// The original only writes those two, but `malloc` gives it memory that its earlier tests have written. Pages that were never written
+/// would all be Linux's one page of zeros, which stays in the sender's cache and so overstates the bandwidth.
+const FILL: u8 = 0xa5;
+
 /// How long the ranks spin before the first measurement.
 const WAKE_S: f64 = 0.05;
 
@@ -173,8 +179,11 @@ impl Kernel for BEff {
     fn report(&self, lap: &Lap) -> Vec<Reading> {
         let bytes = self.rings[1].part.bytes as f64;
         let figure = |(metric, seconds): (&Metric, &f64)| {
-            let value = if metric.higher_is_better { 1e-9 * bytes / seconds } else { 1e6 * seconds };
-            Reading::new(metric.name, value)
+            match metric.higher_is_better {
+                // Stored results without this parameter sent the page of zeros, and so are not comparable.
+                true => Reading::new(metric.name, 1e-9 * bytes / seconds).with("send_buffer", "written"),
+                false => Reading::new(metric.name, 1e6 * seconds),
+            }
         };
         METRICS.iter().zip(&lap.0).map(figure).collect()
     }

@@ -1,6 +1,6 @@
 //! Ping-pong between ordered pairs of ranks, one pair at a time.
 
-use super::{Part, SHORTEST_S, first_byte, longer};
+use super::{FILL, Part, SHORTEST_S, first_byte, longer};
 use crate::error::Result;
 use crate::memory::{Array, Pages};
 use crate::mpi_raw::{recv, send};
@@ -36,9 +36,10 @@ impl PingPong {
     /// # Errors
     /// No memory for the buffers.
     pub(super) fn new(part: Part) -> Result<Self> {
-        // Fresh memory, as in the original, which only ever writes both ends of its send buffer.
-        let buffer = || Array::untouched(part.bytes, Pages::Default);
-        Ok(Self { part, out: buffer()?, into: buffer()?, expected: None, wrong: 0, best: Vec::new() })
+        let buffer = || Array::zeroed(part.bytes, Pages::Default);
+        let mut out = buffer()?;
+        out.fill(FILL);
+        Ok(Self { part, out, into: buffer()?, expected: None, wrong: 0, best: Vec::new() })
     }
 
     /// Number of corrupt bytes received so far.
@@ -47,7 +48,7 @@ impl PingPong {
             let middle = &self.into[1..self.part.bytes - 1];
             u64::from(self.into[0] != first)
                 + u64::from(self.into[self.part.bytes - 1] != last)
-                + middle.iter().filter(|&&b| b != 0).count() as u64
+                + middle.iter().filter(|&&b| b != FILL).count() as u64
         });
         self.wrong + last
     }

@@ -2,7 +2,7 @@
 
 use rustix::param::page_size;
 
-use super::{Part, SHORTEST_S, first_byte, longer};
+use super::{FILL, Part, SHORTEST_S, first_byte, longer};
 use crate::error::Result;
 use crate::memory::{Array, Pages};
 use crate::mpi_raw::{irecv, isend, sendrecv, wait_all};
@@ -53,10 +53,12 @@ impl Ring {
     /// # Errors
     /// No memory for the buffers.
     pub(super) fn new(part: Part) -> Result<Self> {
-        // Mirror the original's `malloc`: short buffers share a page (page-aligned ones would compete for one cache set), and
-        // long ones are fresh memory, of which the sender only ever writes both ends.
+        // Mirror the original's `malloc`: short buffers share a page (page-aligned ones would compete for one cache set).
         let alignment = if part.bytes < page_size() { 64 } else { page_size() };
-        let memory = Array::untouched(4 * part.bytes.next_multiple_of(alignment), Pages::Default)?;
+        let mut memory = Array::zeroed(4 * part.bytes.next_multiple_of(alignment), Pages::Default)?;
+        let Buffers { out_left, out_right, .. } = Buffers::split(&mut memory, part.bytes);
+        out_left.fill(FILL);
+        out_right.fill(FILL);
         Ok(Self { part, memory, expected: [0; 2], wrong: 0 })
     }
 
@@ -64,7 +66,7 @@ impl Ring {
     pub(super) fn wrong_bytes(&mut self) -> u64 {
         let differ = |buffer: &[u8], first: u8| {
             let end = buffer.len() - 1;
-            let middle = buffer[1..end].iter().filter(|&&b| b != 0).count() as u64;
+            let middle = buffer[1..end].iter().filter(|&&b| b != FILL).count() as u64;
             middle + u64::from(buffer[0] != first) + u64::from(buffer[end] != first + 1)
         };
         let buffers = Buffers::split(&mut self.memory, self.part.bytes);

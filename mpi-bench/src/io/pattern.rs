@@ -57,11 +57,16 @@ impl Pattern {
     }
 
     /// Updates a filled buffer's stamps for file offset `file_offset`.
+    #[inline]
     pub fn stamp(self, buffer: &mut [u8], file_offset: u64) {
         let len = buffer.len();
         for at in (0..len).step_by(PAGE) {
             let (range, stamp) = self.stamp_of(at, len, file_offset);
-            buffer[range.clone()].copy_from_slice(&stamp[..range.len()]);
+            // A whole stamp takes one store, where a slice would take a call.
+            match buffer[range.start..].first_chunk_mut() {
+                Some(word) => *word = stamp,
+                None => buffer[range.clone()].copy_from_slice(&stamp[..range.len()]),
+            }
         }
     }
 
@@ -73,11 +78,15 @@ impl Pattern {
 
     /// Checks only the first and last stamp, which is cheap enough for timed regions.
     #[must_use]
+    #[inline]
     pub fn is_stamped(self, buffer: &[u8], file_offset: u64) -> bool {
         let last = buffer.len().saturating_sub(1) / PAGE * PAGE;
         [0, last].iter().all(|&at| {
             let (range, stamp) = self.stamp_of(at, buffer.len(), file_offset);
-            buffer[range.clone()] == stamp[..range.len()]
+            match buffer[range.start..].first_chunk() {
+                Some(word) => *word == stamp,
+                None => buffer[range.clone()] == stamp[..range.len()],
+            }
         })
     }
 

@@ -41,6 +41,7 @@ impl Pool {
     ///
     /// # Panics
     /// There is no such buffer.
+    #[inline]
     pub fn slot(&mut self, at: usize) -> &mut [u8] {
         assert!(at < self.slots, "buffer {at} of {}", self.slots);
         let start = at * self.len.next_multiple_of(ALIGNMENT);

@@ -1,6 +1,7 @@
 //! iozone's thirteen tests: their definitions (`ops`), timing (`run`, `children`), the kernel, and iozone's output
 //! formats.
 
+mod bare;
 pub mod biff;
 pub mod children;
 pub mod kernel;

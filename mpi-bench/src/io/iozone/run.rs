@@ -1,11 +1,14 @@
 //! Runs one measurement on one file. Like iozone, it times only the transfers, plus sync and close on request.
 
 use std::fs::File;
-use std::io::{IoSlice, IoSliceMut, Read, Seek, SeekFrom, Write};
+use std::io::{IoSlice, IoSliceMut};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use rustix::fs::{SeekFrom, seek};
+
+use super::bare::Bare;
 use super::ops::{self, Calls, Direction, Op, RecordOrder};
 use super::stdio::Stream;
 use crate::error::{Error, Result};
@@ -184,9 +187,8 @@ impl TestFile {
         Ok(Span { begin, end, records, wrong })
     }
 
-    fn failed(&self, action: &'static str) -> impl Fn(std::io::Error) -> Error + use<> {
-        let path = self.path.clone();
-        move |source| Error::Io { action, path: path.clone(), source }
+    fn failed(&self, action: &'static str) -> impl Fn(std::io::Error) -> Error {
+        move |source| Error::io(action, &self.path)(source)
     }
 
     fn open(&self, op: &Op) -> Result<Handle> {
@@ -228,7 +230,6 @@ impl TestFile {
     ) -> Result<(u64, Option<(f64, u64)>)> {
         let (mut wrong, mut n, mut stopped) = (0, 0, None);
         let per_call = if op.calls == Calls::Vectored { vector_len(self.record) } else { 1 };
-        let (reading, writing) = (self.failed("read"), self.failed("write"));
         while n < self.records {
             watchdog::check_deadline()?;
             if stopped.is_none() && wall.is_some_and(|wall| wall.0.load(Ordering::Relaxed)) {
@@ -248,15 +249,17 @@ impl TestFile {
                     Mixed::Processes { reads } => reads,
                 },
             };
-            if let (Handle::File(file), Calls::Stream) = (&mut *handle, op.calls)
+            if let (Handle::File(file), Calls::Stream) = (&*handle, op.calls)
                 && op.order != RecordOrder::Forward
             {
-                file.seek(SeekFrom::Start(at)).map_err(self.failed("seek in"))?;
+                seek(file, SeekFrom::Start(at))
+                    .map_err(std::io::Error::from)
+                    .map_err(self.failed("seek in"))?;
             }
             if read {
-                wrong += self.read(op.calls, handle, at, count).map_err(&reading)?;
+                wrong += self.read(op.calls, handle, at, count).map_err(self.failed("read"))?;
             } else {
-                self.write(op.calls, handle, at, count).map_err(&writing)?;
+                self.write(op.calls, handle, at, count).map_err(self.failed("write"))?;
             }
             n += count;
         }
@@ -271,9 +274,9 @@ impl TestFile {
         }
         match (handle, calls) {
             (Handle::Stream(stream), _) => stream.write(buffer),
-            (Handle::File(file), Calls::Positional) => file.write_all_at(buffer, at),
+            (Handle::File(file), Calls::Positional) => Bare(file, Some(at)).write_record(buffer),
             (Handle::File(file), Calls::Vectored) => self.write_vector(file, at, count),
-            (Handle::File(file), _) => file.write_all(buffer),
+            (Handle::File(file), _) => Bare(file, None).write_record(buffer),
         }
     }
 
@@ -282,9 +285,9 @@ impl TestFile {
         let buffer = self.pool.slot(0);
         match (handle, calls) {
             (Handle::Stream(stream), _) => stream.read(buffer)?,
-            (Handle::File(file), Calls::Positional) => file.read_exact_at(buffer, at)?,
+            (Handle::File(file), Calls::Positional) => Bare(file, Some(at)).read_record(buffer)?,
             (Handle::File(file), Calls::Vectored) => return self.read_vector(file, at, count),
-            (Handle::File(file), _) => file.read_exact(buffer)?,
+            (Handle::File(file), _) => Bare(file, None).read_record(buffer)?,
         }
         Ok(u64::from(self.known && !self.pattern.is_stamped(buffer, at)))
     }
@@ -319,11 +322,11 @@ impl TestFile {
     pub fn verify(&mut self) -> Result<u64> {
         let file = files::open(&self.path, Flags::default())?;
         let length = file.metadata().map_err(self.failed("ask for the size of"))?.len();
-        let failed = self.failed("read");
         let mut wrong = u64::from(length != self.bytes());
         for n in 0..self.records.min(length / self.record) {
             let buffer = self.pool.slot(0);
-            file.read_exact_at(buffer, n * self.record).map_err(&failed)?;
+            file.read_exact_at(buffer, n * self.record)
+                .map_err(|source| Error::io("read", &self.path)(source))?;
             wrong += self.pattern.wrong_words(buffer, n * self.record);
         }
         Ok(wrong)

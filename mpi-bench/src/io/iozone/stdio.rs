@@ -27,12 +27,14 @@ impl Stream {
         }
     }
 
+    #[inline]
     pub(super) fn write(&mut self, data: &[u8]) -> IoResult<()> {
         // SAFETY: data is valid for its length, the stream is open.
         let moved = unsafe { libc::fwrite(data.as_ptr().cast(), 1, data.len(), self.0.as_ptr()) };
         if moved == data.len() { Ok(()) } else { Err(IoError::last_os_error()) }
     }
 
+    #[inline]
     pub(super) fn read(&mut self, data: &mut [u8]) -> IoResult<()> {
         // SAFETY: data is valid and exclusively borrowed for its length, the stream is open.
         let moved = unsafe { libc::fread(data.as_mut_ptr().cast(), 1, data.len(), self.0.as_ptr()) };

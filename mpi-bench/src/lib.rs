@@ -41,5 +41,6 @@ pub mod spread;
 pub mod summary;
 pub mod team;
 pub mod threads;
+mod trial;
 pub mod verdict;
 pub mod watchdog;

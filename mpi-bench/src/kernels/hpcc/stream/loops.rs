@@ -1,10 +1,13 @@
-//! The four STREAM loops for several instruction sets. Only those that `candidates` returns are safe to call.
+//! The four STREAM loops for several instruction sets. Only those that `plain` and `candidates` return are safe to call.
 //!
 //! Non-temporal stores avoid reading the destination, which saves a third to a half of the traffic. With fast memory a
 //! core is then limited by the hardware prefetcher, so the `ahead` variants add software prefetches.
 
+use std::array::from_fn;
+
 #[cfg(target_arch = "x86_64")]
 use crate::cpu::detected;
+use crate::trial;
 
 /// One implementation of each operation.
 #[derive(Clone, Copy)]
@@ -21,15 +24,13 @@ pub(super) struct Loops {
 }
 
 impl Loops {
-    /// Takes one operation (0 copy, 1 scale, 2 add, 3 triad) from another set.
-    pub(super) fn take(&mut self, which: usize, other: &Self) {
-        self.names[which] = other.names[which];
-        match which {
-            0 => self.copy = other.copy,
-            1 => self.scale = other.scale,
-            2 => self.add = other.add,
-            _ => self.triad = other.triad,
-        }
+    /// Takes each operation from the set that does it fastest. `operate` does operation 0 (copy), 1 (scale), 2 (add) or 3 (triad).
+    /// They are tried in STREAM's order, since each finds in the caches what the one before has left there.
+    pub(super) fn fastest(sets: &[Self], mut operate: impl FnMut(&Self, usize)) -> Self {
+        let best: [Self; 4] =
+            trial::fastest(sets, |set| from_fn(|which| trial::timed(|| operate(&set, which))));
+        let names = from_fn(|which| best[which].names[which]);
+        Self { names, copy: best[0].copy, scale: best[1].scale, add: best[2].add, triad: best[3].triad }
     }
 
     /// Which set each operation comes from.
@@ -45,27 +46,74 @@ fn copy(c: &mut [f64], a: &[f64]) {
     c.copy_from_slice(a);
 }
 
+#[inline(always)]
 fn scale(b: &mut [f64], c: &[f64], s: f64) {
     for (b, c) in b.iter_mut().zip(c) {
         *b = s * c;
     }
 }
 
+#[inline(always)]
 fn add(c: &mut [f64], a: &[f64], b: &[f64]) {
     for ((c, a), b) in c.iter_mut().zip(a).zip(b) {
         *c = a + b;
     }
 }
 
+#[inline(always)]
 fn triad(a: &mut [f64], b: &[f64], c: &[f64], s: f64) {
     for ((a, b), c) in a.iter_mut().zip(b).zip(c) {
         *a = b + s * c;
     }
 }
 
+/// The plain loops, as the compiler vectorises them for a target feature. Only for a CPU that has it.
+#[cfg(target_arch = "x86_64")]
+macro_rules! plain_loops {
+    ($feature:literal) => {{
+        #[target_feature(enable = $feature)]
+        fn wide_scale(b: &mut [f64], c: &[f64], s: f64) {
+            scale(b, c, s);
+        }
+
+        #[target_feature(enable = $feature)]
+        fn wide_add(c: &mut [f64], a: &[f64], b: &[f64]) {
+            add(c, a, b);
+        }
+
+        #[target_feature(enable = $feature)]
+        fn wide_triad(a: &mut [f64], b: &[f64], c: &[f64], s: f64) {
+            triad(a, b, c, s);
+        }
+
+        Loops {
+            names: ["plain", $feature, $feature, $feature],
+            copy,
+            // SAFETY: `plain` lists this set only where the CPU has the feature.
+            scale: |b, c, s| unsafe { wide_scale(b, c, s) },
+            // SAFETY: as above.
+            add: |c, a, b| unsafe { wide_add(c, a, b) },
+            // SAFETY: as above.
+            triad: |a, b, c, s| unsafe { wide_triad(a, b, c, s) },
+        }
+    }};
+}
+
+/// The sets with ordinary loads and stores that this CPU can run: what a compiler makes of the original.
+pub(super) fn plain() -> Vec<Loops> {
+    #[cfg(target_arch = "x86_64")]
+    let wider = [
+        detected!("avx2").then_some(plain_loops!("avx2")),
+        detected!("avx512f", "avx2", "fma", "f16c").then_some(plain_loops!("avx512f")),
+    ];
+    #[cfg(not(target_arch = "x86_64"))]
+    let wider = [None; 0];
+    [PLAIN].into_iter().chain(wider.into_iter().flatten()).collect()
+}
+
 /// Every set that this CPU can run.
 pub(super) fn candidates() -> Vec<Loops> {
-    let mut sets = vec![PLAIN];
+    let mut sets = plain();
     #[cfg(target_arch = "x86_64")]
     {
         sets.extend(x86::SSE2_STREAM);

@@ -1,5 +1,5 @@
 //! STREAM: copy, scale, add, triad over three vectors, as HPCC runs it. Two kernels from one type: `stream` with plain loops,
-//! and `stream-tuned` on huge pages with the fastest of several loops (non-temporal stores among them) per operation.
+//! and `stream-tuned` on huge pages, which may also use non-temporal stores. Each operation takes the fastest of its loops.
 //!
 //! n = M/24 elements; 10 rounds, the first not counted, the best of the rest; 16/16/24/24 bytes per element; valid when the
 //! average relative error of each vector is at most 1e-13.
@@ -42,6 +42,13 @@ const SPEC: Spec = Spec {
     params: &[param("n", "elements of each vector (default: from --size, 24 n bytes)"), THREADS],
 };
 
+/// The original begins with 1, 2 and 0, and doubles `a` to estimate its clock.
+fn initialise([a, b, c]: [&mut [f64]; 3]) {
+    a.fill(2.0);
+    b.fill(2.0);
+    c.fill(0.0);
+}
+
 /// Copy, scale, add or triad on the vectors a, b and c.
 fn operation(loops: &Loops, which: usize, [a, b, c]: [&mut [f64]; 3], scalar: f64) {
     match which {
@@ -76,49 +83,20 @@ pub(super) struct Stream<const TUNED: bool> {
 }
 
 impl<const TUNED: bool> Stream<TUNED> {
-    /// Has each thread do `job` with its part of a, b and c.
-    fn in_parts(&mut self, job: impl Fn([&mut [f64]; 3]) + Sync) {
+    /// The threads, and each one's part of a, b and c, initialised. The first call also places each part on its thread's NUMA node.
+    fn parts(&mut self) -> (&Crew, Vec<[&mut [f64]; 3]>) {
         let share = self.a.len().div_ceil(self.crew.threads()).next_multiple_of(PAGE);
         let parts = self.a.chunks_mut(share).zip(self.b.chunks_mut(share)).zip(self.c.chunks_mut(share));
-        self.crew.each(&mut parts.collect::<Vec<_>>(), |((a, b), c)| job([a, b, c]));
+        let mut parts: Vec<_> = parts.map(|((a, b), c)| [a, b, c]).collect();
+        self.crew.each(&mut parts, |[a, b, c]| initialise([a, b, c]));
+        (&self.crew, parts)
     }
+}
 
-    /// The first call also places each thread's part on its NUMA node.
-    fn initialise(&mut self) {
-        self.in_parts(|[a, b, c]| {
-            // The original begins with 1, 2 and 0, and doubles `a` to estimate its clock.
-            a.fill(2.0);
-            b.fill(2.0);
-            c.fill(0.0);
-        });
-    }
-
-    fn operation(&mut self, which: usize) {
-        let loops = self.loops;
-        self.in_parts(|vectors| operation(&loops, which, vectors, SCALAR));
-    }
-
-    /// Picks the fastest implementation of each operation. Candidates are timed in turns, so that noise affects all
-    /// alike.
-    fn tune(&mut self) {
-        const TURNS: usize = 5;
-        let mut best = self.loops;
-        let mut seconds = [f64::INFINITY; 4];
-        for turn in 0..TURNS {
-            for candidate in loops::candidates() {
-                self.loops = candidate;
-                for (which, best_seconds) in seconds.iter_mut().enumerate() {
-                    let begin = mpi::time();
-                    self.operation(which);
-                    let took = mpi::time() - begin;
-                    if turn > 0 && took < *best_seconds {
-                        *best_seconds = took;
-                        best.take(which, &candidate);
-                    }
-                }
-            }
-        }
-        self.loops = best;
+/// Has each thread do an operation on its part.
+fn operate(crew: &Crew, parts: &mut [[&mut [f64]; 3]], loops: &Loops, which: usize) {
+    if !timed_out() {
+        crew.each(parts, |[a, b, c]| operation(loops, which, [a, b, c], SCALAR));
     }
 }
 
@@ -138,31 +116,24 @@ impl<const TUNED: bool> Kernel for Stream<TUNED> {
         let vector = || Array::untouched(n, if TUNED { Pages::Huge } else { Pages::Default });
         let mut stream =
             Self { loops: loops::PLAIN, crew: setup.crew()?, a: vector()?, b: vector()?, c: vector()? };
-        stream.initialise();
-        if TUNED {
-            stream.tune();
-        }
+        let sets = if TUNED { loops::candidates() } else { loops::plain() };
+        let (crew, mut parts) = stream.parts();
+        stream.loops = Loops::fastest(&sets, |loops, which| operate(crew, &mut parts, loops, which));
         Ok(stream)
     }
 
     fn params(&self) -> Facts {
-        let mut params = self.crew.described(facts! { "n": self.a.len() });
-        if TUNED {
-            params.insert("loops".to_owned(), self.loops.names().into());
-        }
-        params
+        self.crew.described(facts! { "n": self.a.len(), "loops": self.loops.names() })
     }
 
     fn run(&mut self, team: &Team) -> Result<Lap> {
-        self.initialise();
+        let (loops, (crew, mut parts)) = (self.loops, self.parts());
         let mut best = vec![f64::INFINITY; 4];
         for round in 0..ROUNDS {
             for (which, best) in best.iter_mut().enumerate() {
                 team.barrier_with_peers();
                 let begin = mpi::time();
-                if !timed_out() {
-                    self.operation(which);
-                }
+                operate(crew, &mut parts, &loops, which);
                 team.barrier_with_peers();
                 let took = mpi::time() - begin;
                 if round > 0 {

@@ -4,8 +4,8 @@ use std::fmt::Write as _;
 use std::sync::Barrier;
 use std::time::Instant;
 
-use super::loops::PLAIN;
-use super::{BYTES, TOLERANCE, error, expected, operation};
+use super::loops::{Loops, plain};
+use super::{BYTES, TOLERANCE, error, expected, initialise, operation};
 use crate::crew::{Binding, bind};
 use crate::error::{Error, Result};
 use crate::linalg::max_or_nan;
@@ -142,16 +142,15 @@ fn part(
     barrier: &Barrier,
     clock: Instant,
 ) -> (Vec<Round>, [f64; 3]) {
-    // The original begins with 1, 2 and 0, and doubles `a` to estimate its clock.
-    a.fill(2.0);
-    b.fill(2.0);
-    c.fill(0.0);
+    initialise([a, b, c]);
+    let loops = Loops::fastest(&plain(), |loops, which| operation(loops, which, [a, b, c], SCALAR));
+    initialise([a, b, c]);
     let mut rounds = vec![[[0.0; 2]; 4]; times];
     for round in &mut rounds {
         for (which, [begin, end]) in round.iter_mut().enumerate() {
             barrier.wait();
             *begin = clock.elapsed().as_secs_f64();
-            operation(&PLAIN, which, [a, b, c], SCALAR);
+            operation(&loops, which, [a, b, c], SCALAR);
             *end = clock.elapsed().as_secs_f64();
         }
     }

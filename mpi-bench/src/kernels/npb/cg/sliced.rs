@@ -10,6 +10,7 @@ use super::matrix::Rows;
 use crate::cpu::detected;
 use crate::error::Result;
 use crate::memory::{Array, Pages};
+use crate::trial;
 
 /// Rows of a slice: two vectors of AVX-512, whose sums are independent.
 const LANES: usize = 16;
@@ -23,8 +24,27 @@ const NARROWEST: usize = 4096;
 /// Widest block, limited by the 16-bit column indices.
 const WIDEST: usize = 1 << 16;
 
+/// Adds the matrix times `x` to `y`.
+///
+/// # Safety
+/// It is one of [`loops`], and `x` is as long as the matrix is wide.
+type Loop = unsafe fn(matrix: &Sliced, x: &[f64], y: &mut [f64]);
+
+/// Every loop that this CPU can run. Whether gather instructions beat plain loads differs even among CPUs with AVX-512.
+fn loops() -> Vec<Loop> {
+    #[cfg(target_arch = "x86_64")]
+    let vectors = [
+        detected!("avx2", "fma").then_some::<Loop>(x86::multiply_avx2),
+        detected!("avx512f", "avx2", "fma", "f16c").then_some::<Loop>(x86::multiply_avx512),
+    ];
+    #[cfg(not(target_arch = "x86_64"))]
+    let vectors = [None; 0];
+    vectors.into_iter().flatten().chain([multiply as Loop]).collect()
+}
+
 /// The matrix.
 pub(super) struct Sliced {
+    inner_loop: Loop,
     slices: Vec<Slice>,
     columns: Array<u16>,
     values: Array<f64>,
@@ -43,7 +63,7 @@ struct Slice {
 }
 
 impl Sliced {
-    /// From sorted rows with columns below `width`.
+    /// From sorted rows with columns below `width`. Tries each of the [`loops`] on them, and keeps the fastest.
     pub(super) fn new(rows: &Rows, width: usize) -> Result<Self> {
         let row_count = rows.starts.len() - 1;
         let per_row = rows.columns.len().div_ceil(row_count.max(1)).max(1);
@@ -59,6 +79,7 @@ impl Sliced {
         }
         let elements = planned.iter().map(|(_, pieces)| pieces[0].len * LANES).sum();
         let mut sliced = Self {
+            inner_loop: multiply,
             slices: Vec::with_capacity(planned.len()),
             columns: Array::zeroed(elements, Pages::Huge)?,
             values: Array::zeroed(elements, Pages::Huge)?,
@@ -83,6 +104,11 @@ impl Sliced {
             });
             first += steps * LANES;
         }
+        let (x, mut y) = (vec![1.0; width], vec![0.0; row_count]);
+        [sliced.inner_loop] = trial::fastest(&loops(), |inner_loop| {
+            sliced.inner_loop = inner_loop;
+            [trial::timed(|| sliced.multiply(&x, &mut y))]
+        });
         Ok(sliced)
     }
 
@@ -93,15 +119,8 @@ impl Sliced {
     pub(super) fn multiply(&self, x: &[f64], y: &mut [f64]) {
         assert!(x.len() == self.width && y.len() == self.row_count, "vectors of the matrix's size");
         y.fill(0.0);
-        #[cfg(target_arch = "x86_64")]
-        if detected!("avx512f", "avx2", "fma", "f16c") {
-            // SAFETY: the CPU has the features; the length of x is checked above.
-            return unsafe { x86::multiply_avx512(self, x, y) };
-        } else if detected!("avx2", "fma") {
-            // SAFETY: as above.
-            return unsafe { x86::multiply_avx2(self, x, y) };
-        }
-        multiply(self, x, y);
+        // SAFETY: the loop is one of `loops`, and the length of x is checked above.
+        unsafe { (self.inner_loop)(self, x, y) };
     }
 }
 
@@ -229,25 +248,26 @@ mod x86 {
 #[cfg(test)]
 mod tests {
     use super::super::matrix::{Problem, rows};
-    use super::Sliced;
+    use super::{Sliced, loops};
 
     #[test]
-    fn the_product_is_that_of_the_rows() {
+    fn the_product_of_every_loop_is_that_of_the_rows() {
         // Wide enough for two blocks; parts that leave the last slice incomplete.
         let problem = Problem { n: 5000, nonzeros: 3, shift: 10.0 };
         let x: Vec<f64> = (0..problem.n).map(|i| (i as f64).sin()).collect();
         for range in [0..problem.n, 100..107, 4000..4999] {
             let rows = rows(&problem, range.clone());
-            let sliced = Sliced::new(&rows, problem.n).expect("small");
-            let mut y = vec![f64::NAN; range.len()];
-            let mut portable = vec![0.0; range.len()];
-            sliced.multiply(&x, &mut y);
-            super::multiply(&sliced, &x, &mut portable);
-            for row in 0..range.len() {
-                let elements = rows.starts[row]..rows.starts[row + 1];
-                let expected: f64 = elements.map(|at| rows.values[at] * x[rows.columns[at] as usize]).sum();
-                assert!((y[row] - expected).abs() < 1e-12, "row {row}: {} {expected}", y[row]);
-                assert!((portable[row] - expected).abs() < 1e-12, "row {row}");
+            let mut sliced = Sliced::new(&rows, problem.n).expect("small");
+            for (which, inner_loop) in loops().into_iter().enumerate() {
+                let mut y = vec![f64::NAN; range.len()];
+                sliced.inner_loop = inner_loop;
+                sliced.multiply(&x, &mut y);
+                for (row, y) in y.iter().enumerate() {
+                    let elements = rows.starts[row]..rows.starts[row + 1];
+                    let expected: f64 =
+                        elements.map(|at| rows.values[at] * x[rows.columns[at] as usize]).sum();
+                    assert!((y - expected).abs() < 1e-12, "loop {which}, row {row}: {y} {expected}");
+                }
             }
         }
     }

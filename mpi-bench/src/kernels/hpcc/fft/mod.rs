@@ -5,8 +5,10 @@
 //! the order of the result would cancel in the inverse, one coefficient is also summed by the definition.
 
 mod bcnrand;
+mod cached;
 mod columns;
 mod plan;
+mod split;
 mod tiles;
 
 use mpi::collective::SystemOperation;
@@ -21,6 +23,8 @@ use crate::mpi_raw::all_reduce_in_place;
 use crate::rng::Rng;
 use crate::setup::Setup;
 use crate::team::Team;
+use crate::trial;
+use cached::Cached;
 use plan::{Plan, Roots};
 
 /// The largest log2(n) for which the generator is exact: 3^33 + 53 * 2 n stays below 3^34.
@@ -41,11 +45,44 @@ pub(super) struct Fft {
 struct Part {
     team: Team,
     plan: Plan,
+    /// Takes the place of the plan where it is faster.
+    cached: Option<Cached>,
     data: Array<Complex64>,
     work: Array<Complex64>,
 }
 
 impl Part {
+    /// For 2^`log_n` points over `team`. A single rank tries both ways to transform them.
+    fn new(log_n: u32, team: Team) -> Result<Self> {
+        let plan = Plan::new(log_n, team.len(), team.index())?;
+        let array = || Array::zeroed(plan.local_len(), Pages::Huge);
+        let mut part = Self { data: array()?, work: array()?, plan, cached: None, team };
+        if part.team.len() == 1 && cached::LOG_N.contains(&log_n) {
+            let cached = Cached::new(log_n)?;
+            let [is_faster] = trial::fastest(&[true, false], |is_cached| {
+                part.generate();
+                [trial::timed(|| match is_cached {
+                    true => cached.forward(&mut part.data, &mut part.work),
+                    false => part.forward(),
+                })]
+            });
+            part.cached = is_faster.then_some(cached);
+        }
+        Ok(part)
+    }
+
+    fn forward(&mut self) {
+        match &self.cached {
+            Some(cached) => cached.forward(&mut self.data, &mut self.work),
+            None => self.plan.forward(&self.team, &mut self.data, &mut self.work),
+        }
+    }
+
+    /// [`Plan::steps`] of the last transform, which took `seconds`. All of one in the caches counts as the step for the columns.
+    fn steps(&self, seconds: f64) -> [f64; 7] {
+        if self.cached.is_some() { [0.0, 0.0, seconds, 0.0, 0.0, 0.0, 0.0] } else { self.plan.steps }
+    }
+
     fn generate(&mut self) {
         let reals = as_reals_mut(&mut self.data);
         let first = 53 * (reals.len() * self.team.index()) as u64;
@@ -95,15 +132,7 @@ impl Kernel for Fft {
         let local = (1usize << log_n) / ranks;
         setup.require_memory("log_n", log_n, 32 * local as u64)?;
         let team = setup.team.split(i32::from(setup.team.len() > ranks && setup.team.index() >= ranks));
-        let part = match setup.team.index() < ranks {
-            true => Some(Part {
-                plan: Plan::new(log_n, ranks, team.index()),
-                team,
-                data: Array::zeroed(local, Pages::Huge)?,
-                work: Array::zeroed(local, Pages::Huge)?,
-            }),
-            false => None,
-        };
+        let part = (setup.team.index() < ranks).then(|| Part::new(log_n, team)).transpose()?;
         Ok(Self { log_n, part, ranks, seed: setup.seed, max_error: f64::NAN, steps: [0.0; 7] })
     }
 
@@ -113,15 +142,19 @@ impl Kernel for Fft {
 
     fn run(&mut self, team: &Team) -> Result<Lap> {
         if let Some(part) = &mut self.part {
+            // The original plans just before it generates and transforms, so its tables are in the caches too.
+            if part.cached.is_some() {
+                part.forward();
+            }
             part.generate();
         }
         team.barrier_with_peers();
         let begin = mpi::time();
         if let Some(part) = &mut self.part {
-            part.plan.forward(&part.team, &mut part.data, &mut part.work);
+            part.forward();
         }
         let seconds = team.max(mpi::time() - begin);
-        self.steps = self.part.as_ref().map_or([0.0; 7], |part| part.plan.steps);
+        self.steps = self.part.as_ref().map_or([0.0; 7], |part| part.steps(seconds));
         Ok(Lap(vec![seconds]))
     }
 
@@ -135,7 +168,7 @@ impl Kernel for Fft {
         for value in &mut *part.data {
             *value = value.conj();
         }
-        part.plan.forward(&part.team, &mut part.data, &mut part.work);
+        part.forward();
         part.work.copy_from_slice(&part.data);
         part.generate();
         let error = part.work.iter().zip(&*part.data).map(|(back, x)| (back.conj() / n as f64 - x).norm());

@@ -10,7 +10,8 @@ use rustfft::num_complex::Complex64;
 
 use super::columns::{Columns, Factors, WIDTH};
 use super::tiles::{Shape, copy, transpose};
-use crate::memory::{Array, as_reals, as_reals_mut, stream_end};
+use crate::error::Result;
+use crate::memory::{Array, Pages, as_reals, as_reals_mut, stream_end};
 use crate::mpi_raw::all_to_all;
 use crate::team::Team;
 use crate::watchdog::timed_out;
@@ -25,17 +26,19 @@ pub(super) struct Plan {
     second: Columns,
     roots: Roots,
     factors: Factors,
+    /// The results for [`WIDTH`] columns.
+    rows: Array<Complex64>,
     /// Seconds of each step of the last transform: sort, send, columns, send, rows, send, sort.
     pub(super) steps: [f64; 7],
 }
 
 impl Plan {
     /// For 2^`log_n` points over `ranks` ranks, a power of two whose square divides 2^`log_n`.
-    pub(super) fn new(log_n: u32, ranks: usize, rank: usize) -> Self {
+    pub(super) fn new(log_n: u32, ranks: usize, rank: usize) -> Result<Self> {
         let n1 = 1usize << (log_n / 2);
         let n2 = 1usize << (log_n - log_n / 2);
         let (m1, m2) = (n1 / ranks, n2 / ranks);
-        Self {
+        Ok(Self {
             n1,
             n2,
             ranks,
@@ -44,8 +47,9 @@ impl Plan {
             second: Columns::new(n2, |j2| row_in_strip(j2, m1, m2)),
             roots: Roots::new(log_n),
             factors: Factors::new(n1),
+            rows: Array::scratch(n2 * WIDTH, Pages::Huge)?,
             steps: [0.0; 7],
-        }
+        })
     }
 
     /// Points on each rank.
@@ -101,8 +105,8 @@ impl Plan {
         let (strip, width) = (WIDTH.min(m1), WIDTH.min(m2));
         for left in (0..m2).step_by(width).take_while(|_| !timed_out()) {
             self.factors.set(|column, k1| self.roots.power((first + left + column) * k1));
-            let result = self.first.transform(&from[left..], width, Some(&self.factors));
-            for (rows, to) in result.chunks_exact(strip * WIDTH).zip(to.chunks_exact_mut(strip * m2)) {
+            self.first.transform(&from[left..], Some(&self.factors), &mut self.rows);
+            for (rows, to) in self.rows.chunks_exact(strip * WIDTH).zip(to.chunks_exact_mut(strip * m2)) {
                 transpose(
                     rows,
                     WIDTH,
@@ -119,8 +123,8 @@ impl Plan {
         let (m1, m2) = (self.n1 / self.ranks, self.n2 / self.ranks);
         let width = WIDTH.min(m1);
         for left in (0..m1).step_by(width).take_while(|_| !timed_out()) {
-            let result = self.second.transform(&from[left * m2..], width, None);
-            copy(result, WIDTH, &mut to[left..], Shape { rows: self.n2, width, stride: m1 });
+            self.second.transform(&from[left * m2..], None, &mut self.rows);
+            copy(&self.rows, WIDTH, &mut to[left..], Shape { rows: self.n2, width, stride: m1 });
         }
         stream_end();
     }

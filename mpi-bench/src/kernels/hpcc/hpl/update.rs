@@ -74,6 +74,8 @@ impl Workspace {
 pub(super) struct Piece<'a> {
     pub(super) columns: &'a mut [f64],
     u: &'a mut [f64],
+    /// The number of U's columns before them.
+    first: usize,
 }
 
 /// The update by one panel.
@@ -89,8 +91,9 @@ pub(super) struct Update<'a> {
     ld: usize,
     /// Inverses of the diagonal blocks of L11, `INVERTED_BLOCK_SIZE` x `INVERTED_BLOCK_SIZE` each.
     inverses: Vec<f64>,
-    /// The swaps that are still to be made in each piece.
-    swaps: Option<Swaps>,
+    swaps: Swaps,
+    /// The pivot rows of all process rows. If there is only one, each piece makes its own swaps instead.
+    gathered: Option<&'a [f64]>,
     threads: usize,
     /// The columns that no thread has taken yet.
     rest: Mutex<Piece<'a>>,
@@ -106,11 +109,12 @@ impl<'a> Update<'a> {
         threads: usize,
     ) -> Self {
         let (jb, ld, from) = (panel.jb, matrix.ld, matrix.first_col(panel.j0 + panel.jb));
-        let swaps = Swaps::of(panel);
-        rows.u.set_len(jb * (matrix.width() - from));
-        if grid.p > 1 && !rows.u.is_empty() {
+        let width = matrix.width() - from;
+        let (swaps, columns) = (Swaps::of(panel, matrix, width), &mut matrix.data[from * ld..]);
+        rows.u.set_len(jb * width);
+        if grid.p > 1 && width > 0 {
             rows.travelling.set_len(rows.u.len());
-            swaps.exchange(matrix, grid, from, &mut rows.u, &mut rows.travelling);
+            swaps.exchange(columns, grid, &mut rows.u, &mut rows.travelling);
         }
         Self {
             jb,
@@ -120,9 +124,10 @@ impl<'a> Update<'a> {
             skip: panel.skip,
             ld,
             inverses: inverses(jb, panel.top()),
-            swaps: (grid.p == 1).then_some(swaps),
+            swaps,
+            gathered: (grid.p > 1).then_some(&rows.travelling[..]),
             threads,
-            rest: Mutex::new(Piece { columns: &mut matrix.data[from * ld..], u: &mut rows.u }),
+            rest: Mutex::new(Piece { columns, u: &mut rows.u, first: 0 }),
         }
     }
 
@@ -133,7 +138,8 @@ impl<'a> Update<'a> {
         let (columns, u);
         (columns, rest.columns) = take(&mut rest.columns).split_at_mut(width * self.ld);
         (u, rest.u) = take(&mut rest.u).split_at_mut(width * self.jb);
-        Piece { columns, u }
+        rest.first += width;
+        Piece { columns, u, first: rest.first - width }
     }
 
     /// Updates the next piece, of at most so many columns. Returns whether there was one.
@@ -152,11 +158,13 @@ impl<'a> Update<'a> {
     }
 
     /// Updates a piece, which must not be empty.
-    pub(super) fn apply(&self, Piece { columns, u }: &mut Piece<'_>, workspace: &mut Workspace) {
+    pub(super) fn apply(&self, Piece { columns, u, first }: &mut Piece<'_>, workspace: &mut Workspace) {
         let (jb, ld) = (self.jb, self.ld);
-        for (columns, u) in columns.chunks_mut(SOLVED_COLUMNS * ld).zip(u.chunks_mut(SOLVED_COLUMNS * jb)) {
-            if let Some(swaps) = &self.swaps {
-                swaps.apply(columns, ld, u);
+        let parts = columns.chunks_mut(SOLVED_COLUMNS * ld).zip(u.chunks_mut(SOLVED_COLUMNS * jb));
+        for ((columns, u), first) in parts.zip((*first..).step_by(SOLVED_COLUMNS)) {
+            match self.gathered {
+                Some(gathered) => self.swaps.sort(gathered, first, u),
+                None => self.swaps.apply(columns, &[], u),
             }
             self.solve(u, workspace);
             if self.skip > 0 {

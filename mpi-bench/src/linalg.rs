@@ -1,4 +1,5 @@
-//! Single-threaded dense linear algebra on column-major slices. Only the matrix product ([`Product`]) is tuned.
+//! Single-threaded dense linear algebra on column-major slices. Only the matrix product is tuned: [`Product`], and
+//! [`gemm_unpacked`] for small matrices.
 
 mod cache;
 mod pack;
@@ -6,8 +7,10 @@ mod product;
 #[cfg(all(test, target_arch = "x86_64"))]
 mod registers;
 mod tile;
+mod unpacked;
 
 pub use product::Product;
+pub use unpacked::gemm_unpacked;
 
 /// A column-major matrix in a slice: element (i, j) is `data[i + j * ld]`.
 #[derive(Debug, Clone, Copy)]

@@ -216,6 +216,7 @@ fn scale((m, n): (usize, usize), beta: f64, c: &mut MatMut<'_>) {
 mod tests {
     use proptest::prelude::*;
 
+    use super::super::unpacked::tests::WIDTHS;
     use super::{Caches, Mat, MatMut, Product, block_size, candidates};
 
     /// Small enough for many blocks in small products.
@@ -225,8 +226,17 @@ mod tests {
         (0..len).map(|i| (i as f64 * 0.7 + seed).sin()).collect()
     }
 
-    fn compare(
-        product: &mut Product,
+    type Shape = (usize, usize, usize);
+
+    fn compare(product: &mut Product, shape: Shape, more: Shape, (alpha, beta): (f64, f64)) {
+        let name = format!("{product:?}");
+        check(&name, |a, b, c| product.gemm(shape, alpha, a, b, beta, c), shape, more, (alpha, beta));
+    }
+
+    /// Compares `gemm` with the definition. The columns of A, B and C are `more` longer than the matrices.
+    fn check(
+        name: &str,
+        gemm: impl FnOnce(Mat<'_>, Mat<'_>, &mut MatMut<'_>),
         (m, n, k): (usize, usize, usize),
         more: (usize, usize, usize),
         (alpha, beta): (f64, f64),
@@ -239,17 +249,17 @@ mod tests {
         }
         let mut c = before.clone();
         let (of_a, of_b) = (Mat { data: &a, ld: lda }, Mat { data: &b, ld: ldb });
-        product.gemm((m, n, k), alpha, of_a, of_b, beta, &mut MatMut { data: &mut c, ld: ldc });
+        gemm(of_a, of_b, &mut MatMut { data: &mut c, ld: ldc });
         for (at, (got, old)) in c.iter().zip(&before).enumerate() {
             let (i, j) = (at % ldc, at / ldc);
             if i >= m {
-                assert_eq!(got.to_bits(), old.to_bits(), "{product:?}: ({i}, {j}) is not of the matrix");
+                assert_eq!(got.to_bits(), old.to_bits(), "{name}: ({i}, {j}) is not of the matrix");
                 continue;
             }
             let sum: f64 = (0..k).map(|l| a[i + l * lda] * b[l + j * ldb]).sum();
             let want = alpha * sum + if beta == 0.0 { 0.0 } else { beta * old };
             let close = (got - want).abs() <= 1e-13 * (k as f64 + 1.0) * (1.0 + alpha.abs());
-            assert!(close, "{product:?}: {m} x {n} x {k}: ({i}, {j}) is {got}, not {want}");
+            assert!(close, "{name}: {m} x {n} x {k}: ({i}, {j}) is {got}, not {want}");
         }
     }
 
@@ -265,6 +275,16 @@ mod tests {
             for tile in candidates() {
                 let mut product = Product::with(tile, SMALL, shape).expect("small");
                 compare(&mut product, shape, more, (alpha, beta));
+            }
+        }
+    }
+
+    #[test]
+    fn the_unpacked_product_agrees_with_the_definition_at_every_edge() {
+        for (name, gemm) in WIDTHS {
+            for (m, n) in (0..60).flat_map(|m| [(m, m % 21), (m, 15)]) {
+                let (shape, beta) = ((m, n, (m + n) % 5), [0.0, 1.0, -0.5][m % 3]);
+                check(name, |a, b, c| gemm(shape, 1.5, a, b, beta, c), shape, (m % 2, 1, n % 3), (1.5, beta));
             }
         }
     }

@@ -1,4 +1,5 @@
-//! DGEMM: C <- beta C + alpha A B with n x n matrices, as HPCC's tstdgemm does it, by [`Product`].
+//! DGEMM: C <- beta C + alpha A B with n x n matrices, as HPCC's tstdgemm does it, by [`Product`] or, if that is faster, by
+//! [`gemm_unpacked`].
 //!
 //! n = floor(sqrt(M/24 + 1/4) - 1/2) for M bytes; figure 2e-9 n^3 / t; residual |y|inf / (|C|inf |x|inf n eps) < 16 with
 //! y = C x - (alpha A B x + beta C0 x). As in the original, A, B, C come from one seed and start equal.
@@ -8,10 +9,14 @@ use super::{EPS, THRESHOLD};
 use crate::crew::{Crew, THREADS};
 use crate::error::Result;
 use crate::kernel::{Check, Facts, Family, Kernel, Lap, Metric, Reading, Spec, Variant, facts, param};
-use crate::linalg::{Mat, MatMut, Product, gemv, norm_inf};
+use crate::linalg::{Mat, MatMut, Product, gemm_unpacked, gemv, norm_inf};
 use crate::memory::{Array, Pages};
 use crate::setup::Setup;
 use crate::team::Team;
+use crate::trial;
+
+/// Above this order, the product without packing is not tried: its matrices are in no L2 cache.
+const MAX_UNPACKED_N: usize = 300;
 
 /// The DGEMM kernel.
 pub(super) struct Dgemm {
@@ -23,11 +28,34 @@ pub(super) struct Dgemm {
     crew: Crew,
     /// One for each thread, which computes its own columns of C.
     products: Vec<Product>,
+    packs: bool,
 }
 
 impl Dgemm {
     fn scale(&self) -> (f64, f64) {
         (self.a[self.n / 2], self.b[self.n / 2])
+    }
+
+    /// Fills the matrices, calls `ready`, and multiplies them. Returns the seconds of the last.
+    fn multiply(&mut self, ready: impl FnOnce()) -> f64 {
+        for matrix in [&mut self.a, &mut self.b, &mut self.c] {
+            fill(matrix, self.seed);
+        }
+        let (n, packs, (alpha, beta)) = (self.n, self.packs, self.scale());
+        let (a, share) = (Mat { data: &self.a, ld: n }, n * n.div_ceil(self.crew.threads()));
+        let mut parts: Vec<_> =
+            self.b.chunks(share).zip(self.c.chunks_mut(share)).zip(&mut self.products).collect();
+        ready();
+        let begin = mpi::time();
+        self.crew.each(&mut parts, |((b, c), product)| {
+            let (shape, b) = ((n, c.len() / n, n), Mat { data: b, ld: n });
+            let c = &mut MatMut { data: c, ld: n };
+            match packs {
+                true => product.gemm(shape, alpha, a, b, beta, c),
+                false => gemm_unpacked(shape, alpha, a, b, beta, c),
+            }
+        });
+        mpi::time() - begin
     }
 }
 
@@ -64,7 +92,16 @@ impl Kernel for Dgemm {
         setup.require_memory("n", n, bytes + 8 * (crew.threads() * Product::words(shape)) as u64)?;
         let products = (0..crew.threads()).map(|_| Product::new(shape)).collect::<Result<_>>()?;
         // The original seeds with time(), so any 32-bit value will do.
-        Ok(Self { n, seed: setup.seed as u32, a: matrix()?, b: matrix()?, c: matrix()?, crew, products })
+        let seed = setup.seed as u32;
+        let mut dgemm =
+            Self { n, seed, a: matrix()?, b: matrix()?, c: matrix()?, crew, products, packs: true };
+        if n <= MAX_UNPACKED_N {
+            [dgemm.packs] = trial::fastest(&[true, false], |packs| {
+                dgemm.packs = packs;
+                [dgemm.multiply(|| ())]
+            });
+        }
+        Ok(dgemm)
     }
 
     fn params(&self) -> Facts {
@@ -72,20 +109,7 @@ impl Kernel for Dgemm {
     }
 
     fn run(&mut self, team: &Team) -> Result<Lap> {
-        for matrix in [&mut self.a, &mut self.b, &mut self.c] {
-            fill(matrix, self.seed);
-        }
-        let (n, (alpha, beta)) = (self.n, self.scale());
-        let (a, share) = (Mat { data: &self.a, ld: n }, n * n.div_ceil(self.crew.threads()));
-        let mut parts: Vec<_> =
-            self.b.chunks(share).zip(self.c.chunks_mut(share)).zip(&mut self.products).collect();
-        team.barrier_with_peers();
-        let begin = mpi::time();
-        self.crew.each(&mut parts, |((b, c), product)| {
-            let (shape, b) = ((n, c.len() / n, n), Mat { data: b, ld: n });
-            product.gemm(shape, alpha, a, b, beta, &mut MatMut { data: c, ld: n });
-        });
-        Ok(Lap(vec![mpi::time() - begin]))
+        Ok(Lap(vec![self.multiply(|| team.barrier_with_peers())]))
     }
 
     fn verify(&mut self, _team: &Team) -> Result<Check> {

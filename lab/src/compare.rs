@@ -3,7 +3,7 @@
 use crate::spec::file::{Better, Measure};
 use crate::spec::template::Names;
 use crate::tune::SEARCH_ARM;
-use indexmap::IndexMap;
+use indexmap::{IndexMap, IndexSet};
 use trimtab_stats::sample::{self, Ratio};
 
 /// There is no verdict on fewer pairs.
@@ -68,18 +68,16 @@ pub(crate) fn compare(
     measures: &IndexMap<String, Measure>,
     baseline: &str,
 ) -> Vec<Comparison> {
-    let mut settings: Vec<(&Names, &str)> = Vec::new();
     // The baseline has no runs to pair with those of a search.
     let is_compared = |sample: &&Sample| sample.arm != baseline && sample.arm != SEARCH_ARM;
-    for sample in samples.iter().filter(is_compared) {
-        if !settings.contains(&(&sample.params, &sample.arm)) {
-            settings.push((&sample.params, &sample.arm));
-        }
-    }
+    let settings: IndexSet<(&Names, &str)> =
+        samples.iter().filter(is_compared).map(|sample| (&sample.params, sample.arm.as_str())).collect();
+    let mut by_params: IndexMap<&Names, Vec<&Sample>> = IndexMap::new();
+    samples.iter().for_each(|sample| by_params.entry(&sample.params).or_default().push(sample));
     let mut comparisons = Vec::new();
     for (name, measure) in measures {
         for (params, arm) in &settings {
-            let pairs = pairs(samples, name, params, arm, baseline);
+            let pairs = pairs(&by_params[params], name, arm, baseline);
             let ratio = sample::paired_ratio(&pairs);
             comparisons.push(Comparison {
                 measure: name.clone(),
@@ -94,12 +92,11 @@ pub(crate) fn compare(
     comparisons
 }
 
-/// Values of the arm and the baseline in the same repetition.
-fn pairs(samples: &[Sample], measure: &str, params: &Names, arm: &str, baseline: &str) -> Vec<(f64, f64)> {
+/// Values of the arm and the baseline in the same repetition, among the samples of one combination of factors.
+fn pairs(samples: &[&Sample], measure: &str, arm: &str, baseline: &str) -> Vec<(f64, f64)> {
     let values = |arm: &str| -> IndexMap<u32, f64> {
-        let is_match = |sample: &&Sample| sample.arm == arm && sample.params == *params;
-        let value = |sample: &Sample| Some((sample.repetition, *sample.values.get(measure)?));
-        samples.iter().filter(is_match).filter_map(value).collect()
+        let value = |sample: &&Sample| Some((sample.repetition, *sample.values.get(measure)?));
+        samples.iter().filter(|sample| sample.arm == arm).filter_map(value).collect()
     };
     let others = values(baseline);
     values(arm).iter().filter_map(|(repetition, value)| Some((*value, *others.get(repetition)?))).collect()
@@ -136,17 +133,18 @@ pub(crate) fn width(
     arms: &[&str],
     baseline: &str,
 ) -> Option<f64> {
+    let samples: Vec<&Sample> = samples.iter().filter(|sample| sample.params == *params).collect();
     let mut widest: f64 = 0.0;
     for name in measures.keys() {
         if let [arm] = arms {
-            let of_arm = samples.iter().filter(|sample| sample.arm == *arm && sample.params == *params);
+            let of_arm = samples.iter().filter(|sample| sample.arm == *arm);
             let values: Vec<f64> = of_arm.filter_map(|sample| sample.values.get(name).copied()).collect();
             let summary = sample::summary(&values)?;
             let half = summary.half_width()?;
             widest = widest.max(if half == 0.0 { 0.0 } else { half / summary.mean.abs() });
         }
         for arm in arms.iter().filter(|arm| **arm != baseline && arms.len() > 1) {
-            let pairs = pairs(samples, name, params, arm, baseline);
+            let pairs = pairs(&samples, name, arm, baseline);
             // Where a measure is 0 there is no ratio, and more repetitions would not help.
             let Some(ratio) = sample::paired_ratio(&pairs) else { continue };
             let [low, high] = ratio.ci95?;

@@ -37,11 +37,15 @@ pub(crate) fn processes(
     batch: Option<i64>,
     run: Option<i64>,
 ) -> Result<Vec<Process>> {
-    let mut select = store.prepare_cached(
+    // With `+`, SQLite looks a run's processes up by the run, and not among all of the batch.
+    let which = match run {
+        Some(_) => "(run = ?3 OR run IS NULL) AND +batch = (SELECT batch FROM run WHERE id = ?3 AND batch = coalesce(?2, batch))",
+        None => "?3 IS NULL AND (?2 IS NULL OR batch = ?2)",
+    };
+    let mut select = store.prepare_cached(&format!(
         "SELECT id, batch, run, node, started_us, ended_us, command FROM process \
-         WHERE tool = ?1 AND started_us NOT NULL AND (?2 IS NULL OR batch = ?2) \
-         AND (?3 IS NULL OR run = ?3 OR (run IS NULL AND batch = (SELECT batch FROM run WHERE id = ?3))) ORDER BY id",
-    )?;
+         WHERE tool = ?1 AND started_us NOT NULL AND {which} ORDER BY id"
+    ))?;
     let process = |row: &rusqlite::Row<'_>| {
         Ok(Process {
             id: row.get(0)?,

@@ -158,6 +158,7 @@ unsafe impl VTab for Lines {
             source: &self.source,
             left: VecDeque::new(),
             runs: Vec::new(),
+            places: BTreeMap::new(),
             row: None,
             number: 0,
         })
@@ -179,7 +180,10 @@ struct Cursor<'vtab> {
     source: &'vtab Source,
     /// By batch.
     left: VecDeque<Rows>,
+    /// By their start.
     runs: Vec<Span>,
+    /// Where each run is among these.
+    places: BTreeMap<i64, usize>,
     row: Option<Vec<Value>>,
     number: i64,
 }
@@ -201,11 +205,13 @@ unsafe impl VTabCursor for Cursor<'_> {
         let (batch, run) = (argument(BATCH), argument(RUN));
         let mut select = self.store.prepare_cached(
             "SELECT started_us, ended_us, id FROM run \
-             WHERE ended_us NOT NULL AND (?1 IS NULL OR batch = ?1) AND (?2 IS NULL OR id = ?2) ORDER BY started_us",
+             WHERE ended_us NOT NULL AND (?1 IS NULL OR batch = ?1) AND id BETWEEN ?2 AND ?3 ORDER BY started_us",
         )?;
         let span =
             |row: &rusqlite::Row<'_>| Ok(Span { from_us: row.get(0)?, to_us: row.get(1)?, run: row.get(2)? });
-        self.runs = select.query_map([batch, run], span)?.collect::<Result<_>>()?;
+        let values = (batch, run.unwrap_or(i64::MIN), run.unwrap_or(i64::MAX));
+        self.runs = select.query_map(values, span)?.collect::<Result<_>>()?;
+        self.places = self.runs.iter().enumerate().map(|(place, span)| (span.run, place)).collect();
         drop(select);
         let window = run.map(|_| self.runs.first().map_or((0, 0), |span| (span.from_us, span.to_us)));
         self.left.clear();
@@ -234,7 +240,7 @@ unsafe impl VTabCursor for Cursor<'_> {
             };
             let (batch, of_run, node) = (process.batch, process.run, process.node.clone());
             let span = match of_run {
-                Some(run) => self.runs.iter().find(|span| span.run == run),
+                Some(run) => self.places.get(&run).map(|place| &self.runs[*place]),
                 None => self.run_at(record.at_us),
             };
             let seconds = span.map(|span| (record.at_us - span.from_us) as f64 / 1e6);

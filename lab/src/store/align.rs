@@ -2,6 +2,10 @@
 
 use rusqlite::Connection;
 
+/// Finds the comparisons of a process among all of its node. A store without it reads the same, so it is no part of the format.
+pub(super) const INDEX: &str =
+    "CREATE INDEX IF NOT EXISTS clock_head ON clock (batch, node, at_us - offset_us)";
+
 /// Comparisons of one session, in order.
 #[derive(Debug, Default)]
 pub(crate) struct Alignment {
@@ -20,14 +24,15 @@ impl Alignment {
         ended_us: Option<i64>,
     ) -> rusqlite::Result<Self> {
         let mut select = store.prepare_cached(
-            "SELECT at_us, offset_us FROM clock WHERE batch = ?1 AND node = ?2 ORDER BY at_us - offset_us",
+            "WITH mine AS NOT MATERIALIZED (SELECT *, at_us - offset_us AS head_us FROM clock WHERE batch = ?1 AND node = ?2), \
+             first(us) AS (SELECT coalesce((SELECT head_us FROM mine WHERE head_us <= ?3 ORDER BY 1 DESC LIMIT 1), \
+                                           (SELECT head_us FROM mine ORDER BY 1 LIMIT 1))) \
+             SELECT at_us, offset_us FROM mine \
+             WHERE head_us BETWEEN (SELECT us FROM first) AND (SELECT max(us, ?4) FROM first) ORDER BY head_us",
         )?;
-        let rows = select.query_map((batch, node), |row| Ok((row.get(0)?, row.get(1)?)))?;
-        let mut rows: Vec<(i64, i64)> = rows.collect::<Result<_, _>>()?;
-        let head_us = |row: &(i64, i64)| row.0 - row.1;
-        rows.truncate(rows.partition_point(|row| ended_us.is_none_or(|end| head_us(row) <= end)).max(1));
-        let first = rows.partition_point(|row| head_us(row) <= started_us).saturating_sub(1);
-        Ok(Self { points: rows.split_off(first.min(rows.len())) })
+        let values = (batch, node, started_us, ended_us.unwrap_or(i64::MAX));
+        let points = select.query_map(values, |row| Ok((row.get(0)?, row.get(1)?)))?;
+        Ok(Self { points: points.collect::<Result<_, _>>()? })
     }
 
     /// Converts a node's time to the head node's.
@@ -83,5 +88,6 @@ mod tests {
         assert_eq!(of(600, Some(2_000)).points, [(1_000, 500), (2_000, 500)]);
         assert_eq!(of(3_100, None).points, [(2_600, -400), (3_600, -400)]);
         assert_eq!(of(3_100, Some(3_200)).points, [(2_600, -400)]);
+        assert_eq!(of(0, Some(100)).points, [(1_000, 500)], "none was made before");
     }
 }

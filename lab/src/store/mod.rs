@@ -47,6 +47,7 @@ fn open_or_create(path: &Path) -> Result<Connection, Failure> {
     let store = Connection::open(path).map_err(failed)?;
     store.busy_timeout(Duration::from_secs(10)).map_err(failed)?;
     check(&store, path)?;
+    store.execute_batch(align::INDEX).map_err(failed)?;
     // Lines may be stored before the row of their process.
     store.execute_batch("PRAGMA synchronous = normal; PRAGMA foreign_keys = off").map_err(failed)?;
     Ok(store)

@@ -11,7 +11,7 @@ use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use crate::error::{Error, Result};
 use crate::result::Facts;
 use crate::spec::{Param, param};
-pub(crate) use places::Binding;
+pub(crate) use places::{Binding, unit_of};
 
 /// The parameter of the kernels that have threads.
 pub(crate) const THREADS: Param = param("threads", "threads of each rank (default: OMP_NUM_THREADS, else 1)");

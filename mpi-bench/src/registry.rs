@@ -13,6 +13,7 @@ pub fn all() -> Vec<Entry> {
     entries.extend(io::entries());
     entries.extend(kernels::micro::entries());
     entries.push(entry::<kernels::hpcg::Hpcg>());
+    entries.extend(kernels::micro::exits::entries());
     entries
 }
 

@@ -40,8 +40,13 @@ pub fn screen(rows: &[Row]) -> String {
     let headlines: Vec<(String, Key, &Row)> = keyed(rows).into_iter().filter_map(headline).collect();
     let (sized, single): (Vec<_>, Vec<_>) =
         headlines.into_iter().partition(|(_, key, row)| message_size(key, row).is_some());
-    let left = by_variant(&single);
-    let right = over_size(&sized);
+    let (mut left, mut right) = (by_variant(&single), over_size(&sized));
+    // The end of a long left table goes below the right one, after an empty line and its head.
+    let moved = left.len().saturating_sub(right.len() + 2) / 2;
+    if moved > 0 && !right.is_empty() {
+        right.extend([String::new(), left[0].clone()]);
+        right.extend(left.split_off(left.len() - moved));
+    }
     let mut screen = String::new();
     for at in 0..left.len().max(right.len()) {
         let [left, right] = [&left, &right].map(|lines| lines.get(at).map_or("", String::as_str));

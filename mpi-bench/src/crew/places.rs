@@ -109,7 +109,7 @@ fn sysfs(cpu: usize, name: &str) -> Option<String> {
 }
 
 /// A text that is the same for the CPUs of one core, socket and so on.
-fn unit_of(kind: &str, cpu: usize) -> Option<String> {
+pub(crate) fn unit_of(kind: &str, cpu: usize) -> Option<String> {
     match kind {
         "threads" => Some(cpu.to_string()),
         "cores" => sysfs(cpu, "topology/thread_siblings_list"),

@@ -4,6 +4,7 @@ mod accept;
 mod compare;
 mod corruption;
 mod driver;
+mod exits;
 mod fabric;
 mod field;
 mod field_io;

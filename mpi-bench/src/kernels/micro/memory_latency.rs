@@ -11,7 +11,7 @@ use crate::setup::{Setup, Size};
 use crate::team::Team;
 use crate::watchdog::timed_out;
 
-const LINE_BYTES: u64 = 4 * LINE as u64;
+pub(super) const LINE_BYTES: u64 = 4 * LINE as u64;
 /// Far beyond the caches and the reach of a TLB with base pages.
 const DEFAULT_MAX_BYTES: u64 = 1 << 30;
 /// Lines are numbered by 32 bits.
@@ -36,12 +36,18 @@ pub(super) struct MemoryLatency {
     ends: [u32; 2],
 }
 
-fn chain(order: &[u32], pages: Pages) -> Result<Array<u32>> {
-    let mut chain = Array::zeroed(order.len() * LINE, pages)?;
+/// An array of so many `lines`, in which those of `order` form a ring.
+pub(super) fn chain(order: &[u32], lines: usize, pages: Pages) -> Result<Array<u32>> {
+    let mut chain = Array::zeroed(lines * LINE, pages)?;
     for (line, next) in order.iter().zip(order.iter().cycle().skip(1)) {
         chain[*line as usize * LINE] = *next;
     }
     Ok(chain)
+}
+
+/// The percentage of an array of `bytes` that has got huge pages, if the process had `before` bytes of them without it.
+pub(super) fn huge_percent(before: u64, bytes: u64) -> f64 {
+    100.0 * huge_page_bytes().saturating_sub(before).min(bytes) as f64 / bytes as f64
 }
 
 fn follow(chain: &[u32], from: u32, loads: usize) -> u32 {
@@ -86,10 +92,10 @@ impl Kernel for MemoryLatency {
         let mut order = Array::zeroed(lines as usize, Pages::Base)?;
         order.iter_mut().zip(0..).for_each(|(line, number)| *line = number);
         Rng::new(setup.seed).shuffle(&mut order);
-        let base = chain(&order, Pages::Base)?;
+        let base = chain(&order, order.len(), Pages::Base)?;
         let before = huge_page_bytes();
-        let huge = chain(&order, Pages::Huge)?;
-        let huge_percent = 100.0 * huge_page_bytes().saturating_sub(before).min(bytes) as f64 / bytes as f64;
+        let huge = chain(&order, order.len(), Pages::Huge)?;
+        let huge_percent = huge_percent(before, bytes);
         Ok(Self { ends: [order[0]; 2], order, chains: [base, huge], huge_percent, loads, at: 0 })
     }
 
@@ -135,7 +141,7 @@ mod tests {
     #[test]
     fn a_chain_visits_the_lines_in_order_and_starts_over() {
         let order = [3, 0, 4, 1, 2];
-        let chain = chain(&order, Pages::Base).expect("small");
+        let chain = chain(&order, order.len(), Pages::Base).expect("small");
         for loads in [1, 4, 5, BATCH, 2 * BATCH + 1] {
             assert_eq!(follow(&chain, 3, loads), order[loads % 5], "{loads}");
         }

@@ -3,6 +3,7 @@
 
 mod cpu;
 mod detour;
+pub(crate) mod exits;
 mod memory_latency;
 mod net_matrix;
 mod node_hpl;

@@ -27,6 +27,7 @@ echo "flags=$(sed -n -E 's/^(flags|Features)[^:]*: //p' /proc/cpuinfo | head -n 
 echo "sockets=$(sort -u /sys/devices/system/cpu/cpu*/topology/physical_package_id 2>/dev/null | wc -l)"
 echo "numa_nodes=$(ls /sys/devices/system/node 2>/dev/null | grep -c '^node[0-9]')"
 echo "thp=$(sed 's/.*\[\(.*\)\].*/\1/' /sys/kernel/mm/transparent_hugepage/enabled 2>/dev/null)"
+echo "clocksource=$(cat /sys/devices/system/clocksource/clocksource0/current_clocksource 2>/dev/null)"
 for tool in TOOLS; do command -v "$tool" >/dev/null || echo "missing=$tool"; done"#;
 
 /// Facts that a node reported about itself.
@@ -43,6 +44,7 @@ pub(super) fn prepare(runner: &mut Runner<'_>) -> Result<(), BatchError> {
         let pause = runner.hosts().iter().map(|host| (host.name.clone(), knobs::pause_daemon())).collect();
         runner.on_hosts(pause, None)?;
         fail_if_any(&add_facts_from_hosts(runner, &mut facts)?)?;
+        add_checkups(runner, &mut facts)?;
     }
     let (batch, nodes) = (runner.batch, runner.experiment.nodes.clone());
     runner.writer.run(move |store| {
@@ -83,6 +85,25 @@ fn add_facts_from_hosts(
         facts.entry(guest.name.clone()).or_default().extend(told);
     }
     Ok(unknown)
+}
+
+/// Runs `trimtabctl checkup` on the hosts that have it, and gives each guest the findings that concern it.
+fn add_checkups(runner: &mut Runner<'_>, facts: &mut IndexMap<String, Facts>) -> Result<(), BatchError> {
+    let job = |host: &&Node| {
+        let command = overhead::checkup::SCRIPT.to_owned();
+        Job { node: host.name.clone(), role: Role::Facts, run: None, tool: None, command }
+    };
+    let jobs = runner.hosts().iter().map(job).collect();
+    for (host, told) in ask(runner, jobs)? {
+        let Some(report) = told.get("checkup").and_then(|text| serde_json::from_str(text).ok()) else {
+            continue;
+        };
+        for guest in runner.experiment.nodes.iter().filter(|node| node.host.as_ref() == Some(&host)) {
+            let advice = overhead::checkup::advice_for(guest, &report);
+            facts.entry(guest.name.clone()).or_default().extend(advice.map(|it| ("advice".to_owned(), it)));
+        }
+    }
+    Ok(())
 }
 
 /// A job for each profiler on each of its nodes.

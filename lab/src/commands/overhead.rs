@@ -39,9 +39,11 @@ pub(super) fn overhead(path: &Path, batch: Option<i64>, format: OutputFormat) ->
         );
     }
     if format.csv {
-        let head =
-            ["guest", "host", "area", "measure", "delivers", "from", "to", "verdict", "causes", "cures"]
-                .map(str::to_owned);
+        let head = [
+            "guest", "host", "area", "measure", "delivers", "from", "to", "verdict", "causes", "cures",
+            "kinds",
+        ]
+        .map(str::to_owned);
         let rows =
             guests.iter().flat_map(|guest| guest.parts.iter().map(move |part| Ok(csv_row(guest, part))));
         return output::table(format, &head, rows);
@@ -60,8 +62,9 @@ pub(super) fn overhead(path: &Path, batch: Option<i64>, format: OutputFormat) ->
         )?;
         notes(guest).for_each(|note| say!("{note}"));
         for (number, cause) in (1..).zip(causes(guest)) {
-            say!("({number}) {}: {}", cause.cause, cause.cure);
-            cause.advice.iter().flat_map(|advice| advice.xml.lines()).for_each(|line| say!("      {line}"));
+            say!("({number}) {}: {}", named(cause), cause.cure);
+            let lines = checkup_adds(cause).into_iter().chain(steps(cause));
+            lines.for_each(|line| say!("      {line}"));
         }
     }
     Ok(())
@@ -89,23 +92,9 @@ pub(super) fn blocks(guests: &[Overhead<'_>]) -> Vec<Block> {
         blocks.push(Block::Table(losses(guest)));
         blocks.extend(notes(guest).map(Block::Text));
         for (number, cause) in (1..).zip(causes(guest)) {
-            let said = cause
-                .advice
-                .as_ref()
-                .map(|advice| format!(" trimtabctl advice: {} {}", advice.reason, advice.cure));
-            blocks.push(Block::Text(format!(
-                "({number}) {}. Cure: {}.{}",
-                cause.cause,
-                cause.cure,
-                said.unwrap_or_default()
-            )));
-            blocks.extend(cause.advice.as_ref().map(|advice| Block::Code(advice.xml.clone())));
-        }
-        if guest.recorded.advice().is_none() {
-            blocks.push(Block::Text(format!(
-                "trimtabd on {} gave no advice, so the cures have no XML.",
-                guest.host
-            )));
+            let more = checkup_adds(cause).map(|text| format!(" {text}")).unwrap_or_default();
+            blocks.push(Block::Text(format!("({number}) {}. Cure: {}.{more}", named(cause), cause.cure)));
+            blocks.extend(Some(steps(cause).join("\n")).filter(|code| !code.is_empty()).map(Block::Code));
         }
         let rows =
             guest.recorded.table().into_iter().map(|(name, value)| vec![name.to_owned(), value]).collect();
@@ -116,6 +105,23 @@ pub(super) fn blocks(guests: &[Overhead<'_>]) -> Vec<Block> {
         ));
     }
     blocks
+}
+
+/// The cause, after the checkup's name for it.
+fn named(cause: &Cause) -> String {
+    cause.kind.as_ref().map(|kind| format!("[{kind}] ")).unwrap_or_default() + &cause.cause
+}
+
+/// The checkup's words, with their warnings, unless the cause is in those words already.
+fn checkup_adds(cause: &Cause) -> Option<String> {
+    let advice = cause.advice.as_ref().filter(|advice| !advice.reason.starts_with(&cause.cause))?;
+    Some(format!("The checkup says: {} {}", advice.reason, advice.cure).trim_end().to_owned())
+}
+
+/// The checkup's commands, and the XML that they change.
+fn steps(cause: &Cause) -> Vec<String> {
+    let Some(advice) = &cause.advice else { return Vec::new() };
+    advice.commands.iter().cloned().chain(advice.xml.lines().map(str::to_owned)).collect()
 }
 
 fn chart(name: String, title: String, bars: impl Iterator<Item = (String, Option<Bar>)>) -> Block {
@@ -185,7 +191,13 @@ fn notes(guest: &Overhead<'_>) -> impl Iterator<Item = String> {
     let load = guest.misfit().map(|(cpus, ranks)| {
         format!("It has {cpus} vCPUs, but was loaded with {ranks} ranks: set `vcpus` under [factors].")
     });
-    network.into_iter().chain(load)
+    let checkup = guest.recorded.advice().is_none().then(|| {
+        format!(
+            "`trimtabctl checkup` gave no report on {}, so its findings and commands are missing.",
+            guest.host
+        )
+    });
+    network.into_iter().chain(load).chain(checkup)
 }
 
 /// The causes of all its losses, each once.
@@ -240,7 +252,8 @@ fn csv_row(guest: &Overhead<'_>, part: &Part) -> Vec<Value> {
     let end = |at: usize| Some(part.delivers?.ci95?[at]);
     let joined = |text: fn(&Cause) -> &str| part.causes.iter().map(text).collect::<Vec<_>>().join("; ");
     let (causes, cures, delivers) =
-        (joined(|it| &it.cause), joined(|it| it.cure), part.delivers.map(|it| it.value));
+        (joined(|it| &it.cause), joined(|it| &it.cure), part.delivers.map(|it| it.value));
+    let kinds = Vec::from_iter(part.causes.iter().filter_map(|it| it.kind.as_deref())).join("; ");
     cells![
         guest.guest.name,
         guest.host,
@@ -251,7 +264,8 @@ fn csv_row(guest: &Overhead<'_>, part: &Part) -> Vec<Value> {
         end(1),
         verdict(part),
         causes,
-        cures
+        cures,
+        kinds
     ]
 }
 

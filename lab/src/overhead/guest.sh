@@ -11,6 +11,7 @@ virsh -q dumpxml --domain "$domain" | awk '
     disk && /^      <driver / { cache = value("cache"); thread = value("iothread") != "-" ? "yes" : "-" }
     disk && /^        <iothreads>/ { thread = "yes" }
     disk && /^      <target / { print "disks=" value("dev") "," (is_cd ? "cdrom" : value("bus")) "," cache "," thread; disk = 0 }
+    /^    <memballoon / { print "returns_pages=" value("freePageReporting") }
     /^    <interface / { card = 1 }
     card && /^      <model / { print "cards=" value("type") }
     /^    <\/interface>/ { card = 0 }'
@@ -29,4 +30,3 @@ awk '
     $1 ~ /_Hugetlb:/ { huge += $2; all += $2 }
     $1 ~ /^(Anonymous|Pss_Shmem):/ { all += $2 }
     END { if (all > 0) printf "huge_pages=%.0f\n", 100 * huge / all }' "/proc/$(cat "/run/libvirt/qemu/$domain.pid")/smaps_rollup" 2>/dev/null
-trimtabctl --json advice -- "$domain" 2>/dev/null | sed 's/^/advice=/'

@@ -1,6 +1,7 @@
 //! What guests deliver of their hosts' speed in an experiment with `[overhead]`, and what was recorded that may explain each loss.
 
 mod causes;
+pub(crate) mod checkup;
 mod recorded;
 
 pub(crate) use causes::Cause;

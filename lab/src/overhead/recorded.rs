@@ -1,5 +1,6 @@
 //! What a batch has recorded about a guest and its host.
 
+use super::checkup::Advice;
 use crate::identify;
 use crate::records::{self, Rows};
 use crate::spec::Node;
@@ -41,16 +42,6 @@ impl Facts {
             store.query_row(sql, (batch, node), |row| row.get::<_, Option<String>>(0)).optional()?.flatten();
         Ok(text.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default())
     }
-}
-
-/// One piece of `trimtabctl advice`.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, serde::Serialize)]
-pub(crate) struct Advice {
-    pub(crate) reason: String,
-    pub(crate) xml: String,
-    /// What to do, with its warnings. An older trimtabctl has that in `reason`.
-    #[serde(default)]
-    pub(crate) cure: String,
 }
 
 /// A disk, as libvirt describes it.
@@ -115,9 +106,9 @@ impl Recorded {
         })
     }
 
-    /// `None` if trimtabd did not answer.
+    /// What the checkup has found; `None` if it did not run.
     pub(crate) fn advice(&self) -> Option<Vec<Advice>> {
-        serde_json::from_str(self.guest.text("advice")).ok()
+        Advice::list(self.guest.text("advice"))
     }
 
     pub(super) fn missing_flags(&self) -> Vec<&'static str> {
@@ -191,6 +182,7 @@ impl Recorded {
                 known(self.guest.number("huge_pages").map(|percent| format!("{percent} % of its memory"))),
             ),
             ("its transparent huge pages", known(Some(self.guest.text("thp").to_owned()))),
+            ("its clock source", known(Some(self.guest.text("clocksource").to_owned()))),
             ("topology", format!("{}; its host: {}", layout(&self.guest), layout(&self.host))),
             ("disk", known(self.disk().map(disk))),
             ("network cards", list(!kind.is_empty(), self.guest.text("cards").to_owned())),

@@ -51,6 +51,14 @@ pub(crate) enum Area {
     Disk,
     /// Its measures are percentages of lost time.
     Noise,
+    /// Of memory that is new to the process.
+    FirstTouch,
+    /// Of a thread that sleeps on another CPU.
+    WakeUps,
+    Unmapping,
+    Timers,
+    /// Reading it.
+    Clock,
 }
 
 /// How to reach a node, and what it runs on.

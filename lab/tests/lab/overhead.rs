@@ -47,8 +47,16 @@ END
 "#;
 
 const TRIMTABCTL: &str = r#"#!/bin/sh
-[ "$2" = advice ] || exit 3
-printf '[\n  {"reason": "It is emulated.",\n   "xml": "%s"}\n]\n' "<target dev='vda' bus='virtio'/>"
+[ "$2" = checkup ] || exit 3
+cat <<END
+{"losses": [
+  {"kind": "emulated-disk", "guest": "slow one", "reason": "It is emulated.", "cure": "Mind the driver.",
+   "xml": "<target dev='vda' bus='virtio'/>", "commands": []},
+  {"kind": "ksm", "guest": "another", "reason": "It scans.", "cure": "Stop it.", "xml": "", "commands": []},
+  {"kind": "halt-polling", "guest": null, "reason": "Polling is off.", "cure": "Turn it on.", "xml": "",
+   "commands": ["echo 200000 > halt_poll_ns"]}
+]}
+END
 "#;
 
 fn rig(file: &str) -> Rig {
@@ -86,11 +94,31 @@ fn each_loss_has_its_cause_and_advice_or_says_that_none_is_known() {
             "The worst loss: slow delivers 25 % of host (seconds)",
             "no cause is known",
             "attach the disk as virtio",
+            "The checkup says: It is emulated. Mind the driver.",
             "raise the sizes",
         ] {
             assert!(text.contains(said), "{said}: {text}");
         }
     }
+}
+
+#[test]
+fn a_finding_of_the_checkup_explains_the_losses_of_its_guests_in_its_areas() {
+    let rig = rig(&FILE.replace("compute =", "first_touch =").replace("disk =", "wake_ups ="));
+    rig.run(0);
+    let document: Value = serde_json::from_str(&rig.lab(&["overhead", "--json"]).1).expect("JSON");
+    let [good, slow] = [0, 1].map(|at| &document["guests"][at]["measures"]);
+    assert_eq!((&good[0]["verdict"], &good[0]["causes"]), (&json!("loss"), &json!([])), "another's finding");
+    assert_eq!((&slow[2]["verdict"], &slow[2]["causes"]), (&json!("loss"), &json!([])), "another area");
+    assert_eq!(slow[1]["causes"][0]["kind"], "halt-polling");
+    let text = rig.lab(&["overhead"]).1;
+    let said = "(1) [halt-polling] Polling is off: Turn it on\n      echo 200000 > halt_poll_ns\n";
+    assert!(text.ends_with(said), "{text}");
+    assert!(rig.lab(&["overhead", "--csv"]).1.contains(",Polling is off,Turn it on,halt-polling"));
+
+    std::fs::write(rig.path("trimtabctl"), "#!/bin/sh\nexit 3").expect("written");
+    rig.run(0);
+    assert!(rig.lab(&["overhead"]).1.contains("`trimtabctl checkup` gave no report on host"));
 }
 
 #[test]

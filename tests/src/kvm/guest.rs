@@ -41,6 +41,12 @@ pub(super) const CROWD: [Guest; 4] = [
     Guest { name: "neighbour", number: 16, options: "--vcpus 1,cpuset=2 --memory 1280" },
     Guest { name: "sleeper", number: 17, options: "--vcpus 1,cpuset=2 --memory 1280" },
 ];
+/// Runs trimtab-bench, with a CPU for each vCPU. Only one test defines it.
+pub(super) const BENCH: Guest = Guest {
+    name: "bench",
+    number: 18,
+    options: "--vcpus 2 --cputune vcpupin0.vcpu=0,vcpupin0.cpuset=1,vcpupin1.vcpu=1,vcpupin1.cpuset=2 --memory 1024",
+};
 pub(super) const APPS_DISK: &str = "--disk /var/lib/libvirt/images/apps.ext4,format=raw,readonly=on";
 pub(super) const ALL: [Guest; 3] = [JOB, BURNER, WRITER];
 

@@ -1,11 +1,13 @@
 //! The booted KVM host of `cargo xtask ground kvm`, and the tests that run on it.
 //!
 //! Debian 13 with its own kernel, systemd, AppArmor and polkit boots under emulation. Trimtab's packages are installed with apt, the host
-//! is rebooted, and only then do its guests start. Must not: use anything of Trimtab but its packages and their commands.
+//! is rebooted, and only then do its guests start. Must not: use anything of Trimtab but its packages and their commands, and
+//! trimtab-bench, which has no package.
 
 mod blame;
 mod cards;
 mod checkup;
+mod cures;
 mod families;
 mod guest;
 mod host;
@@ -73,6 +75,8 @@ pub enum Test {
     Offload,
     /// The same guests lose nothing to Trimtab once memory suffices. Runs only if named
     Plenty,
+    /// Three cures of the checkup make their kernels of trimtab-bench faster. Runs only if named, since it needs that program
+    Cures,
     /// A service's latency falls under Incus as under libvirt. Runs only if named, since it removes libvirt
     Incus,
     /// Purging the packages restores the guests and leaves nothing behind
@@ -90,6 +94,7 @@ impl Test {
                 &[JOB, BURNER]
             }
             Self::Swap
+            | Self::Cures
             | Self::Cluster
             | Self::LongJob
             | Self::Cards
@@ -128,6 +133,7 @@ impl Test {
             Self::Overcommit => overcommit::protection(host),
             Self::Offload => overcommit::offload(host),
             Self::Plenty => overcommit::plenty(host),
+            Self::Cures => cures::run(host),
             Self::Incus => incus::run(host),
             Self::Purge => packages::purge(host),
         }
@@ -222,7 +228,7 @@ fn prepare(host: &Host, options: &Options) -> Result<(), Fault> {
 /// Runs the chosen tests until the ground fails. A failure of Trimtab counts more than a later one of the ground.
 fn test(host: &Host, options: &Options) -> Option<Fault> {
     let is_chosen = |test: &&Test| {
-        let is_usual = test.model().is_none() && **test != Test::Incus;
+        let is_usual = test.model().is_none() && !matches!(test, Test::Cures | Test::Incus);
         options.tests.contains(test) || (options.tests.is_empty() && !options.shell && is_usual)
     };
     let (mut passed, mut failed, mut first) = (0, 0, None);

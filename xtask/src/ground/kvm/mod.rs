@@ -42,6 +42,9 @@ pub(super) fn run(packages: Option<&Path>, arguments: &[String]) -> Result<ExitC
             }
         }
     }
+    if has("cures") {
+        cmd::shown_ok(&mut workspace::build_as_for_tests(&["trimtab-bench"]))?;
+    }
     Err(cmd::become_program(&mut tests()))
 }
 

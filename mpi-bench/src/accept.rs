@@ -6,13 +6,16 @@ mod endurance;
 mod figures;
 mod groups;
 mod judge;
+mod junit;
 mod limits;
 mod makeup;
+mod noise;
 #[cfg(test)]
 mod tests;
 
 pub use draw::charts;
 pub use judge::links_are_clear;
+pub(crate) use junit::junit;
 pub(crate) use limits::Limits;
 
 use crate::document::Document;
@@ -105,7 +108,8 @@ pub(crate) fn judge_with(
         }
         findings.extend(found);
     }
-    notes.extend(groups::oversubscription(run));
+    findings.extend(noise::straggler(run, tolerance));
+    notes.extend(groups::oversubscription(run).into_iter().chain(noise::slowdown(run)));
     findings.extend(stored.and_then(|stored| groups::lost_capacity(run, stored, tolerance)));
     let (faults, remarks) = makeup::differences(run, stored, &limits);
     findings.extend(faults);

@@ -38,6 +38,7 @@ pub mod say;
 pub mod setup;
 pub mod spec;
 pub mod spread;
+mod straggler;
 pub mod summary;
 pub mod team;
 pub mod threads;

@@ -5,6 +5,7 @@
 //!
 //! After a grace period or a signal, the rank exits without MPI_Finalize and the launcher kills the others.
 
+mod signal;
 mod stall;
 
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
@@ -13,11 +14,15 @@ use std::time::{Duration, Instant};
 
 use crate::error::{Error, Exit, Result};
 use crate::{mpi_raw, say};
+pub(crate) use signal::leave_on_signal;
 pub(crate) use stall::Stall;
 
 /// The grace period after a timeout equals the timeout, clamped to these bounds.
 const MIN_GRACE: Duration = Duration::from_secs(10);
 const MAX_GRACE: Duration = Duration::from_secs(60);
+
+/// The signals that end a run.
+const SIGNALS: [i32; 3] = [libc::SIGINT, libc::SIGTERM, libc::SIGHUP];
 
 /// Names the usual time limit in messages.
 const TIMEOUT: &str = "--timeout";
@@ -152,6 +157,7 @@ pub fn timed_out() -> bool {
 ///
 /// # Errors
 /// The phase has timed out; the message names it.
+#[inline]
 pub fn check_deadline() -> Result<()> {
     match timed_out() {
         false => Ok(()),
@@ -205,7 +211,7 @@ fn block_signals() -> libc::sigset_t {
     unsafe {
         let mut set: libc::sigset_t = std::mem::zeroed();
         libc::sigemptyset(&raw mut set);
-        for signal in [libc::SIGINT, libc::SIGTERM, libc::SIGHUP] {
+        for signal in SIGNALS {
             libc::sigaddset(&raw mut set, signal);
         }
         libc::pthread_sigmask(libc::SIG_BLOCK, &raw const set, std::ptr::null_mut());
@@ -219,8 +225,12 @@ fn wait_for_signal(set: &libc::sigset_t) {
     let failed = unsafe { libc::sigwait(set, &raw mut signal) };
     if failed == 0 {
         let what = lock(&shared().phase).what.clone();
-        terminate(&format!("stopped by signal {signal} during {what}"));
+        terminate(&stopped(signal, &what));
     }
+}
+
+fn stopped(signal: i32, what: &str) -> String {
+    format!("stopped by signal {signal} during {what}")
 }
 
 /// Prints the reason on rank 0 and exits.

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{TOLERANCE, charts, judge};
+use super::{TOLERANCE, charts, judge, junit};
 use crate::burn_in::BurnIn;
 use crate::document::Document;
 use crate::keys::tests::row;
@@ -205,6 +205,32 @@ fn oversubscription_is_noted_and_fails_only_if_it_has_grown() {
     assert!(named(&run, Some(&racks(0.5))).is_empty(), "a stored run without pair_best");
     let bad_card = cluster(8, |_| 1.0, |_, b| slow_if(b == 7));
     assert_eq!(named(&retested(racks(0.5), bad_card), None), ["n7 link bandwidth"]);
+}
+
+#[test]
+fn the_node_that_the_others_wait_for_fails_unless_the_tolerance_is_wide() {
+    let mut run = even(3);
+    run.results.extend(crate::straggler::tests::rows(&[(0.1, 2.0), (0.1, 3.0), (2.0, 35.0)]));
+    assert_eq!(named(&run, None), ["n2 noise"]);
+    assert!(judge(&run, None, 0.5, &[]).passed);
+}
+
+#[test]
+fn junit_has_a_case_for_each_node_and_keeps_text_as_text() {
+    let mut run = cluster(4, |n| slow_if(n == 1), |a, b| slow_if((a, b) == (0, 2)));
+    run.acceptance = Some(judge(&run, None, TOLERANCE, &["<a> & \"b\"\x1b".to_owned()]));
+    let xml = String::from_utf8(junit(&run).unwrap()).unwrap();
+    let xml = roxmltree::Document::parse(&xml).unwrap();
+    let cases = xml.descendants().filter(|it| it.has_tag_name("testcase"));
+    let cases: Vec<_> = cases.map(|it| (it.attribute("name").unwrap(), it.first_element_child())).collect();
+    let kinds: Vec<_> = cases
+        .iter()
+        .map(|(name, it)| (*name, it.and_then(|it| it.attribute("type")).unwrap_or("")))
+        .collect();
+    let nodes = [("n0", ""), ("n1", "compute"), ("n2", ""), ("n3", "")];
+    assert_eq!(kinds, [&[("cluster", "kernel"), ("links", "link bandwidth")], &nodes[..]].concat());
+    assert_eq!(cases[0].1.unwrap().attribute("message"), Some("<a> & \"b\"\u{fffd}"));
+    assert_eq!(["tests", "failures"].map(|key| xml.root_element().attribute(key)), [Some("6"), Some("3")]);
 }
 
 #[test]

@@ -11,13 +11,14 @@ use crate::accept::{self, Limits};
 use crate::document::Document;
 use crate::driver::burn_in::Plan;
 use crate::driver::{Item, Star, UntilClear};
+use crate::entry::Entry;
 use crate::error::{Error, Result};
-use crate::setup::{ParamMap, Size};
+use crate::setup::{Size, param_text};
 use crate::spread::NODE_HPL;
 use crate::team::Team;
-use crate::{host, registry};
+use crate::{host, output, registry, straggler};
 
-pub(super) const KERNELS: [&str; 3] = ["dgemm", "stream", "net-matrix"];
+const KERNELS: [&str; 4] = ["dgemm", "stream", "net-matrix", straggler::KERNEL];
 /// Fixed, so that a stored run stays comparable when memory is added or lost.
 pub(super) const SIZE: Size = Size::Bytes(256 << 20);
 const LAPS: u32 = 5;
@@ -50,6 +51,9 @@ pub(super) struct AcceptOptions {
     /// Suite accept: how much of the free memory the burn-in tests (default: 80%; required in guests, and for nodes that share a machine)
     #[arg(long, value_name = "PERCENT", value_parser = parse_percent, requires = "duration")]
     memory: Option<f64>,
+    /// Suite accept: write the verdict as JUnit XML, with a test case for each node
+    #[arg(long, value_name = "FILE")]
+    pub(super) junit: Option<PathBuf>,
 }
 
 fn parse_duration(text: &str) -> Result<Duration, String> {
@@ -79,6 +83,12 @@ pub(super) fn hpl_item(other: &Item) -> Item {
 }
 
 impl AcceptOptions {
+    /// The suite's kernels. Noise needs all nodes at once, so it is not measured in turns.
+    pub(super) fn kernels(&self) -> Vec<Entry> {
+        let names = KERNELS.into_iter().filter(|name| !self.in_turns || *name != straggler::KERNEL);
+        names.filter_map(registry::find).collect()
+    }
+
     pub(super) fn burn_in(&self) -> Option<Plan> {
         Some(Plan { duration: self.duration?, memory: self.memory.unwrap_or(BURN_IN_MEMORY) })
     }
@@ -129,15 +139,25 @@ impl AcceptOptions {
         if self.in_turns { Star::InTurns } else { Star::ByNode }
     }
 
-    /// Adds the suite's parameters where the user gave none. 31 rounds reach all links of up to 32 nodes.
-    pub(super) fn complete(&self, params: &mut ParamMap) {
+    /// Adds the suite's parameters where the user gave none. 31 rounds reach all links of up to 32 nodes. They also load the links, so
+    /// the noise is measured without load.
+    pub(super) fn complete(&self, item: &mut Item) {
         let mode = if self.in_turns { "alone" } else { "together" };
         let retest = self.tolerance().to_string();
-        for (name, value) in
-            [("between", "nodes"), ("rounds", "31"), ("latency", "yes"), ("mode", mode), ("retest", &retest)]
-        {
-            if !params.contains_key(name) {
-                params.entry(format!("net-matrix.{name}")).or_insert_with(|| value.to_owned());
+        let own: &[(&str, &str)] = match item.entry.spec.name {
+            "net-matrix" => &[
+                ("between", "nodes"),
+                ("rounds", "31"),
+                ("latency", "yes"),
+                ("mode", mode),
+                ("retest", &retest),
+            ],
+            straggler::KERNEL => &[("seconds", "1"), ("load", "no")],
+            _ => &[],
+        };
+        for (name, value) in own {
+            if param_text(&item.params, item.entry.spec, name).is_none() {
+                item.params.insert(format!("{}.{name}", item.entry.spec.name), (*value).to_owned());
             }
         }
     }
@@ -145,7 +165,7 @@ impl AcceptOptions {
     /// Reads the files of `--against` and `--limits`.
     ///
     /// # Errors
-    /// One is unreadable or invalid, or would be replaced by the results in `json`.
+    /// One is unreadable or invalid, or would be replaced by the results in `json` or by the JUnit file.
     pub(super) fn references(&self, json: Option<&Path>) -> Result<References> {
         let limits =
             self.limits.as_deref().map(|path| Limits::read(path, self.duration.is_some())).transpose();
@@ -153,16 +173,24 @@ impl AcceptOptions {
             limits: limits.map_err(|error| Error::Usage(error.to_string()))?,
             stored: self.stored()?,
         };
-        self.spare_references(json).map(|()| references)
+        self.spare_references("--json", json)?;
+        self.spare_references("--junit", self.junit.as_deref()).map(|()| references)
     }
 
-    /// Fails if results in `json` would replace the file of `--against` or `--limits`.
-    pub(super) fn spare_references(&self, json: Option<&Path>) -> Result<()> {
-        let written = json.and_then(|path| path.canonicalize().ok());
+    /// Writes the file of `--junit`. Until the verdict `is_final`, only one that can be written again.
+    pub(super) fn write_junit(&self, run: &Document, is_final: bool) -> Result<()> {
+        let path = self.junit.as_deref().filter(|path| is_final || output::is_file(path));
+        self.spare_references("--junit", path)?;
+        path.and_then(|path| Some(output::write_bytes(path, &accept::junit(run)?))).unwrap_or(Ok(()))
+    }
+
+    /// Fails if the file that `option` writes would replace that of `--against` or `--limits`.
+    pub(super) fn spare_references(&self, option: &str, file: Option<&Path>) -> Result<()> {
+        let written = file.and_then(|path| path.canonicalize().ok());
         let is_written = |path: &&PathBuf| written.is_some() && path.canonicalize().ok() == written;
         match self.against.iter().chain(&self.limits).find(is_written) {
             Some(path) => Err(Error::Usage(format!(
-                "--json would replace {}, by which this run is judged",
+                "{option} would replace {}, by which this run is judged",
                 path.display()
             ))),
             None => Ok(()),

@@ -32,7 +32,7 @@ pub(super) enum Suite {
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct RunOptions {
-    /// Problem size: auto (based on the smallest node's free memory), quick, a class (S W A B C), or bytes per rank
+    /// Problem size: auto (based on the smallest node's free memory), quick, a class (S W A B C D E), or bytes per rank
     /// (256MiB)
     #[arg(long, value_name = "SIZE")]
     pub(super) size: Option<Size>,
@@ -62,7 +62,7 @@ pub(super) struct RunOptions {
     /// Random seed
     #[arg(long, default_value_t = 1)]
     pub(super) seed: u64,
-    /// Time limit for each phase of a kernel, in seconds, or `none` (default: 3600; none if HPL or HPCG runs, except in suites quick and accept)
+    /// Time limit for each phase of a kernel, in seconds, or `none` (default: 3600; none for the classes D and E, and if HPL or HPCG runs, except in suites quick and accept)
     #[arg(long, value_name = "SECONDS", value_parser = parse_timeout)]
     pub(super) timeout: Option<Timeout>,
     /// Directory for the files of I/O kernels

@@ -17,7 +17,7 @@ use crate::io::scratch::require_space;
 use crate::io::{head, in_use};
 use crate::janitor::TempPath;
 use crate::setup::parse_bytes;
-use crate::{output, say, watchdog};
+use crate::{output, say};
 
 /// iozone's options.
 #[derive(Debug, Clone)]
@@ -297,8 +297,7 @@ pub(super) fn run(args: &IozoneArgs) -> Result<Exit> {
     for word in args.all("rest") {
         say::warn(&format!("{word}: belongs to no option, ignored"));
     }
-    launch::without_mpi(|| {
-        watchdog::phase("iozone", None);
+    launch::without_mpi("iozone", || {
         args.text("worksheet").map_or(Ok(()), |path| output::check(Path::new(path)))?;
         if options.counts.is_empty() { table(args, &options) } else { throughput(args, &options) }
     })

@@ -45,7 +45,9 @@ pub(super) fn run(selection: &Selection, options: &RunOptions) -> Result<Exit> {
             roll_call::hold(world, patience, |dead| report::dead_paths(world, selection, options, dead));
         }
     };
-    start(selection.timeout(options.timeout), try_paths, |world| run_on(world, selection, options))
+    start(selection.timeout(options.timeout, options.size), try_paths, |world| {
+        run_on(world, selection, options)
+    })
 }
 
 /// Starts the watchdog and MPI, then runs `body` on all ranks. Rank 0 prints its error before any rank exits, since
@@ -114,26 +116,25 @@ pub(super) fn on_first_ranks(
     Ok(world.max_u64(world.agree(errors)?))
 }
 
-/// Runs `body` in one process, without MPI.
+/// Runs `body`, which messages call `what`, without MPI, a time limit or other threads.
 ///
 /// # Errors
 /// `body` fails, or a launcher started several processes.
-pub(super) fn without_mpi(body: impl FnOnce() -> Result<Exit>) -> Result<Exit> {
+pub(super) fn without_mpi(what: &str, body: impl FnOnce() -> Result<Exit>) -> Result<Exit> {
     launcher::reject_copies()?;
-    // Forks, so it has to precede any thread.
     let _janitor = janitor::start()?;
-    watchdog::start(0)?;
+    watchdog::leave_on_signal(what);
     body()
 }
 
 /// Runs the selected kernels once MPI is up. All ranks return the same error.
 pub(super) fn run_on(world: &Team, selection: &Selection, options: &RunOptions) -> Result<Exit> {
-    world.agree(check_paths(world, options, selection.hpcc_output()))?;
+    world.agree(check_paths(world, options, selection))?;
     let accept = selection.accept.as_ref();
     let references = world
         .on_root(|| accept.map_or(Ok(References::default()), |it| it.references(options.json.as_deref())))?;
     accept.map_or(Ok(()), |suite| suite.check_memory(world))?;
-    let timeout = selection.timeout(options.timeout);
+    let timeout = selection.timeout(options.timeout, options.size);
     warn_of_shared_cpus(world);
     let Chosen { mut items, hpl, .. } = choose(selection, options, world)?;
     if accept.is_some_and(|suite| world.any(suite.needs_hpl(&references))) {
@@ -141,9 +142,9 @@ pub(super) fn run_on(world: &Team, selection: &Selection, options: &RunOptions) 
     }
     let auto_bytes = setup::auto_bytes(driver::free_bytes_per_rank(world)?);
     let hpcc = selection.hpcc_output().map(|output| (output, hpl));
-    let mut report = Report::new(world, &items, options, auto_bytes, hpcc);
+    let mut report = Report::new(world, &items, (options, accept), auto_bytes, hpcc);
     let screen = selection.screen();
-    let show = |text: &str| report::show(options, screen, text);
+    let show = |text: &str| report::show(options, selection, text);
     let settings = Options {
         variants: options.variant.clone().or_else(|| accept.map(|_| vec![Variant::Star, Variant::Mpi])),
         star: accept.map_or(Star::All, AcceptOptions::star),
@@ -156,7 +157,7 @@ pub(super) fn run_on(world: &Team, selection: &Selection, options: &RunOptions) 
         auto_bytes,
     };
     let tell = |step: Step<'_>| match step {
-        Step::Begun => report.begin(accept),
+        Step::Begun => report.begin(),
         Step::Ended(outcome) => {
             if screen == Screen::Figures || !outcome.verified {
                 show(&print::outcome(outcome));
@@ -167,7 +168,7 @@ pub(super) fn run_on(world: &Team, selection: &Selection, options: &RunOptions) 
     let mut finished = driver::run_in_steps(world, &items, &settings, tell, |words| say::warn(&words))?;
     if let Some(plan) = accept.and_then(AcceptOptions::burn_in).filter(|_| finished.exit != Exit::Usage) {
         if world.is_root() {
-            report.conclude(&finished, accept, &references);
+            report.conclude(&finished, &references);
             report.before_burn_in();
         }
         let nodes = driver::burn_in::run(world, &hpl_item(&items[0]), &settings, plan);
@@ -180,7 +181,7 @@ pub(super) fn run_on(world: &Team, selection: &Selection, options: &RunOptions) 
     watchdog::phase("the report", timeout);
     let mut rejected = false;
     if world.is_root() {
-        rejected = !report.conclude(&finished, accept, &references);
+        rejected = !report.conclude(&finished, &references);
         show(&report.closing(screen));
     }
     world.agree(report.finish(world, &finished))?;
@@ -223,7 +224,7 @@ fn choose(selection: &Selection, options: &RunOptions, world: &Team) -> Result<C
 }
 
 /// Checks up front that `--dir` exists on every rank and that rank 0 can write the output files.
-fn check_paths(world: &Team, options: &RunOptions, hpcc_output: Option<&Path>) -> Result<()> {
+fn check_paths(world: &Team, options: &RunOptions, selection: &Selection) -> Result<()> {
     let directory = |option: &str, path: &Path| match path.is_dir() {
         true => Ok(()),
         false => Err(Error::Usage(format!("{option}: {} is not a directory", path.display()))),
@@ -240,5 +241,6 @@ fn check_paths(world: &Team, options: &RunOptions, hpcc_output: Option<&Path>) -
         }
         output::check(json)?;
     }
-    hpcc_output.map_or(Ok(()), output::check)
+    let junit = selection.accept.as_ref().and_then(|suite| suite.junit.as_deref());
+    selection.hpcc_output().into_iter().chain(junit).try_for_each(output::check)
 }

@@ -1,4 +1,4 @@
-//! A run's output files, written by rank 0: JSON, charts and hpccoutf.txt.
+//! A run's output files, written by rank 0: JSON, charts, JUnit XML and hpccoutf.txt.
 //!
 //! The JSON is rewritten after every kernel and marked as unfinished, because a long job may be killed without warning.
 
@@ -32,6 +32,8 @@ type Hpcc<'a> = Option<(&'a Path, Option<HplInput>)>;
 /// The files of one run.
 pub(super) struct Report<'a> {
     options: &'a RunOptions,
+    /// The options of suite accept, if this is it.
+    suite: Option<&'a AcceptOptions>,
     hpcc: Hpcc<'a>,
     document: Document,
     has_begun: bool,
@@ -42,7 +44,7 @@ impl<'a> Report<'a> {
     pub(super) fn new(
         world: &Team,
         items: &[Item],
-        options: &'a RunOptions,
+        (options, suite): (&'a RunOptions, Option<&'a AcceptOptions>),
         auto_bytes: u64,
         hpcc: Hpcc<'a>,
     ) -> Self {
@@ -67,6 +69,7 @@ impl<'a> Report<'a> {
         }
         Self {
             options,
+            suite,
             hpcc,
             document: Document { meta, results: Vec::new(), spreads: Vec::new(), acceptance: None },
             has_begun: false,
@@ -74,9 +77,9 @@ impl<'a> Report<'a> {
     }
 
     /// Replaces the files at the first lap, so that no earlier results stay in them if the job dies.
-    pub(super) fn begin(&mut self, suite: Option<&AcceptOptions>) {
+    pub(super) fn begin(&mut self) {
         if !std::mem::replace(&mut self.has_begun, true) {
-            self.document.acceptance = suite.map(unfinished);
+            self.document.acceptance = self.suite.map(unfinished);
             self.save_with_pictures();
         }
     }
@@ -106,6 +109,7 @@ impl<'a> Report<'a> {
 
     fn save_with_pictures(&self) {
         self.save();
+        let _ = self.suite.map(|suite| suite.write_junit(&self.document, false));
         let _ = self
             .options
             .pictures
@@ -117,15 +121,14 @@ impl<'a> Report<'a> {
         self.document.meta.insert(burn_in::KEY.to_owned(), json!(nodes));
     }
 
-    /// Adds the spreads and, given its options, the verdict of suite accept. Returns false if that is "fail".
+    /// Adds the spreads and the verdict of suite accept. Returns false if that is "fail".
     pub(super) fn conclude(
         &mut self,
         finished: &Finished,
-        suite: Option<&AcceptOptions>,
         References { stored, limits }: &References,
     ) -> bool {
         self.document.spreads.clone_from(&finished.spreads);
-        let Some(suite) = suite.filter(|_| finished.exit != Exit::Usage) else { return true };
+        let Some(suite) = self.suite.filter(|_| finished.exit != Exit::Usage) else { return true };
         let wrong = finished.outcomes.iter().filter(|outcome| !outcome.verified);
         let mut failures: Vec<Finding> = wrong.flat_map(faults).collect();
         if finished.exit == Exit::Environment {
@@ -170,7 +173,8 @@ impl<'a> Report<'a> {
             .write(|| charts::of_document(&self.document), || page::of_run(&self.document));
         let hpcc =
             self.hpcc.as_ref().map_or(Ok(()), |(path, hpl)| append_hpcc(path, hpl.as_ref(), world, finished));
-        json.and(pictures).and(hpcc)
+        let junit = self.suite.map_or(Ok(()), |suite| suite.write_junit(&self.document, true));
+        json.and(pictures).and(junit).and(hpcc)
     }
 
     /// A one-screen summary of the run.
@@ -196,8 +200,9 @@ fn faults(outcome: &Outcome) -> Vec<Finding> {
 }
 
 /// Prints results, but so that `--json - | jq` reads nothing but JSON.
-pub(super) fn show(options: &RunOptions, screen: Screen, text: &str) {
-    match options.json.as_deref().is_some_and(output::is_stdout) || screen == Screen::Empty {
+pub(super) fn show(options: &RunOptions, selection: &Selection, text: &str) {
+    let mut files = options.json.iter().chain(selection.accept.iter().flat_map(|suite| &suite.junit));
+    match files.any(|path| output::is_stdout(path)) || selection.screen() == Screen::Empty {
         true => say::err(text),
         false => say::out(text),
     }
@@ -215,7 +220,8 @@ fn unfinished(suite: &AcceptOptions) -> Verdict {
 /// Writes FAIL into the files of suite accept, before anything that could end the job. Earlier figures stay until the first lap, so that
 /// a mistyped option does not destroy a stored run. Write errors are left for the check of the paths.
 pub(super) fn fail_first(suite: &AcceptOptions, options: &RunOptions) {
-    let is_rewritten = |path: &&Path| output::is_file(path) && suite.spare_references(Some(path)).is_ok();
+    let is_rewritten =
+        |path: &&Path| output::is_file(path) && suite.spare_references("--json", Some(path)).is_ok();
     let json = options.json.as_deref().filter(is_rewritten);
     let mut document = json.and_then(|path| Document::read(path).ok()).unwrap_or_else(|| Document {
         meta: [(UNFINISHED.to_owned(), json!(true))].into(),
@@ -230,6 +236,7 @@ pub(super) fn fail_first(suite: &AcceptOptions, options: &RunOptions) {
     }
     let _ = json.map(|path| document.write(path));
     let _ = options.pictures.only_files().write(Vec::new, || page::of_run(&document));
+    let _ = suite.write_junit(&Document { acceptance: Some(unfinished(suite)), ..document }, false);
 }
 
 /// Reports a run that could not begin. Suite accept writes its files, which name the paths. Not collective.
@@ -240,11 +247,12 @@ pub(super) fn dead_paths(world: &Team, selection: &Selection, options: &RunOptio
     let mut meta = host::meta();
     meta.extend([(UNFINISHED.to_owned(), json!(true)), ("world_size".to_owned(), json!(world.size()))]);
     let verdict = unjudged(suite, findings);
-    show(options, selection.screen(), &verdict.text(selection.screen() == Screen::Figures));
+    show(options, selection, &verdict.text(selection.screen() == Screen::Figures));
     let document = Document { meta, results: Vec::new(), spreads: Vec::new(), acceptance: Some(verdict) };
-    let write = |path| suite.spare_references(Some(path)).and_then(|()| document.write(path));
+    let write = |path| suite.spare_references("--json", Some(path)).and_then(|()| document.write(path));
     let json = options.json.as_deref().map_or(Ok(()), write);
-    if let Err(error) = json.and(options.pictures.write(Vec::new, || page::of_run(&document))) {
+    let pictures = options.pictures.write(Vec::new, || page::of_run(&document));
+    if let Err(error) = json.and(pictures).and(suite.write_junit(&document, true)) {
         say::warn(&error);
     }
 }

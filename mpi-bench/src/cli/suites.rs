@@ -114,7 +114,8 @@ pub(super) fn of(
     };
     if suite != Suite::Accept && accept != AcceptOptions::default() {
         return Err(Error::Usage(
-            "--against, --limits, --tolerance, --hpl, --for and --in-turns are for suite accept".to_owned(),
+            "--against, --limits, --tolerance, --hpl, --for, --junit and --in-turns are for suite accept"
+                .to_owned(),
         ));
     }
     if verbose && !matches!(suite, Suite::Quick | Suite::Accept) {
@@ -128,7 +129,7 @@ pub(super) fn of(
         Suite::Osu => (registry::family(Family::Osu), Size::Auto),
         Suite::Io => (registry::family(Family::Io), Size::Auto),
         Suite::Quick => (registry::all(), Size::Quick),
-        Suite::Accept => (accept::KERNELS.into_iter().filter_map(registry::find).collect(), accept::SIZE),
+        Suite::Accept => (accept.kernels(), accept::SIZE),
     };
     let hpcc = (suite == Suite::Hpcc).then_some(HpccFiles { input, output });
     Ok(Selection {
@@ -147,10 +148,12 @@ impl Selection {
         self.screen
     }
 
-    /// The time limit of a phase. An HPL or HPCG that fills the memory of a cluster takes hours, so by default there is none for it.
-    pub(super) fn timeout(&self, given: Option<Timeout>) -> Option<Duration> {
+    /// The time limit of a phase. An HPL or HPCG that fills the memory of a cluster takes hours, and so can the classes D and
+    /// E, so by default there is none for them.
+    pub(super) fn timeout(&self, given: Option<Timeout>, size: Option<Size>) -> Option<Duration> {
         let is_long = self.entries.iter().any(|entry| ["hpl", NODE_HPL, "hpcg"].contains(&entry.spec.name));
-        let may_take_hours = is_long && self.default_size != Size::Quick;
+        let may_take_hours =
+            (is_long && self.default_size != Size::Quick) || matches!(size, Some(Size::Class('D' | 'E')));
         given.map_or((!may_take_hours).then_some(DEFAULT_TIMEOUT), |given| given.0)
     }
 
@@ -196,8 +199,7 @@ impl Selection {
         });
         let mut items: Vec<Item> = items.collect();
         if let Some(accept) = &self.accept {
-            let links = items.iter_mut().filter(|item| item.entry.spec.name == "net-matrix");
-            links.for_each(|item| accept.complete(&mut item.params));
+            items.iter_mut().for_each(|item| accept.complete(item));
         }
         Ok(Chosen { items, left_out, remarks, hpl: input.map(|input| input.hpl) })
     }
@@ -267,10 +269,14 @@ mod tests {
     fn a_large_hpl_is_limited_only_on_request() {
         let suite =
             |suite| of(suite, None, PathBuf::new(), (false, false), AcceptOptions::default()).unwrap();
-        assert_eq!(suite(Suite::Hpcc).timeout(None), None);
-        assert_eq!(by_name(&["hpl".to_owned()]).unwrap().timeout(None), None);
-        assert_eq!([Suite::Quick, Suite::Npb].map(|it| suite(it).timeout(None)), [Some(DEFAULT_TIMEOUT); 2]);
+        assert_eq!(suite(Suite::Hpcc).timeout(None, None), None);
+        assert_eq!(suite(Suite::Npb).timeout(None, Some(Size::Class('D'))), None);
+        assert_eq!(by_name(&["hpl".to_owned()]).unwrap().timeout(None, None), None);
+        assert_eq!(
+            [Suite::Quick, Suite::Npb].map(|it| suite(it).timeout(None, None)),
+            [Some(DEFAULT_TIMEOUT); 2]
+        );
         let minute = Some(Duration::from_secs(60));
-        assert_eq!(suite(Suite::Hpcc).timeout(Some(Timeout(minute))), minute);
+        assert_eq!(suite(Suite::Hpcc).timeout(Some(Timeout(minute)), None), minute);
     }
 }

@@ -22,7 +22,17 @@ fn read(path: &Path) -> Value {
 
 fn accept(nodes: u32, script: &str, dir: &Path, args: &[&str]) -> Option<Output> {
     let mut command = mpirun_on_nodes("suite accept", (nodes, 1), script)?;
-    Some(command.args(["suite", "accept"]).args(SMALL).args(args).current_dir(dir).output().expect("starts"))
+    let noise = (!args.contains(&"--in-turns")).then_some("--param=seconds=0.1");
+    Some(
+        command
+            .args(["suite", "accept"])
+            .args(SMALL)
+            .args(noise)
+            .args(args)
+            .current_dir(dir)
+            .output()
+            .expect("starts"),
+    )
 }
 
 #[test]
@@ -78,10 +88,11 @@ fn equal_nodes_pass_until_one_loses_memory_or_the_stored_run_was_faster() {
     assert!(shown.contains("n1: memory_kib is 900000; its peers have"), "{shown}");
     assert!(shown.contains("\nn0: compute ") && shown.contains("below the stored run"), "{shown}");
 
-    let refused =
-        accept(2, "true", dir.path(), &["--against=good.json", "--json=./good.json"]).expect("it ran before");
-    assert_eq!(refused.status.code(), Some(2), "{}", text(&refused));
-    assert_eq!(fs::read_to_string(at("good.json")).expect("kept"), stored.to_string());
+    for option in ["--json=./good.json", "--junit=./good.json"] {
+        let refused = accept(2, "true", dir.path(), &["--against=good.json", option]).expect("it ran before");
+        assert_eq!(refused.status.code(), Some(2), "{}", text(&refused));
+        assert_eq!(fs::read_to_string(at("good.json")).expect("kept"), stored.to_string());
+    }
 }
 
 #[test]
@@ -122,6 +133,7 @@ fn options_of_the_suite_are_checked_before_it_runs() {
         (["accept", "--limits=old.json"], "old.json:1:1: "),
         (["accept", "--for=60"], "with a unit"),
         (["accept", "--param=dgemm.n=0"], "must be at least 1"),
+        (["quick", "--junit=a.xml"], "are for suite accept"),
         (["quick", "--in-turns"], "are for suite accept"),
     ] {
         let mut command = Command::new(PROGRAM);
@@ -209,19 +221,32 @@ fn no_earlier_pass_outlives_a_run_that_cannot_begin() {
     fs::write(at("one.toml"), "min_nodes = 1").expect("written");
     let suite = |args: &[&str], launched: &str| {
         let mut command = Command::new(PROGRAM);
-        command.args(["suite", "accept", "--repeat=1", "--json=a.json", "--html=a.html", SMALL[0]]);
+        command.args([
+            "suite",
+            "accept",
+            "--repeat=1",
+            "--json=a.json",
+            "--html=a.html",
+            "--junit=a.xml",
+            SMALL[0],
+        ]);
         command.args(args).env("SLURM_STEP_NUM_TASKS", launched).current_dir(dir.path());
         command.output().expect("starts").status.code()
     };
     let says_pass = || {
         let page = fs::read_to_string(at("a.html")).expect("a page");
-        [read(&at("a.json"))["acceptance"]["passed"] == true, page.contains("PASS")]
+        let xml = fs::read_to_string(at("a.xml")).expect("XML");
+        [
+            read(&at("a.json"))["acceptance"]["passed"] == true,
+            page.contains("PASS"),
+            !xml.contains("<failure"),
+        ]
     };
     // The launcher does not fit the library, and a file is missing.
     for (args, launched, code) in [(&[][..], "2", 3), (&["--against=none.json"], "1", 3)] {
-        assert_eq!((suite(&["--limits=one.toml"], "1"), says_pass()), (Some(0), [true; 2]));
+        assert_eq!((suite(&["--limits=one.toml"], "1"), says_pass()), (Some(0), [true; 3]));
         let figures = read(&at("a.json"))["spreads"].as_array().map(Vec::len);
-        assert_eq!((suite(args, launched), says_pass()), (Some(code), [false; 2]), "{args:?}");
+        assert_eq!((suite(args, launched), says_pass()), (Some(code), [false; 3]), "{args:?}");
         assert_eq!(read(&at("a.json"))["spreads"].as_array().map(Vec::len), figures);
     }
 }

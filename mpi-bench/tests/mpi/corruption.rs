@@ -15,7 +15,7 @@ const SMALL: [&str; 10] = [
     "--timeout=120",
     "--param=units=1000",
     "--param=quanta=20",
-    "--param=noise-detour.seconds=0.05",
+    "--param=seconds=0.05",
     "--param=iterations=2",
     "--param=skip=0",
     "--param=repetitions=2",

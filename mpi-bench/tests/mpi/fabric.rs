@@ -10,7 +10,7 @@ use trimtab_bench::verdict::Finding;
 use crate::launch::{PROGRAM, is_mpich, is_root, only_with_open_mpi, text};
 
 const RACKS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/mpi/fabric/racks.sh");
-const SIZES: [&str; 4] = ["dgemm.n=100", "stream.n=65536", "bytes=32k", "repetitions=6"];
+const SIZES: [&str; 5] = ["dgemm.n=100", "stream.n=65536", "bytes=32k", "repetitions=6", "seconds=0.1"];
 
 struct Run {
     code: Option<i32>,

@@ -69,12 +69,22 @@ fn iozone_removes_what_it_makes_also_when_it_is_stopped() {
         assert_eq!(file.exists(), stays, "{options}");
     }
     fs::remove_file(&file).expect("removed");
-    let mut child = iozone("-o -s 1g -i 0").stdout(Stdio::null()).spawn().expect("starts");
-    let wait_until = |there: bool| (0..1000).any(|_| file.exists() == there || pause());
-    assert!(wait_until(true), "no file appears");
-    assert!(Command::new("kill").args(["-KILL", &child.id().to_string()]).status().expect("kill").success());
-    child.wait().expect("ends");
-    assert!(wait_until(false), "it leaves its file");
+    for (signal, code, said) in
+        [("-KILL", None, ""), ("-TERM", Some(3), "stopped by signal 15 during iozone")]
+    {
+        let child =
+            iozone("-o -s 1g -i 0").stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("starts");
+        let wait_until = |there: bool| (0..1000).any(|_| file.exists() == there || pause());
+        assert!(wait_until(true), "no file appears");
+        let threads = fs::read_dir(format!("/proc/{}/task", child.id())).expect("running").count();
+        assert!(
+            Command::new("kill").args([signal, &child.id().to_string()]).status().expect("kill").success()
+        );
+        let output = child.wait_with_output().expect("ends");
+        assert!(output.status.code() == code && text(&output).contains(said), "{}", text(&output));
+        assert!(wait_until(false), "it leaves its file");
+        assert_eq!(threads, 1, "more threads make each call dearer");
+    }
 }
 
 #[test]

@@ -20,6 +20,7 @@ mod limits;
 mod links;
 mod mdtest;
 mod nodes;
+mod noise;
 mod npb;
 mod npb_cfd;
 mod osu;

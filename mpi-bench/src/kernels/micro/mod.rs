@@ -1,6 +1,7 @@
 //! Noise, CPU, memory and network kernels, which show effects of virtualisation and placement that the classic benchmarks
 //! average out.
 
+mod allreduce;
 mod cpu;
 mod detour;
 pub(crate) mod exits;
@@ -20,6 +21,7 @@ pub fn entries() -> Vec<Entry> {
     vec![
         entry::<quantum::FixedQuantum>(),
         entry::<detour::Detour>(),
+        entry::<allreduce::Allreduce>(),
         entry::<cpu::Cpu>(),
         entry::<node_hpl::NodeHpl>(),
         entry::<memory_latency::MemoryLatency>(),

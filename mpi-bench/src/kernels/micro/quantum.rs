@@ -12,7 +12,7 @@ use crate::team::Team;
 use crate::watchdog::timed_out;
 
 /// Target length of a quantum: long compared with the clock's resolution, short compared with a scheduler tick.
-const QUANTUM_S: f64 = 200e-6;
+pub(super) const QUANTUM_S: f64 = 200e-6;
 const QUANTA: usize = 20_000;
 const QUANTA_QUICK: usize = 2_000;
 
@@ -22,10 +22,35 @@ const INTERRUPTED: f64 = 1.02;
 /// The fixed-work-quantum kernel.
 pub(super) struct FixedQuantum {
     quanta: usize,
-    steps: u64,
-    expected: u64,
+    work: Work,
     seconds: Vec<f64>,
     wrong: u64,
+}
+
+/// A quantum of work, the same on every rank.
+pub(super) struct Work {
+    steps: u64,
+    expected: u64,
+}
+
+impl Work {
+    /// Work that takes the fastest rank this long. Collective.
+    pub(super) fn calibrated(team: &Team, seconds: f64) -> Self {
+        let probe = 20_000;
+        let timed = (0..20).map(|_| {
+            let begin = mpi::time();
+            std::hint::black_box(chain(std::hint::black_box(probe)));
+            mpi::time() - begin
+        });
+        let quickest = team.min(timed.fold(f64::INFINITY, f64::min));
+        let steps = (seconds / quickest * probe as f64).max(1.0) as u64;
+        Self { steps, expected: chain(steps) }
+    }
+
+    /// Does it, and tells whether the result is right.
+    pub(super) fn run(&self) -> bool {
+        std::hint::black_box(chain(std::hint::black_box(self.steps))) == self.expected
+    }
 }
 
 /// The work: a dependency chain that the compiler cannot shorten.
@@ -81,16 +106,8 @@ impl Kernel for FixedQuantum {
             return Err(setup.invalid("quanta", quanta, "must be at least 2"));
         }
         setup.require_memory("quanta", quanta, (quanta as u64).saturating_mul(size_of::<f64>() as u64))?;
-        // Calibrate on the fastest rank, so that all do the same work.
-        let probe = 20_000;
-        let timed = (0..20).map(|_| {
-            let begin = mpi::time();
-            std::hint::black_box(chain(std::hint::black_box(probe)));
-            mpi::time() - begin
-        });
-        let quickest = setup.team.min(timed.fold(f64::INFINITY, f64::min));
-        let steps = (QUANTUM_S / quickest * probe as f64).max(1.0) as u64;
-        Ok(Self { quanta, steps, expected: chain(steps), seconds: Vec::with_capacity(quanta), wrong: 0 })
+        let work = Work::calibrated(setup.team, QUANTUM_S);
+        Ok(Self { quanta, work, seconds: Vec::with_capacity(quanta), wrong: 0 })
     }
 
     fn params(&self) -> Facts {
@@ -103,9 +120,9 @@ impl Kernel for FixedQuantum {
         team.barrier();
         for _ in (0..self.quanta).take_while(|_| !timed_out()) {
             let begin = mpi::time();
-            let result = chain(std::hint::black_box(self.steps));
+            let is_right = self.work.run();
             self.seconds.push(mpi::time() - begin);
-            self.wrong += u64::from(result != self.expected);
+            self.wrong += u64::from(!is_right);
         }
         Ok(self.noise().gather(team))
     }

@@ -10,7 +10,7 @@ pub const PAGE_CACHE: &str = "page_cache";
 
 /// Parameters that depend on timing, chance or rank placement. They are not part of a row's key and do not prevent
 /// comparison.
-const INCIDENTAL: &[&str] = &[
+pub(crate) const INCIDENTAL: &[&str] = &[
     "iterations",
     "loops",
     "updates",

@@ -136,6 +136,7 @@ impl Kind {
         };
         params.retain(|key, _| {
             !matches!(key.as_str(), "from" | "to" | "from_host" | "to_host" | "ends" | "rounds")
+                && !crate::keys::INCIDENTAL.contains(&key.as_str())
         });
         (!values.is_empty()).then_some(Figure { kind: self, unit, params, values })
     }

@@ -77,6 +77,10 @@ fn equal_nodes_pass_until_one_loses_memory_or_the_stored_run_was_faster() {
     assert!(node["name"] == "n1" && node["cpu_features"].is_array() && node["cpus"].is_u64(), "{node}");
     assert!(stored["results"][0]["samples"].as_array().is_some_and(|laps| laps.len() >= 5));
     stored["spreads"][0]["nodes"][0]["slowest_rank_value"] = json!(1e6);
+    // Another code path has won the stored run's trial.
+    for spread in stored["spreads"].as_array_mut().expect("spreads") {
+        spread["params"]["loops"] = json!("other");
+    }
     fs::write(at("good.json"), stored.to_string()).expect("written");
     fs::write(at("meminfo"), "MemTotal: 900000 kB\nMemAvailable: 800000 kB\n").expect("written");
     let small = "if [ $node = 1 ]; then mount --bind meminfo /proc/meminfo; fi";
@@ -87,6 +91,7 @@ fn equal_nodes_pass_until_one_loses_memory_or_the_stored_run_was_faster() {
     assert_eq!(output.status.code(), Some(1), "{shown}");
     assert!(shown.contains("n1: memory_kib is 900000; its peers have"), "{shown}");
     assert!(shown.contains("\nn0: compute ") && shown.contains("below the stored run"), "{shown}");
+    assert!(!shown.contains("cannot be compared"), "{shown}");
 
     for option in ["--json=./good.json", "--junit=./good.json"] {
         let refused = accept(2, "true", dir.path(), &["--against=good.json", option]).expect("it ran before");

@@ -1,7 +1,8 @@
 //! Names the node that the others wait for, from the rows of `noise-allreduce`.
 //!
 //! In each round, one node has delayed the others most. If the nodes are alike, each has the same chance to be that one, however noisy
-//! they all are. So a node's count of such rounds is binomial, and needs no model of the noise.
+//! they all are. So a node's count of such rounds is binomial, and needs no model of the noise. So is its count of such laps, which
+//! shows noise that is too rare for the rounds.
 
 use trimtab_stats::sample::median;
 
@@ -24,23 +25,34 @@ const FALSE_ALARMS: f64 = 1e-3;
 /// any difference.
 pub(crate) const HARMLESS: f64 = 0.5;
 
-/// The node that is the worst in more rounds than chance explains, if it costs over `harmless` percent more than the median of the others.
+/// The node that is the worst more often than chance explains, if it costs over `harmless` percent more than the median of the others.
+///
+/// A node's delay is the median of its laps, so that one passing disturbance blames nobody.
 pub(crate) fn find(rows: &[Row], harmless: f64) -> Option<Finding> {
     let of = |metric| rows.iter().filter(move |row| row.name == KERNEL && row.metric == metric);
     let counts: Vec<u64> = of(WORST_ROUNDS).map(|row| row.samples.iter().sum::<f64>() as u64).collect();
-    let (at, &worst) = counts.iter().enumerate().max_by_key(|(_, count)| **count)?;
-    let (nodes, rounds) = (counts.len() as f64, counts.iter().sum());
-    let mut others: Vec<&Row> = of(DELAY).collect();
-    let row = (at < others.len()).then(|| others.remove(at))?;
-    let (delay, usual) =
-        (row.value?, median(&others.iter().filter_map(|row| row.value).collect::<Vec<_>>())?);
-    if nodes * chance_of_at_least(worst, rounds, 1.0 / nodes) > FALSE_ALARMS || delay - usual <= harmless {
-        return None;
-    }
+    let nodes: Vec<&Row> = of(DELAY).collect();
+    let mut delays: Vec<f64> =
+        nodes.iter().map(|row| row.value.and(median(&row.samples))).collect::<Option<_>>()?;
+    let at = (0..delays.len()).max_by(|a, b| delays[*a].total_cmp(&delays[*b]))?;
+    let (delay, usual) = (delays.remove(at), median(&delays)?);
+    let laps = &nodes[at].samples;
+    let leads = |(lap, mine): &(usize, &f64)| {
+        nodes.iter().filter(|row| row.samples.get(*lap) >= Some(mine)).count() == 1
+    };
+    let times = [
+        (*counts.get(at)?, counts.iter().sum(), "rounds"),
+        (laps.iter().enumerate().filter(leads).count() as u64, laps.len() as u64, "laps"),
+    ];
+    let (chance, tests) = (1.0 / nodes.len() as f64, (times.len() * nodes.len()) as f64);
+    let (worst, all, what) = times
+        .into_iter()
+        .find(|(worst, all, _)| tests * chance_of_at_least(*worst, *all, chance) <= FALSE_ALARMS)?;
     let text = format!(
-        "makes the others wait {delay:.2} % of the time (its peers {usual:.2} %), and was the worst in {worst} of {rounds} rounds"
+        "makes the others wait {delay:.2} % of the time (its peers {usual:.2} %), and was the worst in {worst} of {all} {what}"
     );
-    Some(Finding::of_node(row.params.get(NODE)?.as_str()?, "noise", &text))
+    let node = nodes[at].params.get(NODE)?.as_str()?;
+    (delay - usual > harmless).then(|| Finding::of_node(node, "noise", &text))
 }
 
 /// The upper tail of the binomial distribution. The terms are logarithms, since they underflow with many nodes or rounds.
@@ -94,6 +106,19 @@ pub(crate) mod tests {
         assert_eq!(named(&[(0.1, 13.0), (9.0, 14.0), (0.3, 13.0)]), None, "one long stop");
         assert_eq!(named(&[(3.0, 0.0), (3.4, 40.0), (3.0, 0.0)]), None, "a difference that costs little");
         assert_eq!(named(&[(5.0, 40.0)]), None, "no peers");
+    }
+
+    #[test]
+    fn rare_noise_is_named_if_every_lap_has_it() {
+        let named = |count: f64, laps: [f64; 5]| {
+            let mut rows = rows(&[(0.1, (40.0 - count) / 7.0); 8]);
+            rows.iter_mut().step_by(2).for_each(|row| row.samples = vec![0.1; 5]);
+            (rows[0].samples, rows[1].samples) = (laps.to_vec(), vec![count]);
+            find(&rows, HARMLESS).map(|finding| finding.text)
+        };
+        let text = named(12.0, [10.0; 5]).unwrap();
+        assert!(text.starts_with("n0: ") && text.ends_with("in 5 of 5 laps"), "{text}");
+        assert_eq!(named(19.0, [0.1, 30.0, 30.0, 0.1, 0.1]), None, "a disturbance that passes");
     }
 
     #[test]

@@ -109,7 +109,10 @@ impl Kernel for Allreduce {
             lap.extend(congestion.measure(team, &mut self.stepper, each_s));
         }
         if self.nodes.count > 1 {
-            lap.extend(watch::nodes(team, &self.nodes, &mut self.stepper, self.seconds).concat());
+            lap.extend(
+                watch::nodes(team, &self.nodes, &mut self.stepper, self.work_us * 1e-6, self.seconds)
+                    .concat(),
+            );
         }
         Ok(Lap(lap))
     }

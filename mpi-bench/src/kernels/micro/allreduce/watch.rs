@@ -14,15 +14,24 @@ use crate::team::Team;
 
 /// The length of a round: above the periods of timers and CPU quotas, which are 100 ms at most.
 const ROUND_S: f64 = 0.125;
+/// The fewest steps in a round, whose median must be an undisturbed one.
+const ROUND_STEPS: f64 = 20.0;
 
-/// Takes steps for this long. On rank 0, returns for each node the percentage of the time that the others waited for it alone, and the
+/// Takes steps of `work_s` for this long. On rank 0, returns for each node the percentage of the time that the others waited for it alone, and the
 /// rounds in which that was more than for any other. Collective.
-pub(super) fn nodes(team: &Team, nodes: &Nodes, stepper: &mut Stepper, seconds: f64) -> Vec<[f64; 2]> {
+pub(super) fn nodes(
+    team: &Team,
+    nodes: &Nodes,
+    stepper: &mut Stepper,
+    work_s: f64,
+    seconds: f64,
+) -> Vec<[f64; 2]> {
+    let round_s = seconds.min(ROUND_S).max(ROUND_STEPS * work_s);
     let (mut delay_s, mut worst_rounds) = (0.0, 0u32);
     team.barrier();
     let begin = mpi::time();
-    for _ in 0..(seconds / ROUND_S).ceil() as usize {
-        let mut absences = absences(team, stepper, seconds.min(ROUND_S));
+    for _ in 0..(seconds / round_s).ceil() as usize {
+        let mut absences = absences(team, stepper, round_s);
         all_reduce_in_place(nodes.mine.comm(), &mut absences, SystemOperation::max());
         let mine = lead(team, &absences);
         delay_s += mine;

@@ -33,8 +33,10 @@ pub(crate) fn open(path: &Path) -> Result<Connection, Failure> {
     // With write access, SQLite removes its log when the last reader closes the file.
     let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let store = Connection::open_with_flags(path, flags).map_err(failed)?;
-    store.execute_batch("PRAGMA query_only = on").map_err(failed)?;
     check(&store, path)?;
+    // A store that cannot be written is read without it, only slower.
+    store.execute_batch(align::INDEX).ok();
+    store.execute_batch("PRAGMA query_only = on").map_err(failed)?;
     Ok(store)
 }
 

@@ -138,11 +138,11 @@ impl Machine {
         &self.dir
     }
 
-    /// Gives one emulated CPU a real one to itself, so that what runs on the others does not slow it down.
-    pub(super) fn dedicate(&self, cpu: u32) -> Result<()> {
+    /// Gives these emulated CPUs one real CPU, and the emulator's other threads the rest, so that neither side slows the other down.
+    pub(super) fn dedicate(&self, cpus: &[u32]) -> Result<()> {
         let said = self.monitor("info cpus")?;
-        let (_, rest) = said.split_once(&format!("CPU #{cpu}: thread_id=")).context("no such CPU")?;
-        let thread = rest.split_whitespace().next().unwrap_or_default();
+        let thread = |cpu| said.split_once(&format!("CPU #{cpu}: thread_id="))?.1.split_whitespace().next();
+        let threads: Vec<&str> = cpus.iter().map(thread).collect::<Option<_>>().context("no such CPU")?;
         let (mut own, mut others) = (CpuSet::new(), sched_getaffinity(None)?);
         let first = (0..CpuSet::MAX_CPU).find(|cpu| others.is_set(*cpu)).unwrap_or_default();
         own.set(first);
@@ -150,7 +150,8 @@ impl Machine {
         let pid = fs::read_to_string(self.dir.join("qemu.pid"))?;
         for task in fs::read_dir(format!("/proc/{}/task", pid.trim()))? {
             let tid = task?.file_name().to_string_lossy().into_owned();
-            match sched_setaffinity(Pid::from_raw(tid.parse()?), if tid == thread { &own } else { &others }) {
+            let allowed = if threads.contains(&tid.as_str()) { &own } else { &others };
+            match sched_setaffinity(Pid::from_raw(tid.parse()?), allowed) {
                 // qemu's workers come and go.
                 Err(rustix::io::Errno::SRCH) => {}
                 pinned => pinned.context("this takes two CPUs")?,

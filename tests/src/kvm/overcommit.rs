@@ -13,8 +13,11 @@ use trimtab_stats::sample::median;
 
 const PAIRS: u32 = 5;
 const WINDOW_S: u64 = 15;
-/// It begins when the host is full.
-const STORM_S: u64 = 60;
+/// It begins when the host is full, and is about as long as the reader needs for its memory.
+const STORM_S: u64 = 90;
+/// The host's three emulated CPUs share two real ones. The guests that are being measured never share theirs with the host's own work.
+const HOSTS_CPU: u32 = 0;
+const WORKERS_CPU: u32 = 1;
 const WORKERS: [Guest; 2] = [CROWD[0], CROWD[1]];
 const NEIGHBOUR: Guest = CROWD[2];
 const SLEEPER: Guest = CROWD[3];
@@ -32,9 +35,9 @@ const READ_ALL: &str = "while dd if=/tmp/cold of=/dev/null bs=1M; do :; done";
 const WAKE: &str = "now() { read t _ < /proc/uptime; echo $t >> /tmp/passes; }; : > /tmp/passes; now; \
     while dd if=/tmp/hot of=/dev/null bs=1M; do now; done";
 const PROTECTED: &str = "find /sys/fs/cgroup/machine.slice -name memory.low -exec grep -Hvx 0 {} + || :";
-/// kswapd has the CPU without guests to itself. The helper does its work in the other arm, and so gets the same.
-const RECLAIM_ON_FIRST_CPU: &str = "taskset -pc 0 $(pgrep kswapd0); d=/run/systemd/system/trimtab-helper.service.d; mkdir -p $d; \
-    printf '[Service]\\nCPUAffinity=0\\n' > $d/cpu.conf; systemctl daemon-reload";
+/// kswapd and the host's services have the CPU without guests. Under emulation, a tick's calls to libvirt take a third of a CPU.
+const HOST_ON_ITS_CPU: &str =
+    "taskset -pc 0 $(pgrep kswapd0); systemctl set-property --runtime system.slice AllowedCPUs=0";
 const CONFIG: &str = "/etc/trimtab/config.d/60-overcommit.toml";
 
 /// The work of each worker in a second, and its major faults.
@@ -83,9 +86,8 @@ fn exists(host: &Host, guest: Guest, file: &str) -> Result<()> {
 /// Starts the guests and fills their memory, unless an earlier test has.
 fn crowd(host: &Host) -> Result<()> {
     host.run("systemctl stop trimtabd")?;
-    // The workers' CPU.
-    host.machine.dedicate(1)?;
-    host.run(RECLAIM_ON_FIRST_CPU)?;
+    host.machine.dedicate(&[WORKERS_CPU])?;
+    host.run(HOST_ON_ITS_CPU)?;
     if host.run("virsh list --name")?.contains(SLEEPER.name) {
         return [NEIGHBOUR, SLEEPER].iter().try_for_each(|guest| guest.work(&host.machine, &[]));
     }
@@ -145,12 +147,14 @@ fn recover(host: &Host, make_room: &str) -> Result<()> {
 
 /// The time until the sleeper is at 0.9 of the speed that it has in the end.
 fn wake(host: &Host) -> Result<f64> {
+    host.machine.dedicate(&[HOSTS_CPU, WORKERS_CPU])?;
     SLEEPER.work(&host.machine, &[WAKE])?;
     let ends = host.wait_for("the sleeper makes eight passes", 300, || {
         let said = SLEEPER.run(&host.machine, "while read t; do echo $t; done < /tmp/passes")?;
         Ok(Some(Vec::<f64>::from_iter(said.lines().flat_map(str::parse))).filter(|ends| ends.len() > 8))
     })?;
     SLEEPER.work(&host.machine, &[])?;
+    host.machine.dedicate(&[WORKERS_CPU])?;
     let passes: Vec<f64> = ends.array_windows().map(|[start, end]| end - start).collect();
     let usual = median(&passes[passes.len() - 5..]).context("no passes")?;
     Ok(passes.iter().take_while(|pass| 0.9 * **pass > usual).sum())

@@ -39,7 +39,9 @@ pub(crate) fn processes(
 ) -> Result<Vec<Process>> {
     // With `+`, SQLite looks a run's processes up by the run, and not among all of the batch.
     let which = match run {
-        Some(_) => "(run = ?3 OR run IS NULL) AND +batch = (SELECT batch FROM run WHERE id = ?3 AND batch = coalesce(?2, batch))",
+        Some(_) => {
+            "(run = ?3 OR run IS NULL) AND +batch = (SELECT batch FROM run WHERE id = ?3 AND batch = coalesce(?2, batch))"
+        }
         None => "?3 IS NULL AND (?2 IS NULL OR batch = ?2)",
     };
     let mut select = store.prepare_cached(&format!(

@@ -120,7 +120,7 @@ impl<'h> Budget<'h> {
     ///
     /// A light one must get past a gang's shares, so it has the same factor. No shares get past a reservation. A guest that answers
     /// packets then makes up for the turn by waiting for nobody else, provided that this takes no CPU time from the others.
-/// Without those shares, the p90 of a busy memcached was 1.6 times as long as untouched, and with them 0.9 times.
+    /// Without those shares, the p90 of a busy memcached was 1.6 times as long as untouched, and with them 0.9 times.
     fn neighbours(&self, gangs: &[(&Guest, Form, f64)], all: &[&Guest]) -> BTreeMap<GuestId, u32> {
         let host = self.host;
         let Some(times) = gangs.iter().map(|(guest, ..)| self.times(guest, all)).max() else {

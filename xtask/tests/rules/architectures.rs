@@ -1,5 +1,5 @@
 //! Every x86-64 fast path must have an aarch64 counterpart or a listed fallback. Only an aarch64 build can show that it
-//! compiles and gives the same results (docs/guide/BENCH.md).
+//! compiles and gives the same results.
 
 use crate::tree;
 
@@ -7,9 +7,10 @@ const X86: &str = "target_arch = \"x86_64\"";
 const AARCH64: &str = "target_arch = \"aarch64\"";
 
 /// Files without aarch64-specific code, and the fallback that each uses.
-const BASELINE_DOES: [(&str, &str); 3] = [
+const BASELINE_DOES: [(&str, &str); 4] = [
     ("mpi-bench/src/cpu.rs", "asks x86-64 CPUs only: the baseline of aarch64 has NEON"),
     ("mpi-bench/src/linalg.rs", "a test reads x86-64 assembly; NEON's tile needs 29 of its 32 registers"),
+    ("mpi-bench/src/kernels/hpcc/fft/split.rs", "swaps lanes in plain code, which suffices for NEON's two"),
     (
         "mpi-bench/src/kernels/npb/cg/sliced.rs",
         "the same source, dispatched: NEON loads no scattered elements",

@@ -120,7 +120,7 @@ impl Guest {
     }
 
     /// The host's script that runs a command in the guest.
-    fn script(self, command: &str) -> String {
+    pub(super) fn script(self, command: &str) -> String {
         let command = quoted(&format!("{command}; exit"));
         format!(
             "{{ echo {command} >&3; while read -r line <&3; do echo \"$line\"; done; }} 3<> /dev/tcp/{}/7",

@@ -1,6 +1,6 @@
 //! LAMMPS and Redis on a host whose guests have twice its memory, with Trimtab and with the kernel alone.
 //!
-//! Half of the host's memory is active. A sleeper wakes up, and then a neighbour reads all of its memory.
+//! Half of the host's memory is active. A neighbour reads all of its memory, and then a sleeper wakes up.
 
 use super::guest::{APPS_DISK, CROWD, Counter, Guest, LAMMPS};
 use super::host::{Host, sleep_s};
@@ -12,7 +12,7 @@ use trimtab_stats::row::Bound;
 use trimtab_stats::sample::median;
 
 const PAIRS: u32 = 5;
-const WINDOW_S: u64 = 15;
+const WINDOW_S: u64 = 20;
 /// It begins when the host is full, and is about as long as the reader needs for its memory.
 const STORM_S: u64 = 90;
 /// The host's three emulated CPUs share two real ones. The guests that are being measured never share theirs with the host's own work.
@@ -31,9 +31,10 @@ const REDIS: &str = r#"/bin/chroot /image /bin/redis-server --save '' &
     cli -r -1 eval "for i = 1, 100 do redis.call('get', math.random(160000)) end return redis.call('incr', 'n')" 0 |
         while read n; do echo $n 1<> /tmp/steps; done"#;
 const READ_ALL: &str = "while dd if=/tmp/cold of=/dev/null bs=1M; do :; done";
-/// The sleeper's work. /tmp/passes gets the time of its start, and of the end of each pass.
-const WAKE: &str = "now() { read t _ < /proc/uptime; echo $t >> /tmp/passes; }; : > /tmp/passes; now; \
-    while dd if=/tmp/hot of=/dev/null bs=1M; do now; done";
+/// The sleeper's work, which prints the time of its start and of the end of each pass. Nobody asks meanwhile, since each login costs the
+/// host a second.
+const WAKE: &str = "now() { read t _ < /proc/uptime; echo $t; }; now; \
+    for _ in $(seq 40); do dd if=/tmp/hot of=/dev/null bs=1M 2> /dev/null && now; done";
 const PROTECTED: &str = "find /sys/fs/cgroup/machine.slice -name memory.low -exec grep -Hvx 0 {} + || :";
 /// kswapd and the host's services have the CPU without guests. Under emulation, a tick's calls to libvirt take a third of a CPU.
 const HOST_ON_ITS_CPU: &str =
@@ -61,10 +62,12 @@ impl Speeds {
 #[derive(Clone, Copy, Debug)]
 struct Round {
     full: Speeds,
-    wake_s: f64,
     /// Once the sleeper's memory is in the swap again, the host has some to spare.
     spare: Speeds,
     storm: Speeds,
+    wake_s: f64,
+    /// The sleeper's pass once it is awake, which tells how fast its emulated CPU is at present.
+    pass_s: f64,
 }
 
 impl Round {
@@ -127,11 +130,12 @@ fn measure(host: &Host, seconds: u64) -> Result<Speeds> {
 }
 
 /// Gives the workers back what they have lost. The host reads the database's memory for it, since its own random faults would take a
-/// quarter of an hour. `make_room` is a script that frees `$lacking` bytes.
-fn recover(host: &Host, make_room: &str) -> Result<()> {
-    let database = scope(WORKERS[1]);
+/// quarter of an hour. The neighbour, if it runs, makes room for that.
+fn recover(host: &Host) -> Result<()> {
+    let (database, neighbour) = (scope(WORKERS[1]), scope(NEIGHBOUR));
     let read_back = format!(
-        "lacking=$(($(cat {database}/memory.swap.current) - $(sed -n 's/^swapcached //p' {database}/memory.stat))); {make_room}; \
+        "lacking=$(($(cat {database}/memory.swap.current) - $(sed -n 's/^swapcached //p' {database}/memory.stat))); \
+         echo $lacking > {neighbour}/memory.reclaim || :; \
          p=$(cat /run/libvirt/qemu/database.pid); \
          at=$((0x$(grep -B1 '^Size: *1048576 kB' /proc/$p/smaps | sed -n '1s/-.*//p') >> 20)); \
          seq $at 256 $((at + 1023)) | xargs -P4 -I{{}} dd if=/proc/$p/mem of=/dev/null bs=1M skip={{}} count=256 status=none"
@@ -145,27 +149,25 @@ fn recover(host: &Host, make_room: &str) -> Result<()> {
     bail!("the workers do not get their memory back")
 }
 
-/// The time until the sleeper is at 0.9 of the speed that it has in the end.
-fn wake(host: &Host) -> Result<f64> {
+/// The time until the sleeper is at 0.9 of the speed that it has in the end, and the time of a pass at that speed.
+fn wake(host: &Host) -> Result<(f64, f64)> {
     host.machine.dedicate(&[HOSTS_CPU, WORKERS_CPU])?;
-    SLEEPER.work(&host.machine, &[WAKE])?;
-    let ends = host.wait_for("the sleeper makes eight passes", 300, || {
-        let said = SLEEPER.run(&host.machine, "while read t; do echo $t; done < /tmp/passes")?;
-        Ok(Some(Vec::<f64>::from_iter(said.lines().flat_map(str::parse))).filter(|ends| ends.len() > 8))
-    })?;
-    SLEEPER.work(&host.machine, &[])?;
+    let ends: Vec<f64> =
+        host.machine.run(300, &SLEEPER.script(WAKE))?.lines().map(str::parse).collect::<Result<_, _>>()?;
     host.machine.dedicate(&[WORKERS_CPU])?;
     let passes: Vec<f64> = ends.array_windows().map(|[start, end]| end - start).collect();
-    let usual = median(&passes[passes.len() - 5..]).context("no passes")?;
-    Ok(passes.iter().take_while(|pass| 0.9 * **pass > usual).sum())
+    let usual = passes.last_chunk::<10>().and_then(|last| median(last)).context("too few passes")?;
+    Ok((passes.iter().take_while(|pass| 0.9 * **pass > usual).sum(), usual))
 }
 
 fn available_mib(host: &Host) -> Result<f64> {
     Ok(host.run("awk '/^MemAvailable/ { print $2 / 1024 }' /proc/meminfo")?.parse()?)
 }
 
+/// Windows that are compared follow each other.
 fn round(host: &Host) -> Result<Round> {
-    let (full, wake_s) = (measure(host, WINDOW_S)?, wake(host)?);
+    recover(host)?;
+    let full = measure(host, WINDOW_S)?;
     // It sleeps for so long that all of it goes to the swap.
     host.machine.run(300, &format!("echo 2G > {}/memory.reclaim || :", scope(SLEEPER)))?;
     let spare = measure(host, WINDOW_S)?;
@@ -173,7 +175,8 @@ fn round(host: &Host) -> Result<Round> {
     host.wait_for("the host is full", 300, || Ok((available_mib(host)? < 100.0).then_some(())))?;
     let storm = measure(host, STORM_S)?;
     NEIGHBOUR.work(&host.machine, &[])?;
-    Ok(Round { full, wake_s, spare, storm })
+    let (wake_s, pass_s) = wake(host)?;
+    Ok(Round { full, spare, storm, wake_s, pass_s })
 }
 
 /// Starts the daemon with these settings besides its mode.
@@ -201,20 +204,17 @@ fn stop(host: &Host) -> Result<()> {
 
 fn compare(host: &Host, settings: &str, settle: impl Fn() -> Result<()>) -> Result<Pairs<Round>> {
     crowd(host)?;
-    let make_room = format!("echo $lacking > {}/memory.reclaim || :", scope(NEIGHBOUR));
     let pairs = Runner::new(Order::Swapped, PAIRS).run(|phase| {
         if phase.is_switch && phase.arm == Arm::Base {
             stop(host)?;
         }
-        recover(host, &make_room)?;
         if phase.is_switch && phase.arm == Arm::Changed {
+            recover(host)?;
             enforce(host, settings)?;
-            // Until then, the kernel alone has made room for the daemon.
-            recover(host, &make_room)?;
             settle()?;
         }
         round(host)
-            .inspect(|round| println!("  {phase}: {} {round:.1?}", phase.arm.pick("kernel", "Trimtab")))
+            .inspect(|round| println!("  {phase}: {} {round:.2?}", phase.arm.pick("kernel", "Trimtab")))
     })?;
     println!("{}", host.run("! systemctl is-active -q trimtabd || trimtabctl guests")?);
     stop(host)?;
@@ -257,8 +257,10 @@ fn report(host: &Host, pairs: &Pairs<Round>) {
         Bound::AtMost(0.5),
         "1",
     );
-    let wake = pairs.of(|it| it.wake_s).median_ratio().value;
+    let wake = pairs.of(|it| it.wake_s / it.pass_s).median_ratio().value;
     host.figure("the sleeper's time to wake, to that with the kernel alone", wake, Bound::AtMost(1.1), "1");
+    let plain = pairs.of(|it| it.wake_s).median_ratio().value;
+    host.figure("the same with the machine's drift", plain, Bound::Reported, "1");
 }
 
 /// With the default settings.
@@ -282,7 +284,7 @@ pub(super) fn offload(host: &Host) -> Result<()> {
 pub(super) fn plenty(host: &Host) -> Result<()> {
     crowd(host)?;
     host.run(&format!("virsh destroy {}; virsh destroy {}", NEIGHBOUR.name, SLEEPER.name))?;
-    recover(host, ":")?;
+    recover(host)?;
     let pairs = Runner::new(Order::Swapped, PAIRS).run(|phase| {
         if phase.arm == Arm::Base {
             return measure(host, WINDOW_S);

@@ -7,9 +7,14 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use trimtab_tests::trimtab::program;
 
+/// The path of a file in `tests/released/`.
+pub(crate) fn path(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("released").join(name)
+}
+
 /// Path and content of a file in `tests/released/`.
 pub(crate) fn released(name: &str) -> (PathBuf, String) {
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("released").join(name);
+    let file = path(name);
     let text = std::fs::read_to_string(&file).unwrap();
     (file, text)
 }

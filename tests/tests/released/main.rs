@@ -10,5 +10,7 @@ mod json;
 mod lists;
 mod metrics;
 mod options;
+mod recording;
+mod results;
 mod stored;
 mod vcluster;

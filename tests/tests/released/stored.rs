@@ -1,9 +1,9 @@
 //! What releases have stored opens, whole.
 
-use crate::lists::{assert_kept, compare, field_lines, parsed, released, restore_dump, run};
-use serde_json::json;
-use std::path::Path;
-use std::process::Command;
+use crate::bus::Bus;
+use crate::lists::{assert_kept, compare, parsed, released, restore_dump};
+use serde_json::{Value, json};
+use std::process::{Command, Output};
 use trimtab_base::topology::CpuSet;
 use trimtab_base::units::{GuestId, UnixMs};
 use trimtab_cluster::machine::Saved;
@@ -17,6 +17,9 @@ use trimtabd::journal;
 use trimtabd::libvirt::{held, metadata};
 use trimtabd::machine::saved::SavedFile as _;
 
+/// The journal of a daemon that has moved one guest and tuned three.
+const JOURNAL: &str = "49c0351c/journal.sql";
+
 /// Every row of a journal written by an earlier version can still be read.
 #[test]
 fn journals_open_whole() {
@@ -25,6 +28,7 @@ fn journals_open_whole() {
         "journal6-decisions.sql",
         "journal6-moves.sql",
         "6dec2fdc/journal.sql",
+        JOURNAL,
     ] {
         let dump = released(name).1;
         let rows = |table: &str| {
@@ -47,18 +51,81 @@ fn journals_open_whole() {
             .unwrap();
         decisions.iter().for_each(|row| drop(journal::decode_decision(row).unwrap()));
         moves.iter().for_each(|row| drop(journal::decode_move(row).unwrap()));
-        let lessons = journal::decode_lessons(&loaded.lessons).0;
+        let (lessons, habits) = journal::decode_lessons(&loaded.lessons);
         let gains = journal::decode_gains(&loaded.lessons);
-        if let Some(row) = loaded.lessons.iter().find(|row| row.recipe == "gains") {
-            assert_kept(name, &parsed(&row.body), &json!(gains));
+        let mut lessons = lessons.len();
+        for (recipe, read) in [("gains", json!(gains)), ("habits", json!(habits))] {
+            if let Some(row) = loaded.lessons.iter().find(|row| row.recipe == recipe) {
+                assert_kept(name, &parsed(&row.body), &read);
+                lessons += 1;
+            }
         }
-        let lessons = lessons.len() + usize::from(!gains.is_empty());
         let found = [decisions.len(), moves.len(), notes.len(), lessons];
         assert_eq!(found, ["decisions", "moves", "notes", "lessons"].map(rows), "{name}");
         drop(store);
         let journal = rusqlite::Connection::open(&file).unwrap();
         let samples: u32 = journal.query_row("SELECT count(*) FROM samples", [], |row| row.get(0)).unwrap();
         assert_eq!(samples as usize, rows("samples"), "{name}");
+    }
+}
+
+#[test]
+fn a_journal_keeps_its_values() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("journal.db");
+    restore_dump(JOURNAL, &file);
+    let stored = |sql: &str| {
+        let journal = rusqlite::Connection::open(&file).unwrap();
+        let mut rows = journal.prepare(sql).unwrap();
+        let rows = rows.query_map([], |row| row.get::<_, String>(0)).unwrap();
+        Value::from_iter(rows.map(|text| parsed(text.unwrap())))
+    };
+    let then = json!({
+        "decisions": stored("SELECT body FROM decisions ORDER BY id DESC"),
+        "moves": stored("SELECT body FROM moves ORDER BY id DESC"),
+        "lessons": stored("SELECT body FROM lessons WHERE profile <> '' ORDER BY id"),
+        "speeds": stored("SELECT json_array(guest_name, time_ms, speed) FROM sample_values WHERE speed NOT NULL ORDER BY guest_name, time_ms"),
+    });
+    assert!(then.as_object().unwrap().values().all(|rows| !rows[0].is_null()), "{then}");
+    let first = stored("SELECT json(min(time_ms)) FROM samples")[0].as_i64().unwrap();
+
+    let (store, loaded) = Store::open(Options::new(dir.path())).unwrap();
+    let (decisions, moves, speeds) = store
+        .read_now(move |it| {
+            // A point for each millisecond leaves nothing to be averaged.
+            let speeds = it.speeds(None, first..first + 3_600_000, 3_600_000)?;
+            Ok((it.decisions(&DecisionFilter::default())?, it.moves(0, 100)?, speeds))
+        })
+        .unwrap();
+    let speeds =
+        speeds.iter().flat_map(|row| row.points.iter().map(|(at, speed)| (&row.guest_name, at, speed)));
+    let today = json!({
+        "decisions": Vec::from_iter(decisions.iter().map(|row| journal::decode_decision(row).unwrap())),
+        "moves": Vec::from_iter(moves.iter().map(|row| journal::decode_move(row).unwrap())),
+        "lessons": journal::decode_lessons(&loaded.lessons).0,
+        "speeds": Vec::from_iter(speeds),
+    });
+    assert_kept(JOURNAL, &then, &today);
+}
+
+#[test]
+fn the_daemon_shows_of_a_journal_what_its_writer_has_shown() {
+    let Some(bus) = Bus::start() else { return };
+    std::fs::create_dir(bus.dir().join("state")).unwrap();
+    restore_dump(JOURNAL, &bus.dir().join("state/journal.db"));
+    let _daemon = bus.trimtabd();
+    assert_prints("49c0351c/journal.jsonl", |arguments| {
+        bus.run(&format!("trimtabctl --json {}", arguments.join(" ")))
+    });
+}
+
+/// Asserts that a program still prints the JSON that the file has for each list of arguments.
+fn assert_prints(name: &str, program: impl Fn(&[String]) -> Output) {
+    for then in released(name).1.lines().map(parsed) {
+        let arguments: Vec<String> = serde_json::from_value(then["arguments"].clone()).unwrap();
+        let output = program(&arguments);
+        assert!(output.status.success(), "{name} {arguments:?}: {output:?}");
+        assert_kept(&format!("{name} {arguments:?}"), &then["printed"], &parsed(output.stdout));
     }
 }
 
@@ -73,18 +140,6 @@ fn views_of_the_journal_keep_their_columns() {
         "journal-views.txt",
         &columns.query_map([], |row| row.get(0)).unwrap().map(Result::unwrap).collect(),
     );
-}
-
-/// Its findings may change with the engine, but nothing that it holds may be lost.
-#[test]
-fn recordings_open_whole() {
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("released/recording1.rec");
-    let report = trimtabd::recording::replay(std::fs::File::open(&file).unwrap(), None, |_| ()).unwrap();
-    assert_eq!((report.ticks, report.guests.len(), report.decisions.len()), (20, 2, 1));
-    assert!(report.guests.values().all(|guest| guest.speed().is_some()));
-    let dir = file.parent().unwrap();
-    let documents = [("replay", run(dir, "trimtabctl replay --json recording1.rec"))];
-    compare("json-replay.txt", &field_lines(documents));
 }
 
 #[test]
@@ -148,13 +203,12 @@ fn what_is_known_of_the_machine_opens_whole() {
 /// Today's program prints of the store what the program that made it has printed.
 #[test]
 fn a_store_of_the_lab_opens_whole() {
-    let dir = tempfile::tempdir().unwrap();
-    restore_dump("c00ea48/lab.sql", &dir.path().join("trimtab-lab.sqlite"));
-    for then in released("c00ea48/lab.jsonl").1.lines().map(parsed) {
-        let arguments: Vec<String> = serde_json::from_value(then["arguments"].clone()).unwrap();
-        let mut lab = Command::new(program("trimtab-lab").unwrap());
-        let output = lab.args(&arguments).arg("--json").current_dir(&dir).output().unwrap();
-        assert!(output.status.success(), "{arguments:?}: {output:?}");
-        assert_kept(&arguments.join(" "), &then["printed"], &parsed(output.stdout));
+    for commit in ["c00ea48", "49c0351c"] {
+        let dir = tempfile::tempdir().unwrap();
+        restore_dump(&format!("{commit}/lab.sql"), &dir.path().join("trimtab-lab.sqlite"));
+        assert_prints(&format!("{commit}/lab.jsonl"), |arguments| {
+            let mut lab = Command::new(program("trimtab-lab").unwrap());
+            lab.args(arguments).arg("--json").current_dir(&dir).output().unwrap()
+        });
     }
 }

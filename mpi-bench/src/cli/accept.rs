@@ -165,7 +165,7 @@ impl AcceptOptions {
     /// Reads the files of `--against` and `--limits`.
     ///
     /// # Errors
-    /// One is unreadable or invalid, or would be replaced by the results in `json` or by the JUnit file.
+    /// One is unreadable or invalid, or would be replaced by the results in `json` or by the JUnit file, or these two are one.
     pub(super) fn references(&self, json: Option<&Path>) -> Result<References> {
         let limits =
             self.limits.as_deref().map(|path| Limits::read(path, self.duration.is_some())).transpose();
@@ -174,6 +174,10 @@ impl AcceptOptions {
             stored: self.stored()?,
         };
         self.spare_references("--json", json)?;
+        let place = |file: Option<&Path>| file.and_then(|file| std::path::absolute(file).ok());
+        if json.is_some() && place(json) == place(self.junit.as_deref()) {
+            return Err(Error::Usage("--json and --junit name the same file".to_owned()));
+        }
         self.spare_references("--junit", self.junit.as_deref()).map(|()| references)
     }
 

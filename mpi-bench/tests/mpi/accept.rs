@@ -93,8 +93,12 @@ fn equal_nodes_pass_until_one_loses_memory_or_the_stored_run_was_faster() {
     assert!(shown.contains("\nn0: compute ") && shown.contains("below the stored run"), "{shown}");
     assert!(!shown.contains("cannot be compared"), "{shown}");
 
-    for option in ["--json=./good.json", "--junit=./good.json"] {
-        let refused = accept(2, "true", dir.path(), &["--against=good.json", option]).expect("it ran before");
+    for options in [
+        ["--against=good.json", "--json=./good.json"],
+        ["--against=good.json", "--junit=./good.json"],
+        ["--json=good.json", "--junit=./good.json"],
+    ] {
+        let refused = accept(2, "true", dir.path(), &options).expect("it ran before");
         assert_eq!(refused.status.code(), Some(2), "{}", text(&refused));
         assert_eq!(fs::read_to_string(at("good.json")).expect("kept"), stored.to_string());
     }

@@ -57,9 +57,9 @@ fn classes_that_are_too_large_for_the_memory_or_for_mpi_s_counts_are_refused() {
     let mount = format!("mount --bind {} /proc/meminfo", meminfo.display());
     let memory = ["cg", "is", "mg", "bt", "sp", "lu"].map(|kernel| (kernel, "D", "size=D: needs"));
     let counts = [
-        ("ft", "D", "class D needs 3 ranks"),
-        ("ft", "E", "class E needs 17 ranks"),
-        ("is", "E", "class E needs 17 ranks"),
+        ("ft", "D", "class D needs at least 3 ranks"),
+        ("ft", "E", "class E needs at least 17 ranks"),
+        ("is", "E", "class E needs at least 17 ranks"),
     ];
     for (kernel, class, said) in memory.into_iter().chain(counts) {
         let mut command = without_kill_delay(mpirun(2));

@@ -30,7 +30,7 @@ pub(super) fn require_countable(
         Some(least) if least == ranks => Ok(()),
         least => Err(setup.unsupported(format!(
             "class {class} needs {} ranks, since MPI counts at most {} elements of a rank",
-            least.map_or_else(|| "more".to_owned(), |least| least.to_string()),
+            least.map_or_else(|| "more".to_owned(), |least| format!("at least {least}")),
             mpi_raw::most()
         ))),
     }

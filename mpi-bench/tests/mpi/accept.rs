@@ -96,7 +96,7 @@ fn equal_nodes_pass_until_one_loses_memory_or_the_stored_run_was_faster() {
     for options in [
         ["--against=good.json", "--json=./good.json"],
         ["--against=good.json", "--junit=./good.json"],
-        ["--json=good.json", "--junit=./good.json"],
+        ["--json=both", "--junit=./both"],
     ] {
         let refused = accept(2, "true", dir.path(), &options).expect("it ran before");
         assert_eq!(refused.status.code(), Some(2), "{}", text(&refused));

@@ -131,7 +131,7 @@ const WRONG: &[(&[&str], i32, &str)] = &[
     (&["run", "mdtest", "--param", "bytes=18446744073709551615"], 2, "parameter bytes=18446744073709551615"),
     (&["run", "osu-allreduce", "--param", "iterations=100000000000000"], 2, "iterations=100000000000000"),
     (&["run", "noise-quantum", "--param", "quanta=100000000000000"], 2, "quanta=100000000000000"),
-    (&["run", "dgemm", "--size", "D"], 2, "--size"),
+    (&["run", "dgemm", "--size", "F"], 2, "--size"),
     (&["run", "dgemm", "--variant", "mpi"], 2, "no such variant"),
     (&["run", "dgemm", "--dir", "/nonexistent"], 2, "/nonexistent"),
     (&["run", "dgemm", "--size", "64k", "--json", "/nonexistent/x.json"], 2, "/nonexistent"),

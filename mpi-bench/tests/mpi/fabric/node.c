@@ -43,9 +43,16 @@ void *mmap(void *at, size_t bytes, int access, int flags, int file, off_t offset
     return map;
 }
 
+/* Later kernels have barriers too, when STREAM's vectors are gone. */
+static int are_gone;
+int munmap(void *at, size_t bytes) {
+    if (mapped && (size_t)(vectors[0] - (char *)at) < bytes) are_gone = 1;
+    return syscall(SYS_munmap, at, bytes);
+}
+
 /* STREAM calls it around each loop, among the ranks of a node. */
 int MPI_Barrier(MPI_Comm comm) {
-    for (int i = 0; i < mapped && comm != MPI_COMM_WORLD; i++) {
+    for (int i = 0; i < mapped && !are_gone && comm != MPI_COMM_WORLD; i++) {
         /* Shared pages keep their contents, but each costs a fault. */
         if (is("slow")) madvise(vectors[i], VECTOR, MADV_DONTNEED);
         else vectors[i][4102] |= 8;

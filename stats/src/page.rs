@@ -1,6 +1,6 @@
 //! A report as one HTML page: everything is in the file, nothing is loaded, and it follows the reader's choice of light or dark.
 
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{DOCTYPE, Html, html};
 
 use crate::chart::Chart;
 use crate::svg;
@@ -66,7 +66,7 @@ impl Page {
                     meta name="viewport" content="width=device-width";
                     meta name="color-scheme" content="light dark";
                     title { (self.title) }
-                    style { (PreEscaped(STYLE)) (PreEscaped(svg::style())) }
+                    style { (Html::from_already_escaped_const(STYLE)) (Html::from_already_escaped(svg::style())) }
                 }
                 body {
                     h1 { (self.title) }
@@ -78,7 +78,7 @@ impl Page {
     }
 }
 
-fn render(block: &Block) -> Markup {
+fn render(block: &Block) -> Html {
     html! {
         @match block {
             Block::Heading(text) => h2 { (text) },
@@ -99,7 +99,7 @@ fn render(block: &Block) -> Markup {
     }
 }
 
-fn rows(table: &Table) -> Markup {
+fn rows(table: &Table) -> Html {
     let number = |text: &str| {
         let digits = text.trim_start_matches(['+', '-', '−', '×']);
         text.is_empty() || text == "-" || digits.starts_with(|c: char| c.is_ascii_digit())

@@ -1,6 +1,6 @@
 //! Bar charts, ratio charts and histograms.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::axis::AxisMap;
 use super::lines::x_axis;
@@ -78,7 +78,7 @@ fn rows_from(rows: &[Row], value: &Axis, origin: f64) -> Part {
     };
     let Some(start) = map.at(origin).filter(|_| !rows.is_empty()) else { return placeholder() };
     let mut bottom = 0.0;
-    let drawn: Vec<Markup> = rows
+    let drawn: Vec<Html> = rows
         .iter()
         .map(|row| {
             let top = bottom + row.gap;
@@ -97,7 +97,7 @@ fn rows_from(rows: &[Row], value: &Axis, origin: f64) -> Part {
     Part::stack(vec![Part { height, drawn: part }, x_axis(&map, &value.title)])
 }
 
-fn draw_row(row: &Row, map: &AxisMap, start: f64, left: f64, top: f64) -> Markup {
+fn draw_row(row: &Row, map: &AxisMap, start: f64, left: f64, top: f64) -> Html {
     let line = top + BAR_HEIGHT - 2.5;
     let end = map.at(row.bar.value).unwrap_or(start);
     let whisker = row.bar.ci95.and_then(|[low, high]| Some((map.at(low)?, map.at(high)?)));

@@ -1,6 +1,6 @@
 //! Heat maps and their colour scale.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::paint::{LINE_HEIGHT, Part, STEPS, WIDTH, ellipsize, placeholder, px, width};
 use crate::text::short;
@@ -96,7 +96,7 @@ fn label_stride(names: &[String], cell: f64, needs: impl Fn(&str) -> f64) -> usi
 }
 
 /// Draws the colour scale, labelled at both ends.
-fn scale(steps: &ColourScale, value: &str, left: f64) -> Markup {
+fn scale(steps: &ColourScale, value: &str, left: f64) -> Html {
     let low = short(steps.low);
     let from = left + width(&low) + 8.0;
     let to = from + 16.0 * STEPS as f64;

@@ -1,6 +1,6 @@
 //! Lines over a common x axis, in panels, with marks.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::axis::AxisMap;
 use super::paint::{LINE_HEIGHT, Part, WIDTH, dashes, ellipsize, legend, placeholder, px, stroke, width};
@@ -69,7 +69,7 @@ fn panel(panel: &Panel, x: &AxisMap, high: f64, marks: &[Mark], names: &[&str]) 
     // A linear axis must include 0, because readers compare heights.
     let zero = matches!(panel.y.scale, Scale::Linear | Scale::Time).then_some(0.0);
     let Some(y) = AxisMap::new(panel.y.scale, values.chain(zero), (bottom, top)) else {
-        return Part { height: 0.0, drawn: Markup::default() };
+        return Part { height: 0.0, drawn: Html::default() };
     };
     let number = |line: &Line| names.iter().position(|n| *n == line.name).unwrap_or(0);
     let drawn = html! {
@@ -100,7 +100,7 @@ fn path_data(line: &Line, x: &AxisMap, y: &AxisMap) -> String {
     pieces.map(piece).collect()
 }
 
-fn draw_mark(mark: &Mark, x: &AxisMap, top: f64, bottom: f64) -> Markup {
+fn draw_mark(mark: &Mark, x: &AxisMap, top: f64, bottom: f64) -> Html {
     let name = match mark.tone {
         Tone::Plain => "plain",
         Tone::Good => "good",

@@ -6,7 +6,7 @@ mod grid;
 mod lines;
 mod paint;
 
-use maud::{Markup, PreEscaped, html};
+use maud::{Html, html};
 
 use crate::chart::{Chart, Plot};
 use paint::{Part, WIDTH, ellipsize, px};
@@ -17,12 +17,12 @@ const HEAD: f64 = 34.0;
 /// The chart as a file of its own, which follows the reader's choice of light or dark.
 #[must_use]
 pub fn file(chart: &Chart) -> String {
-    picture(chart, &html! { style { (PreEscaped(style())) } }).into_string()
+    picture(chart, &html! { style { (Html::from_already_escaped(style())) } }).into_string()
 }
 
 /// The chart as a part of a page that has [`style`].
-pub(crate) fn inline(chart: &Chart) -> Markup {
-    picture(chart, &Markup::default())
+pub(crate) fn inline(chart: &Chart) -> Html {
+    picture(chart, &Html::default())
 }
 
 /// The CSS shared by all charts on a page.
@@ -30,7 +30,7 @@ pub(crate) fn style() -> String {
     paint::style()
 }
 
-fn picture(chart: &Chart, style: &Markup) -> Markup {
+fn picture(chart: &Chart, style: &Html) -> Html {
     let Part { height, drawn } = match &chart.plot {
         Plot::Lines { x, panels, marks } => lines::draw(x, panels, marks),
         Plot::Bars { value, series, groups } => bars::from_zero(value, series, groups),
@@ -50,7 +50,7 @@ fn picture(chart: &Chart, style: &Markup) -> Markup {
             }
         }
     };
-    PreEscaped(picture.into_string().replace(is_forbidden, "\u{fffd}"))
+    Html::from_already_escaped(picture.into_string().replace(is_forbidden, "\u{fffd}"))
 }
 
 /// Whether XML has no way to write the character, not even escaped.

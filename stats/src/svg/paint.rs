@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// Width of the drawing area, without the margin.
 pub(super) const WIDTH: f64 = 800.0;
@@ -115,7 +115,7 @@ pub(super) fn px(value: f64) -> String {
 /// A piece of a chart with its origin at (0, 0), and its height.
 pub(super) struct Part {
     pub(super) height: f64,
-    pub(super) drawn: Markup,
+    pub(super) drawn: Html,
 }
 
 impl Part {
@@ -140,7 +140,7 @@ pub(super) fn placeholder() -> Part {
 /// Draws a legend from colour indices and names, wrapping as needed. Empty for a single series.
 pub(super) fn legend(names: &[(usize, &str)], room: f64) -> Part {
     if names.len() < 2 {
-        return Part { height: 0.0, drawn: Markup::default() };
+        return Part { height: 0.0, drawn: Html::default() };
     }
     let (mut x, mut y) = (0.0, 0.0);
     let mut placed = Vec::new();

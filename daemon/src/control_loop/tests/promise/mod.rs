@@ -130,26 +130,21 @@ fn check(first: u64, shard: u64) {
 }
 
 #[test]
-fn holds_for_the_first_quarter_of_the_seeds() {
+fn holds_for_a_quarter_of_the_seeds() {
     check(0, 0);
 }
 
 #[test]
-fn holds_for_the_second_quarter_of_the_seeds() {
-    check(0, 1);
+fn holds_for_a_quarter_of_the_seeds_on_the_host_backend() {
+    check(SEEDS, 0);
 }
 
 #[test]
-fn holds_for_the_third_quarter_of_the_seeds() {
-    check(0, 2);
+fn holds_for_the_other_seeds() {
+    (1..SHARDS).for_each(|shard| check(0, shard));
 }
 
 #[test]
-fn holds_for_the_fourth_quarter_of_the_seeds() {
-    check(0, 3);
-}
-
-#[test]
-fn holds_on_the_host_backend() {
-    (0..SHARDS).for_each(|shard| check(SEEDS, shard));
+fn holds_for_the_other_seeds_on_the_host_backend() {
+    (1..SHARDS).for_each(|shard| check(SEEDS, shard));
 }

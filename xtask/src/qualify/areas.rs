@@ -73,7 +73,9 @@ impl Area {
                 Script("cargo xtask ground kvm -- --checkup"),
                 Script("cargo xtask ground kvm -- layout"),
                 Script("cargo xtask ground kvm -- incus"),
-                Script("cargo xtask ground kvm -- overcommit offload plenty"),
+                Script("cargo xtask ground kvm -- cures"),
+                Script("cargo xtask ground kvm -- overcommit plenty"),
+                Script("cargo xtask ground kvm -- offload"),
                 Script("cargo xtask ground kvm -- --storage"),
             ],
         }

@@ -51,7 +51,7 @@ pub(crate) fn record(rows: &[Value]) -> Result<()> {
 /// The pages that have to change, with their new text.
 fn outdated(results: &Results) -> Result<Vec<(&'static str, String)>> {
     let readme = page::with_headlines(&read(README)?, results).context(README)?;
-    let pages = [(PAGE, page::render(results)), (README, readme), (PICTURE, picture::draw(results)?)];
+    let pages = [(PAGE, page::render(results)), (README, readme), (PICTURE, picture::draw(results))];
     Ok(pages.into_iter().filter(|(path, text)| read(path).ok().as_ref() != Some(text)).collect())
 }
 

@@ -56,6 +56,8 @@ pub(super) struct Figure {
     /// Only developers need it, so the page leaves it out.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) internal: bool,
+    /// The name of its bar, if the README's picture shows it.
+    pub(super) bar: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

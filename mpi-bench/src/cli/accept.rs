@@ -174,17 +174,22 @@ impl AcceptOptions {
             stored: self.stored()?,
         };
         self.spare_references("--json", json)?;
-        let place = |file: Option<&Path>| file.and_then(|file| std::path::absolute(file).ok());
-        if json.is_some() && place(json) == place(self.junit.as_deref()) {
+        self.check_junit(json).map(|()| references)
+    }
+
+    /// Fails if the file of `--junit` would replace a reference, or the results in `json`.
+    fn check_junit(&self, json: Option<&Path>) -> Result<()> {
+        let place = |file: &Path| file.canonicalize().or_else(|_| std::path::absolute(file)).ok();
+        if json.zip(self.junit.as_deref()).is_some_and(|(json, junit)| place(json) == place(junit)) {
             return Err(Error::Usage("--json and --junit name the same file".to_owned()));
         }
-        self.spare_references("--junit", self.junit.as_deref()).map(|()| references)
+        self.spare_references("--junit", self.junit.as_deref())
     }
 
     /// Writes the file of `--junit`. Until the verdict `is_final`, only one that can be written again.
-    pub(super) fn write_junit(&self, run: &Document, is_final: bool) -> Result<()> {
+    pub(super) fn write_junit(&self, run: &Document, json: Option<&Path>, is_final: bool) -> Result<()> {
         let path = self.junit.as_deref().filter(|path| is_final || output::is_file(path));
-        self.spare_references("--junit", path)?;
+        self.check_junit(json)?;
         path.and_then(|path| Some(output::write_bytes(path, &accept::junit(run)?))).unwrap_or(Ok(()))
     }
 

@@ -109,7 +109,8 @@ impl<'a> Report<'a> {
 
     fn save_with_pictures(&self) {
         self.save();
-        let _ = self.suite.map(|suite| suite.write_junit(&self.document, false));
+        let _ =
+            self.suite.map(|suite| suite.write_junit(&self.document, self.options.json.as_deref(), false));
         let _ = self
             .options
             .pictures
@@ -173,7 +174,9 @@ impl<'a> Report<'a> {
             .write(|| charts::of_document(&self.document), || page::of_run(&self.document));
         let hpcc =
             self.hpcc.as_ref().map_or(Ok(()), |(path, hpl)| append_hpcc(path, hpl.as_ref(), world, finished));
-        let junit = self.suite.map_or(Ok(()), |suite| suite.write_junit(&self.document, true));
+        let junit = self
+            .suite
+            .map_or(Ok(()), |suite| suite.write_junit(&self.document, self.options.json.as_deref(), true));
         json.and(pictures).and(junit).and(hpcc)
     }
 
@@ -236,7 +239,11 @@ pub(super) fn fail_first(suite: &AcceptOptions, options: &RunOptions) {
     }
     let _ = json.map(|path| document.write(path));
     let _ = options.pictures.only_files().write(Vec::new, || page::of_run(&document));
-    let _ = suite.write_junit(&Document { acceptance: Some(unfinished(suite)), ..document }, false);
+    let _ = suite.write_junit(
+        &Document { acceptance: Some(unfinished(suite)), ..document },
+        options.json.as_deref(),
+        false,
+    );
 }
 
 /// Reports a run that could not begin. Suite accept writes its files, which name the paths. Not collective.
@@ -252,7 +259,7 @@ pub(super) fn dead_paths(world: &Team, selection: &Selection, options: &RunOptio
     let write = |path| suite.spare_references("--json", Some(path)).and_then(|()| document.write(path));
     let json = options.json.as_deref().map_or(Ok(()), write);
     let pictures = options.pictures.write(Vec::new, || page::of_run(&document));
-    if let Err(error) = json.and(pictures).and(suite.write_junit(&document, true)) {
+    if let Err(error) = json.and(pictures).and(suite.write_junit(&document, options.json.as_deref(), true)) {
         say::warn(&error);
     }
 }

@@ -93,15 +93,18 @@ fn equal_nodes_pass_until_one_loses_memory_or_the_stored_run_was_faster() {
     assert!(shown.contains("\nn0: compute ") && shown.contains("below the stored run"), "{shown}");
     assert!(!shown.contains("cannot be compared"), "{shown}");
 
+    std::os::unix::fs::symlink("both", at("link")).expect("a link");
     for options in [
         ["--against=good.json", "--json=./good.json"],
         ["--against=good.json", "--junit=./good.json"],
         ["--json=both", "--junit=./both"],
+        ["--json=both", "--junit=link"],
     ] {
         let refused = accept(2, "true", dir.path(), &options).expect("it ran before");
         assert_eq!(refused.status.code(), Some(2), "{}", text(&refused));
         assert_eq!(fs::read_to_string(at("good.json")).expect("kept"), stored.to_string());
     }
+    assert!(fs::read_to_string(at("both")).expect("a verdict").starts_with('{'), "XML has replaced the JSON");
 }
 
 #[test]

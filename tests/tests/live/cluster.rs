@@ -40,7 +40,8 @@ fn live_three_hosts_see_each_other() {
     let _links: Vec<Process> = site.hosts().iter().map(|host| link(host).unwrap()).collect();
     let start = |index: usize| Trimtab::start(site.host(index), &Start::mode("observe")).unwrap();
     let [a, b, c] = [0, 1, 2].map(start);
-    let said = a.ctl(&["cluster", "init", "--address", "10.77.0.1"]).unwrap();
+    // It has no default route.
+    let said = a.ctl(&["cluster", "init"]).unwrap();
     assert!(said.contains("trimtabctl cluster join 10.77.0.1:7246"), "{said}");
     b.join(&a).unwrap();
     c.join(&a).unwrap();

@@ -19,7 +19,7 @@ use trimtab_client::records::{ClusterRecord, PeerRecord};
 pub(crate) enum ClusterCommand {
     /// Make this host a cluster of its own, which others can join
     Init {
-        /// Where the others reach this host [default: its address towards the default route]
+        /// Where the others reach this host [default: its address towards the default route, or else that of its name]
         #[arg(long, value_name = "ADDRESS")]
         address: Option<String>,
     },
@@ -128,7 +128,7 @@ fn resolve(host: &str) -> Result<SocketAddr, Failure> {
     found.next().ok_or_else(|| usage(format!("'{host}' has no address")))
 }
 
-/// The address to advertise: the given one, or else the source address of the route to `to`.
+/// The address to advertise: the given one, or else the source address of the route to `to`, or else that of the host's name.
 fn advertised_address(given: Option<&str>, to: Option<SocketAddr>) -> Result<SocketAddr, Failure> {
     if let Some(given) = given {
         return resolve(given);
@@ -138,8 +138,12 @@ fn advertised_address(given: Option<&str>, to: Option<SocketAddr>) -> Result<Soc
     let any: IpAddr = if to.is_ipv4() { [0; 4].into() } else { [0; 16].into() };
     let local =
         UdpSocket::bind((any, 0)).and_then(|socket| socket.connect(to).and_then(|()| socket.local_addr()));
-    let local =
-        local.map_err(|error| usage(format!("where do others reach this host? Say --address ({error})")))?;
+    // The networks of many clusters have no default route.
+    let named =
+        || (sysinfo::System::host_name().ok()?, 0).to_socket_addrs().ok()?.find(|it| !it.ip().is_loopback());
+    let local = local
+        .or_else(|error| named().ok_or(error))
+        .map_err(|error| usage(format!("where do others reach this host? Say --address ({error})")))?;
     Ok(SocketAddr::new(local.ip(), CLUSTER_PORT))
 }
 

@@ -89,6 +89,11 @@ pub enum Action {
 }
 
 impl Action {
+    /// The group that may do it, given that of the admins.
+    fn group(self, admins: &str) -> &str {
+        if let Self::Other(_, group) = self { group } else { admins }
+    }
+
     /// The polkit action.
     fn id(self) -> &'static str {
         match self {
@@ -201,7 +206,10 @@ impl Authorizer {
                 Polkit::Yes => Ok(()),
                 Polkit::No(why) => Err(why),
                 Polkit::Challenge => {
-                    Err("polkit wants a password, and there is no agent to ask for one".to_owned())
+                    let group = action.group(group);
+                    Err(format!(
+                        "polkit wants a password, and there is no agent to ask for one; root needs none, nor by default does the group {group}"
+                    ))
                 }
                 Polkit::Absent => without_polkit(action, uid, caller, group),
             },
@@ -258,8 +266,7 @@ fn without_polkit(
     let group = match action {
         _ if uid == Uid::effective().as_raw() => return Ok(()),
         Action::Orders => return Err(format!("polkit does not run, and uid {uid} is not {VCLUSTER_USER}")),
-        Action::Other(_, group) => group,
-        _ => admins,
+        _ => action.group(admins),
     };
     if in_group(uid, caller, group) || in_group(uid, caller, admins) {
         return Ok(());

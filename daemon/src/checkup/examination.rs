@@ -206,7 +206,7 @@ impl Examination {
             of(
                 &|it| it.finding.waits_for_cpus && it.spin.is_sampled && it.spin.verdict == Coupling::Unknown,
                 "Spinning in the vCPUs",
-                "they ran at the same time too seldom to compare that with the rest",
+                "the samples were too few or too close to tell; watch for longer with --for",
             ),
             of(
                 &|it| it.finding.waits_for_cpus && it.stalls.is_none(),
@@ -216,7 +216,7 @@ impl Examination {
             of(
                 &|it| !it.readings.contains_key(&WORKING_SET),
                 "The working set",
-                "only trimtabd measures that, in its first minutes",
+                "only trimtabd measures that, and needs some minutes for it",
             ),
             (!self.has_pressure).then(|| {
                 "Pressure figures: the kernel has them switched off, as RHEL 9 has. Boot with psi=1."

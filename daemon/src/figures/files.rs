@@ -50,8 +50,9 @@ impl Scan {
             Err(error) if error.kind() == ErrorKind::NotFound => return scan,
             Err(error) => return Self { problem: Some(format!("{}: {error}", dir.display())), ..scan },
         };
-        let mut files = entries
-            .filter_map(|it| Some((it.file_name().to_str()?.strip_suffix(".prom")?.to_owned(), it.path())));
+        let mut files = entries.filter_map(|it| {
+            Some((it.file_name().to_str()?.strip_suffix(".prom")?.to_owned(), dir.join(it.file_name())))
+        });
         for (guest, path) in files.by_ref().take(MAX_FILES) {
             match guest.parse::<GuestId>() {
                 Ok(id) => scan.by_uuid.extend(refresh(&path, self.by_uuid.get(&id)).map(|file| (id, file))),

@@ -71,7 +71,7 @@ impl FromStr for Keys {
         match keys[..] {
             [used] => Ok(Self { used, next: None }),
             [used, next] => Ok(Self { used, next: Some(next) }),
-            _ => Err(format!("holds {} keys, not one or two", keys.len())),
+            _ => Err(format!("the key file holds {} keys, not one or two", keys.len())),
         }
     }
 }

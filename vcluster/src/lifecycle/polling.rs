@@ -201,7 +201,9 @@ fn fatal_error(record: &Record, reports: &Reports, is_job: bool) -> Option<Error
 
 fn boot_timeout(record: &Record, seconds: u64) -> Error {
     let silent = record.nodes.iter().filter(|node| node.state == NodeState::Booting);
-    let nodes = silent.map(|node| format!("{} on {} ({})", node.name, node.host, node.last_line)).collect();
+    let said = |line: &str| if line.is_empty() { "its console is silent" } else { line }.to_owned();
+    let nodes =
+        silent.map(|node| format!("{} on {} ({})", node.name, node.host, said(&node.last_line))).collect();
     Error::BootTimeout { seconds, nodes }
 }
 

@@ -41,6 +41,12 @@ pub(crate) fn check(bus: &Bus, output: &Output, args: &CheckArgs) -> Result<(), 
         let count = checked.rules.len();
         let rules = if count == 1 { "rule" } else { "rules" };
         let mut text = format!("{}: {count} {rules}, all right\n", args.file.display());
+        for (rule, metrics) in &checked.unknown {
+            text += &format!(
+                "{rule}: cannot be replayed, since the journal does not keep {}\n",
+                metrics.join(", ")
+            );
+        }
         if since.is_some() && !checked.held.is_empty() {
             let mut table = Table::new(&[
                 ("RULE", Align::Left),
@@ -57,12 +63,6 @@ pub(crate) fn check(bus: &Bus, output: &Output, args: &CheckArgs) -> Result<(), 
         } else if since.is_some() && checked.unknown.len() < count {
             let of = if checked.unknown.is_empty() { "None of them" } else { "None of the others" };
             text += &format!("{of} would have held.\n");
-        }
-        for (rule, metrics) in &checked.unknown {
-            text += &format!(
-                "{rule}: cannot be replayed, since the journal does not keep {}\n",
-                metrics.join(", ")
-            );
         }
         text
     })

@@ -258,10 +258,10 @@ fn try_disk(dir: &str, there: &Route, setting: &str) -> Result<&'static str, Str
         if !is_shared {
             drop(virsh(uri, &["vol-delete", &path], ""));
         }
-        let hint = if options.is_empty() {
-            " (it is shared: see cluster.disks = \"assume-shared\")"
-        } else {
-            " (a copy needs a running storage pool for that directory there: see virsh pool-define-as)"
+        let hint = match options {
+            [] => " (it is shared: see cluster.disks = \"assume-shared\")",
+            _ if is_shared => "",
+            _ => " (a copy needs a running storage pool for that directory there: see virsh pool-define-as)",
         };
         went.map(|()| if is_shared { "shared" } else { "copied" }).map_err(|error| error + hint)
     };

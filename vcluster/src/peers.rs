@@ -114,16 +114,16 @@ impl Peers {
     /// The capacity of every peer that accepts guests.
     ///
     /// trimtabd knows a peer's load, but only its trimtab-vcd knows its cores, addresses and idle nodes, so the lower figure counts. If
-    /// trimtab-vcd does not answer, trimtabd's figure has to do.
+    /// trimtab-vcd does not answer, trimtabd's figure has to do for one of the site's `hosts`. Any other peer probably has no trimtab-vcd.
     pub async fn rooms(&self, config: &Config) -> Vec<Room> {
         let refine = |estimate: Room| async move {
             let answer = tokio::time::timeout(ROOM_TIMEOUT, self.send(&estimate.host, &Order::Room)).await;
             let Ok(Ok(Answer::Room(Room { mut free, total, lendable, extras, .. }))) = answer else {
-                return estimate;
+                return config.hosts.contains(&estimate.host).then_some(estimate);
             };
             free.vcpus = free.vcpus.min(estimate.free.vcpus);
             free.memory_mib = free.memory_mib.min(estimate.free.memory_mib);
-            Room { free, total, lendable, extras, ..estimate }
+            Some(Room { free, total, lendable, extras, ..estimate })
         };
         let estimates: Vec<Room> = self
             .refresh()
@@ -132,7 +132,7 @@ impl Peers {
             .iter()
             .filter_map(|peer| estimate(peer, config))
             .collect();
-        join_all(estimates.into_iter().map(refine)).await
+        join_all(estimates.into_iter().map(refine)).await.into_iter().flatten().collect()
     }
 
     /// Reloads the list of peers from trimtabd. Peers that share a name are ignored.

@@ -31,6 +31,16 @@ fn live_a_node_is_refused_an_image_damaged_the_disk_full_or_the_last_room_wanted
 }
 
 #[test]
+fn live_a_member_without_virtual_clusters_is_not_given_a_node() {
+    let mut site = live!(Site::of(2).vcd(Nodes::Containers, "\nhosts = []"));
+    site.services[1].process_mut().kill().unwrap();
+    assert_eq!(
+        site.vc(0, &["up", "x", "-n", "2", "--mem=128M", "--dry-run"]).unwrap().trim(),
+        "hosta: 2 of 2"
+    );
+}
+
+#[test]
 fn live_a_job_whose_mpi_daemon_is_killed_has_failed() {
     let site = live!(Site::of(2).vcd(Nodes::Containers, ""));
     let job = start_job(&site, 100).unwrap();

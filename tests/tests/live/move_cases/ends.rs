@@ -296,3 +296,31 @@ fn break_start(script: &str, mend: fn(&Hosts)) {
         promise_eq!(hosts.lost_bytes("db", &before).unwrap(), 0);
     });
 }
+
+#[test]
+fn live_a_copy_whose_source_has_gone_waits_until_it_is_adopted() {
+    with_hosts("shared", |hosts| {
+        hosts.configure("shared", NARROW).unwrap();
+        hosts.start(0, &Scribe::new("db", Work::Idle, "")).unwrap();
+        let is_copied =
+            || hosts.host(0).virsh(&["domjobinfo db"]).is_ok_and(|job| job.contains("Memory processed"));
+        evacuate_until(hosts, "the copy", is_copied);
+        // libvirt finishes the migration, but nobody can tell the target that the source's qemu has ended.
+        let source = hosts.site.daemons[0].process().pid();
+        proc::signal(source, Signal::STOP).unwrap();
+        hosts.host(0).virsh(&["migrate-setspeed db 1000"]).unwrap();
+        let has_left =
+            || hosts.host(0).processes("qemu-system-x86").first().map_or(Ok(()), |pid| Err(pid.to_string()));
+        wait_for("the source's qemu to end", PATIENCE, has_left).unwrap();
+        hosts.host(0).cut().unwrap();
+        await_move(hosts, 1, "in doubt");
+        promise_eq!(hosts.running(1).unwrap(), [""; 0]);
+        hosts.ctl(1, &["adopt", "db"]).unwrap();
+        await_move(hosts, 1, "moved");
+        assert_eq!(hosts.place("db").unwrap(), 1);
+        hosts.host(0).mend().unwrap();
+        proc::signal(source, Signal::CONT).unwrap();
+        await_move(hosts, 0, "moved");
+        promise_eq!((hosts.place("db").unwrap(), hosts.printed("db", 'B')), (1, 1));
+    });
+}

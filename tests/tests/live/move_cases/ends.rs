@@ -312,13 +312,13 @@ fn live_a_copy_whose_source_has_gone_waits_until_it_is_adopted() {
         let has_left =
             || hosts.host(0).processes("qemu-system-x86").first().map_or(Ok(()), |pid| Err(pid.to_string()));
         wait_for("the source's qemu to end", PATIENCE, has_left).unwrap();
-        hosts.host(0).cut().unwrap();
+        hosts.host(1).cut().unwrap();
         await_move(hosts, 1, "in doubt");
         promise_eq!(hosts.running(1).unwrap(), [""; 0]);
         hosts.ctl(1, &["adopt", "db"]).unwrap();
         await_move(hosts, 1, "moved");
         assert_eq!(hosts.place("db").unwrap(), 1);
-        hosts.host(0).mend().unwrap();
+        hosts.host(1).mend().unwrap();
         proc::signal(source, Signal::CONT).unwrap();
         await_move(hosts, 0, "moved");
         promise_eq!((hosts.place("db").unwrap(), hosts.printed("db", 'B')), (1, 1));

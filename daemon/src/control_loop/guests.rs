@@ -39,6 +39,9 @@ pub struct TrackedGuest {
     pub next: GuestSample,
     /// Whether its metadata was read; until then it is treated as excluded.
     pub is_known: bool,
+    /// Whether its qemu has exited. It is then missing from the samples until its next one is known, because libvirt already lists a
+    /// guest that is still starting, and the new process's knobs would look like an admin's changes to the old one.
+    pub has_exited: bool,
     /// The backend that tunes it, once its metadata has been read.
     pub backend: Backend,
     /// Knob values read since the last tick. They are delayed by one tick so that they are never newer than the host sample: otherwise an

@@ -251,7 +251,7 @@ impl ControlLoop {
                 }
                 None => {
                     // qemu has exited; refresh the list of guests.
-                    guest.next.pid = None;
+                    (guest.next.pid, guest.has_exited) = (None, true);
                     self.list_wanted = true;
                 }
             }
@@ -408,6 +408,7 @@ impl ControlLoop {
         let guests = self
             .guests
             .iter_mut()
+            .filter(|(_, guest)| !guest.has_exited)
             .map(|(&id, guest)| {
                 let (threads, psi) = threads.remove(&id).unwrap_or_default();
                 (id, guest.sample(threads, psi))

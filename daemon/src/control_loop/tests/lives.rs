@@ -113,6 +113,31 @@ fn an_answer_about_the_process_before_is_not_taken_for_this_one() {
 }
 
 #[test]
+fn an_answer_about_the_next_process_is_not_taken_for_the_one_before() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut rig = Rig::new();
+    rig.control.options.pid_dir = dir.path().to_owned();
+    let first = Qemu::start(dir.path());
+    rig.connect();
+    rig.answer_all();
+    rig.ticks();
+    drop(first);
+    // It is being started again, and has no pid file yet.
+    rig.control.on_libvirt(MonoNs(0), LibvirtEvent::Lifecycle(A));
+    rig.control.on_guests(present());
+    let _second = Qemu::start(dir.path());
+    rig.control.on_knobs(A, shares(2048));
+    rig.ticks();
+    assert_eq!(rig.knobs()[&SHARES], KnobValue::Number(1024));
+    rig.control.on_job(A, &Ok(false));
+    rig.control.on_guests(present());
+    rig.metadata(A, Ok(nothing()));
+    rig.control.on_knobs(A, shares(2048));
+    rig.ticks();
+    assert_eq!(rig.knobs()[&SHARES], KnobValue::Number(2048));
+}
+
+#[test]
 fn an_answer_about_a_guest_that_was_gone_meanwhile_is_not_taken() {
     let mut rig = Rig::new();
     rig.connect();

@@ -262,9 +262,15 @@ fn makes_nicer(session: &Session<'_>, guests: &[Guest; 3]) {
     let nicer: Vec<_> = guests.iter().zip(&untouched).filter(|(guest, was)| guest.nice() != **was).collect();
     assert!(!nicer.is_empty() && nicer.iter().all(|(guest, _)| guest.name != "writer"), "{kept:#}");
     for (guest, was) in nicer {
-        let told = session.json(&["guest", guest.name])["knobs"]["cpu.nice"].clone();
-        let told: i32 = told.as_str().unwrap().parse().unwrap();
-        assert_eq!(guest.nice(), BTreeSet::from([told]), "{kept:#}");
+        // What is shown has been read back, which follows the write.
+        let is_shown = || {
+            let told = session.json(&["guest", guest.name])["knobs"]["cpu.nice"].clone();
+            let told: i32 = told.as_str().unwrap().parse().unwrap();
+            (guest.nice() == BTreeSet::from([told]))
+                .then_some(told)
+                .ok_or_else(|| format!("{told}: {kept:#}"))
+        };
+        let told = wait_for("the nice value to be shown", SOON, is_shown).unwrap();
         assert!(was.iter().all(|was| *was < told), "{was:?} {told}");
     }
     session.ctl(&["restore", "--all"]);

@@ -95,6 +95,7 @@ impl Area {
                 "tests/tests/live/checkup",
                 "tests/tests/live/daemon",
                 "tests/tests/live/libvirt",
+                "tests/tests/live/session.rs",
                 "tests/tests/live/testbed",
             ],
             Self::Moves => &[

@@ -29,7 +29,7 @@ pub(super) fn prepare(part: Part) -> Result<()> {
         Part::Debian13(_) => {
             // Out here, because what is built in there is discarded.
             cmd::shown_ok(&mut Crates::All.build())?;
-            let purposes = ["host", "mpi", "lab", "page", "dist", "fleet", "vcluster", "storage", "checkup"];
+            let purposes = "host mpi lab page dist fleet vcluster storage checkup managers".split(' ');
             cmd::shown_ok(&mut on_debian13(xtask().args(["setup", "--yes"]).args(purposes)))
         }
         Part::Script(script) => {

@@ -97,7 +97,7 @@ mod tests {
         let text = format!("{}\n{}\n", "0a".repeat(32), "ff".repeat(32));
         let keys: Keys = text.parse().unwrap();
         assert_eq!((keys.used, keys.next, keys.to_string()), ([10; 32], Some([255; 32]), text));
-        for (bad, message) in [("", "holds 0 keys"), ("+1", "line 1"), ("zz", "line 1")] {
+        for (bad, message) in [("", "the key file holds 0 keys"), ("+1", "line 1"), ("zz", "line 1")] {
             let error = bad.parse::<Keys>().unwrap_err();
             assert!(error.starts_with(message), "{error}");
         }

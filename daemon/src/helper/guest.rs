@@ -8,12 +8,15 @@ use super::memory::MemoryGroup;
 use super::starters::{guests_without_libvirt, unless_absent};
 use super::wire::Setting;
 use rustix::fs::{Access, AtFlags, CWD, Dir, Mode, OFlags, accessat, openat};
-use rustix::process::{Pid, getpriority_process, setpriority_process};
+use rustix::io::Errno;
+use rustix::process::{
+    Pid, PidfdFlags, PidfdGetfdFlags, getpriority_process, pidfd_getfd, pidfd_open, setpriority_process,
+};
 use rustix::thread::{sched_getaffinity, sched_setaffinity};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Read as _};
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, OwnedFd, RawFd};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use trimtab_base::topology::CpuSet;
@@ -21,7 +24,7 @@ use trimtab_base::topology::CpuSet;
 fn open_dir(parent: impl AsFd, path: &str) -> io::Result<OwnedFd> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     openat(parent, path, flags, Mode::empty()).map_err(|errno| match errno {
-        rustix::io::Errno::NOENT => io::Error::from_raw_os_error(libc::ESRCH),
+        Errno::NOENT => io::Error::from_raw_os_error(libc::ESRCH),
         other => other.into(),
     })
 }
@@ -157,18 +160,33 @@ impl Guest {
         read(&self.dir, "maps")
     }
 
+    /// The numbers of the descriptors whose `fdinfo` has this key, each with its value.
+    pub(super) fn descriptors(&self, key: &str) -> impl Iterator<Item = (RawFd, String)> {
+        let dir = open_dir(&self.dir, "fdinfo").ok();
+        let entries = dir.as_ref().and_then(|dir| Dir::read_from(dir).ok());
+        entries.into_iter().flatten().map_while(Result::ok).filter_map(move |entry| {
+            let number = entry.file_name().to_str().ok()?;
+            let text = read(dir.as_ref()?, number);
+            let value = text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(":\t"))?;
+            Some((number.parse().ok()?, value.to_owned()))
+        })
+    }
+
     /// The kernel names a tap device in the `fdinfo` of each of its queues (`tun_chr_show_fdinfo`).
     pub(super) fn taps(&self) -> Vec<String> {
-        let Ok(dir) = open_dir(&self.dir, "fdinfo") else { return Vec::new() };
-        let entries = Dir::read_from(&dir).into_iter().flatten().map_while(Result::ok);
-        let tap = |entry: rustix::fs::DirEntry| {
-            let text = read(&dir, entry.file_name().to_str().ok()?);
-            text.lines()
-                .find_map(|line| line.strip_prefix("iff:\t"))
-                .filter(|name| !name.is_empty())
-                .map(str::to_owned)
-        };
-        entries.filter_map(tap).collect::<BTreeSet<_>>().into_iter().collect()
+        let names = self.descriptors("iff").map(|(_, name)| name).filter(|name| !name.is_empty());
+        names.collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
+    /// The kernel's tables of the TCP sockets in its network namespace.
+    pub(super) fn tcp_sockets(&self) -> String {
+        read(&self.dir, "net/tcp") + &read(&self.dir, "net/tcp6")
+    }
+
+    /// A copy of one of its descriptors.
+    pub(super) fn duplicate(&self, number: RawFd) -> io::Result<OwnedFd> {
+        let open = |pid| Ok(pidfd_open(Pid::from_raw(pid).ok_or(Errno::SRCH)?, PidfdFlags::empty())?);
+        Ok(pidfd_getfd(self.thread(self.pid)?.open(open)?, number, PidfdGetfdFlags::empty())?)
     }
 
     /// libvirt sets the affinity of only the main thread, and leaves the other threads of its cgroup to the cpuset. But since Linux 6.2 a

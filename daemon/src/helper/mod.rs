@@ -17,6 +17,7 @@ mod server;
 mod service;
 mod starters;
 mod status;
+mod streams;
 #[cfg(test)]
 mod tests;
 mod wire;
@@ -197,6 +198,11 @@ impl Helper {
             (Answer::Taps(names), _) => Ok(names),
             _ => Err(unexpected()),
         }
+    }
+
+    /// Has the connections of the guest's migration fail once their link has been dead for as long as libvirt waits.
+    pub fn bound_streams(&self, pid: i32) -> io::Result<()> {
+        self.ask(&Request::BoundStreams { pid }).map(drop)
     }
 
     /// libvirt's `<domstatus>` of the guest `name`, without passwords.

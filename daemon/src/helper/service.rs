@@ -6,6 +6,7 @@ use super::reservations::{self, Reservations};
 use super::room::Slices;
 use super::starters::unless_absent;
 use super::status::{self, PID_DIR};
+use super::streams;
 use super::wire::{Answer, Reply, Request, Setting};
 use super::working_sets::WorkingSets;
 use std::io;
@@ -79,6 +80,9 @@ impl Service {
             Request::Status { pid, ref name } => {
                 self.guests.get(pid)?;
                 return Ok((Answer::Done, vec![status::open(Path::new(PID_DIR), name, pid)?]));
+            }
+            Request::BoundStreams { pid } => {
+                streams::bound(&*self.guests.get(pid)?).map(|()| Answer::Done)?
             }
             Request::Reservation { pid } => self.reservation(pid)?,
             Request::Reserve { pid, runtime_us } => {

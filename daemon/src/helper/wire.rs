@@ -31,6 +31,7 @@ pub(super) enum Request {
     Set { pid: i32, setting: Setting },
     Taps { pid: i32 },
     Status { pid: i32, name: String },
+    BoundStreams { pid: i32 },
 }
 
 /// A setting of a guest that ends with its process.

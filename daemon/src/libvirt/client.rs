@@ -359,7 +359,7 @@ impl Hypervisor for LibvirtDbus {
     }
 
     async fn migrate(&self, id: GuestId, migration: &Migration) -> Result<(), LibvirtError> {
-        moving::migrate(&self.link, id, self.path_of(id), migration).await
+        moving::migrate(&self.link, id, self.path_of(id), self.pid(id).await?, migration).await
     }
 
     async fn act(&self, id: GuestId, act: Act) -> Result<(), LibvirtError> {

@@ -14,6 +14,7 @@ use super::relocate::{changed, relocated};
 use super::{LibvirtError, errors, metadata, online_cpus, stats};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 use trimtab_base::topology::CpuSet;
 use trimtab_base::units::GuestId;
 use trimtab_cluster::channel::Channel;
@@ -26,6 +27,9 @@ use zbus::Variant;
 
 /// XML prefix of the element that holds a guest's mark.
 const PREFIX: &str = "trimtab-move";
+
+/// The time for which a parallel stream may go without a timeout.
+const STREAMS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// `virDomainState`.
 const RUNNING: i32 = 1;
@@ -200,6 +204,7 @@ pub(super) async fn migrate(
     link: &Arc<Link>,
     id: GuestId,
     path: String,
+    pid: Option<i32>,
     migration: &Migration,
 ) -> Result<(), LibvirtError> {
     let refused = |error: zbus::Error| LibvirtError::Refused {
@@ -222,7 +227,22 @@ pub(super) async fn migrate(
         defined = adapted(&xml, &CpuSet::default());
     }
     let parameters = Parameters(parameters(migration, live.as_deref(), defined.as_deref()));
-    domain.migrate_to_uri3(&migration.uri, parameters, flags(migration)).await.map_err(refused)
+    tokio::select! {
+        result = domain.migrate_to_uri3(&migration.uri, parameters, flags(migration)) => result.map_err(refused),
+        never = bound_streams(link, pid), if parallel_streams(migration.channel).is_some() => never,
+    }
+}
+
+/// Keeps asking the helper, because qemu connects its streams only once the target is ready and the disks are copied.
+async fn bound_streams(link: &Link, pid: Option<i32>) -> ! {
+    let Some(pid) = pid else { std::future::pending().await };
+    loop {
+        tokio::time::sleep(STREAMS_INTERVAL).await;
+        let helper = link.config.helper.clone();
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || helper.bound_streams(pid)).await {
+            tracing::debug!(%error, pid, "a dead link could hold up the migration");
+        }
+    }
 }
 
 /// Adapts a domain's XML to a host with other CPUs or another cgroup version; `None` if nothing has to change.

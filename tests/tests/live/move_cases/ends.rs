@@ -7,9 +7,14 @@ use trimtab_tests::scenario::disks::{Hosts, LOCAL, Scribe, Work};
 use trimtab_tests::testbed::{proc, qemu_major, wait_for};
 use trimtab_tests::{Daemon, promise_eq};
 
-/// A guest that changes 4 MiB of memory all the time never converges at this rate.
-const NARROW: &str = "bandwidth_mib_per_s = 2";
 const PATIENCE: Duration = Duration::from_secs(60);
+
+/// A guest that changes 4 MiB of memory all the time never converges at 2 MiB/s. A parallel stream would exceed so low a limit, because
+/// it sends 512 KiB at a time, so the link has it too.
+fn narrow(hosts: &Hosts, settings: &str) {
+    hosts.configure("shared", &format!("bandwidth_mib_per_s = 2\n{settings}")).unwrap();
+    hosts.host(1).slow(hosts.host(0), 18, 50).unwrap();
+}
 
 /// How far qemu throttles the guest, in percent.
 fn throttle(hosts: &Hosts, guest: &str) -> u32 {
@@ -67,7 +72,7 @@ fn live_a_guest_that_never_converges_is_given_up_at_each_limit() {
             ("max_throttle_percent = 25", "cluster.max_throttle_percent", 30),
             ("max_throttle_s = 1", "cluster.max_throttle_s", 50),
         ] {
-            hosts.configure("shared", &format!("{NARROW}\n{settings}")).unwrap();
+            narrow(hosts, settings);
             let (mut highest, told) = (0, std::sync::OnceLock::new());
             std::thread::scope(|scope| {
                 let evacuation = scope.spawn(|| told.set(hosts.evacuate(0).unwrap()));
@@ -152,7 +157,7 @@ fn live_parallel_streams_and_a_longer_downtime_reach_qemu_and_are_taken_back() {
 #[test]
 fn live_a_throttled_move_is_stopped_on_either_host_and_by_uncordon() {
     with_hosts("shared", |hosts| {
-        hosts.configure("shared", NARROW).unwrap();
+        narrow(hosts, "");
         hosts.start(0, &Scribe::new("busy", Work::Churn, "")).unwrap();
         assert_eq!(hosts.ctl(0, &["moves", "--cancel"]).unwrap(), "No guest is on its way.\n");
         for (host, command, state) in [
@@ -300,8 +305,8 @@ fn break_start(script: &str, mend: fn(&Hosts)) {
 #[test]
 fn live_a_copy_whose_source_has_gone_waits_until_it_is_adopted() {
     with_hosts("shared", |hosts| {
-        hosts.configure("shared", NARROW).unwrap();
-        hosts.start(0, &Scribe::new("db", Work::Idle, "")).unwrap();
+        narrow(hosts, "");
+        hosts.start(0, &Scribe::new("db", Work::Churn, "")).unwrap();
         let is_copied =
             || hosts.host(0).virsh(&["domjobinfo db"]).is_ok_and(|job| job.contains("Memory processed"));
         evacuate_until(hosts, "the copy", is_copied);
@@ -309,6 +314,7 @@ fn live_a_copy_whose_source_has_gone_waits_until_it_is_adopted() {
         let source = hosts.site.daemons[0].process().pid();
         proc::signal(source, Signal::STOP).unwrap();
         hosts.host(0).virsh(&["migrate-setspeed db 1000"]).unwrap();
+        hosts.host(1).slow(hosts.host(0), 1_000, 50).unwrap();
         let has_left =
             || hosts.host(0).processes("qemu-system-x86").first().map_or(Ok(()), |pid| Err(pid.to_string()));
         wait_for("the source's qemu to end", PATIENCE, has_left).unwrap();

@@ -59,7 +59,7 @@ pub(crate) fn before_migrating(site: &Site, from: usize, domain: &Domain) {
 
 /// A migration has sent all of its guest.
 pub(crate) fn before_completing(site: &Site, it: &Migration) {
-    let is_parallel = matches!(it.channel, Channel::Parallel(_) | Channel::Clear(2..));
+    let is_parallel = matches!(it.channel, Channel::Clear(2..));
     let is_old = [it.from, it.to].iter().any(|at| site.hosts[*at].has_old_qemu);
     assert!(!(is_parallel && is_old), "{:.3} s: an old qemu is given parallel streams", now_s(site));
     assert!(

@@ -186,8 +186,7 @@ fn copy(site: &mut Site, it: &mut Migration) -> Option<u64> {
     let domain = host.domain(it.guest)?;
     let (guest, rate) = (&domain.guest, host.mib_per_s.min(it.total_mib / MIN_COPY_S));
     let is_sent = if let Some(precopy) = &mut it.precopy {
-        let streams =
-            if let Channel::Parallel(count) | Channel::Clear(count) = it.channel { count } else { 1 };
+        let streams = if let Channel::Clear(count) = it.channel { count } else { 1 };
         let rate = rate.min(f64::from(streams) * STREAM_MIB_PER_S);
         it.sent_mib += rate * step_s;
         precopy.advance(

@@ -107,7 +107,7 @@ fn parameters<'a>(
 
 fn parallel_streams(channel: Channel) -> Option<u32> {
     match channel {
-        Channel::Parallel(streams) | Channel::Clear(streams @ 2..) => Some(streams),
+        Channel::Clear(streams @ 2..) => Some(streams),
         Channel::Single | Channel::Tunnel | Channel::Clear(_) => None,
     }
 }
@@ -119,7 +119,7 @@ fn flags(migration: &Migration) -> u32 {
     let definition = if migration.persistent { PERSIST_DEST | UNDEFINE_SOURCE } else { 0 };
     let throttle = migration.limits.first_throttle_percent().map_or(0, |_| AUTO_CONVERGE);
     let encrypted = match migration.channel {
-        Channel::Single | Channel::Parallel(_) => ENCRYPTED,
+        Channel::Single => ENCRYPTED,
         Channel::Tunnel => TUNNELLED,
         Channel::Clear(_) => 0,
     };
@@ -412,7 +412,6 @@ mod tests {
             (("migrate_uri", "tcp://b".into()), |n: i32| ("parallel.connections", n.into()));
         for (channel, expected_flags, expected) in [
             (Channel::Single, ENCRYPTED, vec![&network]),
-            (Channel::Parallel(1), ENCRYPTED | PARALLEL, vec![&network, &streams(1)]),
             (Channel::Tunnel, TUNNELLED, vec![]),
             (Channel::Clear(1), 0, vec![&network]),
             (Channel::Clear(2), PARALLEL, vec![&network, &streams(2)]),

@@ -4,16 +4,20 @@
 //! main connection a second thread waits for the target all the while, and before GnuTLS 3.8.11 the second change frees that thread's
 //! keys. The source then crashes when the target answers, at the end of the move; an abort is safe at any time. No qemu prevents that:
 //! the workaround of 10.1 was withdrawn. No libvirt does either: it turns that return path on for every move but a tunnelled one
-//! (`qemuMigrationParamsFlagMap`). Parallel streams and the copies of disks are safe, since each has a single thread.
+//! (`qemuMigrationParamsFlagMap`). The copies of disks are safe, since each has a single thread.
+//!
+//! Parallel streams are never encrypted. When such a migration is aborted or fails, qemu 10.0 ends each TLS session while its thread may
+//! still be sending (`multifd_send_shutdown`), and the source crashed in about one abort of ten. qemu's commit 82f038d5 is meant to end
+//! that, but no supported distribution has it.
 
 /// The first qemu whose parallel streams are trusted, numbered as libvirt does. Before 9.0 the failure of one could crash the source,
-/// 9.1.0 could crash the target, and before 10.0 they did not end TLS properly.
+/// and 9.1.0 could crash the target.
 pub const PARALLEL_QEMU: u64 = 10_000_000;
 /// The most memory that is sent through [`Channel::Single`]. The crash needs twice as much, which leaves a daemon time to restart.
 pub const SINGLE_LIMIT_MIB: u64 = 32 << 10;
 /// Why a guest stays that needs the tunnel, through which libvirt copies no disks.
-pub(crate) const TOO_MUCH: &str = "a qemu before 10.0 could crash if it encrypted more than 32 GiB of memory while disks are copied: \
-    run it on 10.0 or later at both ends, or allow clear text with cluster.encrypt = false";
+pub(crate) const TOO_MUCH: &str = "qemu could crash if it encrypted more than 32 GiB of memory while disks are copied: \
+    share its disks, or allow clear text with cluster.encrypt = false";
 
 /// The way that a guest's memory takes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -21,8 +25,6 @@ pub enum Channel {
     /// qemu's main connection, with TLS.
     #[default]
     Single,
-    /// This many connections beside the main one, with TLS. Even one is safe.
-    Parallel(u32),
     /// libvirt's own encrypted connection. It is slower, and ignores `migrate_uri`.
     Tunnel,
     /// This many connections without encryption.
@@ -34,8 +36,8 @@ pub enum Channel {
 pub struct Cargo {
     /// The admin has allowed clear text.
     pub is_clear: bool,
-    /// The streams that the guest gets; `None` unless both ends are known to have [`PARALLEL_QEMU`].
-    pub streams: Option<u32>,
+    /// The streams that the guest gets in clear text.
+    pub streams: u32,
     /// The memory that the guest has used.
     pub used_mib: u64,
     /// It may be paused for its copy, which then must not begin again.
@@ -50,12 +52,14 @@ impl Cargo {
     /// # Errors
     /// None is safe.
     pub fn channel(self) -> Result<Channel, &'static str> {
-        match self.streams {
-            streams if self.is_clear => Ok(Channel::Clear(streams.unwrap_or(1))),
-            Some(streams) => Ok(Channel::Parallel(streams)),
-            None if self.used_mib < SINGLE_LIMIT_MIB && !self.may_pause => Ok(Channel::Single),
-            None if self.copies_disks => Err(TOO_MUCH),
-            None => Ok(Channel::Tunnel),
+        if self.is_clear {
+            Ok(Channel::Clear(self.streams))
+        } else if self.used_mib < SINGLE_LIMIT_MIB && !self.may_pause {
+            Ok(Channel::Single)
+        } else if self.copies_disks {
+            Err(TOO_MUCH)
+        } else {
+            Ok(Channel::Tunnel)
         }
     }
 }
@@ -79,8 +83,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_small_guest_on_an_old_qemu_is_encrypted_on_the_main_connection() {
-        let small = Cargo { used_mib: SINGLE_LIMIT_MIB - 1, ..Cargo::default() };
+    fn only_a_small_guest_is_encrypted_on_the_main_connection() {
+        let small = Cargo { used_mib: SINGLE_LIMIT_MIB - 1, streams: 8, ..Cargo::default() };
         let large = Cargo { used_mib: SINGLE_LIMIT_MIB, ..small };
         for (cargo, expected) in [
             (small, Ok(Channel::Single)),
@@ -88,10 +92,7 @@ mod tests {
             (Cargo { may_pause: true, ..small }, Ok(Channel::Tunnel)),
             (large, Ok(Channel::Tunnel)),
             (Cargo { copies_disks: true, ..large }, Err(TOO_MUCH)),
-            (Cargo { streams: Some(1), ..small }, Ok(Channel::Parallel(1))),
-            (Cargo { streams: Some(8), copies_disks: true, ..large }, Ok(Channel::Parallel(8))),
-            (Cargo { is_clear: true, copies_disks: true, ..large }, Ok(Channel::Clear(1))),
-            (Cargo { is_clear: true, streams: Some(8), ..large }, Ok(Channel::Clear(8))),
+            (Cargo { is_clear: true, copies_disks: true, ..large }, Ok(Channel::Clear(8))),
         ] {
             assert_eq!(cargo.channel(), expected, "{cargo:?}");
         }

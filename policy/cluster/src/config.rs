@@ -52,7 +52,7 @@ config_section! {
         /// this long. The last 35 s are kept for breaking the move off. With 0, no guest is paused; nor is one whose disks are copied.
         max_pause_s: u32 = Limits::default().pause_s, range 0..=86_400;
         /// The number of connections that carry a guest's memory. With 0, a guest gets one for every 4 GiB and at most 8.
-        /// It always gets one if its qemu, or the target's, may be older than 10.0.
+        /// It always gets one if moves are encrypted, or if its qemu, or the target's, may be older than 10.0.
         streams: u32 = Limits::default().streams, range 0..=64;
     }
 }
@@ -77,8 +77,8 @@ impl ClusterSection {
             bandwidth_mib_per_s: Some(self.bandwidth_mib_per_s).filter(|rate| *rate > 0),
             downtime_ms: self.max_downtime_ms,
             pause_s: self.max_pause_s,
-            // qemu has parallel streams only on sockets.
-            streams: if self.conditions().is_rdma { 1 } else { self.streams },
+            // qemu has parallel streams only on sockets, and `channel` says why they are not encrypted.
+            streams: if self.encrypt || self.conditions().is_rdma { 1 } else { self.streams },
         }
     }
 }

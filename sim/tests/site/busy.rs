@@ -41,11 +41,11 @@ fn paused(seed: u64) -> (Site, GuestId) {
     (site, id)
 }
 
-/// A guest that sends over 64 GiB before it arrives, while one of the hosts has an old qemu.
-fn with_old_qemu(seed: u64, gib: u64, disks_mib: u64) -> (Site, GuestId) {
+/// A guest that sends over 64 GiB before it arrives, with any qemu at either end.
+fn sending_much(seed: u64, gib: u64, disks_mib: u64) -> (Site, GuestId) {
     let guest = Guest { dirty_mib_per_s: 1.2 * TEN_GBIT, disks_mib, ..Guest::new("g", 8.0, gib << 10) };
     let (mut site, id) = hosts(seed, 10.0, 0, guest);
-    site.hosts[TARGET].has_old_qemu ^= true;
+    site.hosts[TARGET].has_old_qemu = seed.is_multiple_of(3);
     for settings in site.hosts.iter_mut().map(|host| &mut host.settings.cluster) {
         (settings.disks, settings.streams, settings.max_throttle_s) = (Disks::Copied, seed as u32 % 3, 3_000);
     }
@@ -55,16 +55,16 @@ fn with_old_qemu(seed: u64, gib: u64, disks_mib: u64) -> (Site, GuestId) {
 }
 
 faults! {
-    an_old_qemu_encrypts_only_what_is_safe: |seed| {
+    qemu_encrypts_only_what_is_safe: |seed| {
         for (gib, disks_mib, calls) in [(24, 0, 2), (70, 0, 1), (24, 5, 1), (70, 5, 0)] {
-            let (mut site, _) = with_old_qemu(seed, gib, disks_mib);
+            let (mut site, _) = sending_much(seed, gib, disks_mib);
             let state = end_of_move(&mut site, DAY_MS).to_string();
             assert!(state.contains(if disks_mib == 0 { "moved" } else { "cluster.encrypt" }), "{state}");
             assert_eq!(site.hosts[SOURCE].tally.migrations, calls, "{gib} GiB, {disks_mib} MiB of disks");
         }
     };
-    a_restarted_daemon_holds_an_old_qemu_to_that_too: |seed| {
-        let (mut site, id) = with_old_qemu(seed, 24, 0);
+    a_restarted_daemon_holds_qemu_to_that_too: |seed| {
+        let (mut site, id) = sending_much(seed, 24, 0);
         site.run_for(5_000);
         run_up_to(&mut site, 15_000);
         restart(&mut site, SOURCE);
@@ -110,6 +110,8 @@ fn a_guest_whose_disks_are_copied_is_not_paused() {
     let guest = Guest { dirty_mib_per_s: 10.0 * TEN_GBIT, disks_mib: 5, ..Guest::new("g", 8.0, 16 << 10) };
     let (mut site, _) = hosts(1, 10.0, 600, guest);
     site.hosts.iter_mut().for_each(|host| host.settings.cluster.disks = Disks::Copied);
+    // It sends more than qemu may encrypt.
+    site.hosts.iter_mut().for_each(|host| host.settings.cluster.encrypt = false);
     site.warm_up();
     begin_move(&mut site);
     assert!(end_of_move(&mut site, DAY_MS).to_string().contains("max_throttle"));

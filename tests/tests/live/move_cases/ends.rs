@@ -7,14 +7,11 @@ use trimtab_tests::scenario::disks::{Hosts, LOCAL, Scribe, Work};
 use trimtab_tests::testbed::{proc, qemu_major, wait_for};
 use trimtab_tests::{Daemon, promise_eq};
 
+/// A guest that changes 4 MiB of memory all the time never converges at this rate.
+const NARROW: &str = "bandwidth_mib_per_s = 2";
+/// From qemu 10.0 on, this gives parallel streams.
+const STREAMS: &str = "encrypt = false\nstreams = 3";
 const PATIENCE: Duration = Duration::from_secs(60);
-
-/// A guest that changes 4 MiB of memory all the time never converges at 2 MiB/s. A parallel stream would exceed so low a limit, because
-/// it sends 512 KiB at a time, so the link has it too.
-fn narrow(hosts: &Hosts, settings: &str) {
-    hosts.configure("shared", &format!("bandwidth_mib_per_s = 2\n{settings}")).unwrap();
-    hosts.host(1).slow(hosts.host(0), 18, 50).unwrap();
-}
 
 /// How far qemu throttles the guest, in percent.
 fn throttle(hosts: &Hosts, guest: &str) -> u32 {
@@ -72,7 +69,7 @@ fn live_a_guest_that_never_converges_is_given_up_at_each_limit() {
             ("max_throttle_percent = 25", "cluster.max_throttle_percent", 30),
             ("max_throttle_s = 1", "cluster.max_throttle_s", 50),
         ] {
-            narrow(hosts, settings);
+            hosts.configure("shared", &format!("{NARROW}\n{settings}")).unwrap();
             let (mut highest, told) = (0, std::sync::OnceLock::new());
             std::thread::scope(|scope| {
                 let evacuation = scope.spawn(|| told.set(hosts.evacuate(0).unwrap()));
@@ -123,8 +120,17 @@ fn live_a_guest_that_never_converges_leaves_in_the_pause_that_was_announced() {
 
 #[test]
 fn live_a_paused_guest_runs_again_when_its_link_dies() {
+    cut_link_during_pause("");
+}
+
+#[test]
+fn live_a_paused_guest_runs_again_when_the_link_of_its_streams_dies() {
+    cut_link_during_pause(STREAMS);
+}
+
+fn cut_link_during_pause(settings: &str) {
     with_hosts("shared", |hosts| {
-        start_sweeping(hosts, "max_pause_s = 55\nmax_throttle_s = 3");
+        start_sweeping(hosts, &format!("max_pause_s = 55\nmax_throttle_s = 3\n{settings}"));
         evacuate_until(hosts, "the pause", || hosts.running(0).unwrap().is_empty());
         let since = Instant::now();
         hosts.host(1).cut().unwrap();
@@ -138,9 +144,20 @@ fn live_a_paused_guest_runs_again_when_its_link_dies() {
 }
 
 #[test]
+fn live_an_encrypted_move_has_no_parallel_streams() {
+    with_hosts("shared", |hosts| {
+        start_sweeping(hosts, "streams = 3");
+        evacuate_until(hosts, "throttling", || throttle(hosts, "busy") > 0);
+        let has = hosts.host(0).virsh(&["qemu-monitor-command busy query-migrate-capabilities"]).unwrap();
+        promise_eq!(has.contains(r#"{"state":false,"capability":"multifd"}"#), true, "{has}");
+        hosts.ctl(0, &["uncordon"]).unwrap();
+    });
+}
+
+#[test]
 fn live_parallel_streams_and_a_longer_downtime_reach_qemu_and_are_taken_back() {
     with_hosts("shared", |hosts| {
-        start_sweeping(hosts, "streams = 3\nmax_downtime_ms = 500");
+        start_sweeping(hosts, &format!("{STREAMS}\nmax_downtime_ms = 500"));
         let has_grown =
             || hosts.host(0).virsh(&["migrate-getmaxdowntime busy"]).is_ok_and(|ms| ms.trim() == "500");
         evacuate_until(hosts, "a longer downtime", has_grown);
@@ -157,7 +174,7 @@ fn live_parallel_streams_and_a_longer_downtime_reach_qemu_and_are_taken_back() {
 #[test]
 fn live_a_throttled_move_is_stopped_on_either_host_and_by_uncordon() {
     with_hosts("shared", |hosts| {
-        narrow(hosts, "");
+        hosts.configure("shared", NARROW).unwrap();
         hosts.start(0, &Scribe::new("busy", Work::Churn, "")).unwrap();
         assert_eq!(hosts.ctl(0, &["moves", "--cancel"]).unwrap(), "No guest is on its way.\n");
         for (host, command, state) in [
@@ -305,7 +322,7 @@ fn break_start(script: &str, mend: fn(&Hosts)) {
 #[test]
 fn live_a_copy_whose_source_has_gone_waits_until_it_is_adopted() {
     with_hosts("shared", |hosts| {
-        narrow(hosts, "");
+        hosts.configure("shared", NARROW).unwrap();
         hosts.start(0, &Scribe::new("db", Work::Churn, "")).unwrap();
         let is_copied =
             || hosts.host(0).virsh(&["domjobinfo db"]).is_ok_and(|job| job.contains("Memory processed"));
@@ -314,7 +331,6 @@ fn live_a_copy_whose_source_has_gone_waits_until_it_is_adopted() {
         let source = hosts.site.daemons[0].process().pid();
         proc::signal(source, Signal::STOP).unwrap();
         hosts.host(0).virsh(&["migrate-setspeed db 1000"]).unwrap();
-        hosts.host(1).slow(hosts.host(0), 1_000, 50).unwrap();
         let has_left =
             || hosts.host(0).processes("qemu-system-x86").first().map_or(Ok(()), |pid| Err(pid.to_string()));
         wait_for("the source's qemu to end", PATIENCE, has_left).unwrap();

@@ -5,7 +5,7 @@ use rustix::process::Signal;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use trimtab_tests::scenario::disks::{Hosts, LOCAL, Scribe, Work};
-use trimtab_tests::testbed::{qemu_major, wait_for};
+use trimtab_tests::testbed::wait_for;
 use trimtab_tests::{Daemon, Process, promise_eq};
 
 /// Prints the place of every marked secret that a packet of this host carries.
@@ -45,10 +45,8 @@ fn overheard(hosts: &Hosts, name: &str, settings: &str, has_disk: bool) -> BTree
 fn live_secrets_are_on_the_wire_only_with_permission() {
     with_hosts("copied", |hosts| {
         promise_eq!(overheard(hosts, "default", "", true), [].into());
-        if qemu_major() < 10 {
-            // A guest that may be paused takes libvirt's tunnel, and so does without these.
-            hosts.sh(1, "rm /etc/pki/qemu/*").unwrap();
-        }
+        // A guest that may be paused takes libvirt's tunnel, and so does without these.
+        hosts.sh(1, "rm /etc/pki/qemu/*").unwrap();
         promise_eq!(overheard(hosts, "pausable", "max_pause_s = 60", false), [].into());
         let clear = "encrypt = false\nlibvirt_uri = 'qemu+tcp://{host}/system'";
         assert_eq!(Vec::from_iter(overheard(hosts, "clear", clear, true)), ["definition", "disk", "memory"]);

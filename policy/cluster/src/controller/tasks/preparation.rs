@@ -140,10 +140,10 @@ fn depart(
     // The plan may have expected other disks.
     let copies_disks = !spec.migration.passage.copies.is_empty();
     let (limits, guest) = (spec.migration.limits.of_move(true, copies_disks), &spec.needs.guest);
-    let has_streams = spec.migration.passage.takes_streams && !inventory.has_old_qemu;
+    let has_old_qemu = inventory.has_old_qemu || !spec.migration.passage.takes_streams;
     let cargo = Cargo {
         is_clear: spec.conditions.is_clear,
-        streams: has_streams.then(|| limits.streams(guest.memory_mib, false)),
+        streams: limits.streams(guest.memory_mib, has_old_qemu),
         used_mib: guest.copied_mib(),
         may_pause: limits.pause_s > 0,
         copies_disks,

@@ -187,7 +187,7 @@ impl Transfer {
             (Err(_), Some(Abort::Full)) if spec.migration.passage.copies.is_empty() => {
                 let (name, id) = (&spec.needs.guest.name, spec.mark.id);
                 io.out.notes([format!(
-                    "{name} has sent all that a qemu before 10.0 encrypts safely: the copy begins again, through libvirt (move {id})"
+                    "{name} has sent all that qemu encrypts safely: the copy begins again, through libvirt (move {id})"
                 )]);
                 let migration = Migration { channel: Channel::Tunnel, ..spec.migration.clone() };
                 *self = Self::attempt(self.began, migration, spec, it, io);

@@ -128,7 +128,7 @@ fn live_apt_installs_from_the_repository_and_refuses_what_is_tampered_with() {
 
 fn single_files_have_checksums(host: &Host, repository: &Repository) {
     let check = format!(
-        "cd {}; gpg --dearmor <trimtab.asc >/run/key.gpg; gpgv --keyring /run/key.gpg SHA256SUMS.asc SHA256SUMS
+        "cd {}; export GNUPGHOME=$(mktemp -d); gpg --no-autostart --import trimtab.asc; gpg --verify SHA256SUMS.asc SHA256SUMS
          sha256sum --check SHA256SUMS; ./trimtabctl --version",
         repository.dir.display()
     );

@@ -128,7 +128,8 @@ fn live_files_are_fetched_before_the_package_is_removed_or_the_host_shuts_down()
     assert_eq!(shared.site.guests(), [0, 0]);
 
     // Its keeper is in a login session, which systemd ends at a shutdown.
-    let (work, session) = (shared.site.work().display(), "systemd-run --scope --unit session-7 --uid first");
+    let (work, session) =
+        (shared.site.work().display(), "systemd-run --scope --unit session-7 runuser -u first --");
     shared.root(0, &format!(
         "cd {work}/out; {session} trimtab-vc run -n 1 --mem 128M --name last --detach --out . -- {JOB} < /dev/null"
     ));

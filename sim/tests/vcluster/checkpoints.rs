@@ -143,6 +143,28 @@ fn losses_during_an_evacuation() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_that_has_moved_to_a_silent_host_is_not_restored_beside_itself() {
+    for (seed, has_died) in (0..SEEDS).flat_map(|seed| [(seed, false), (seed, true)]) {
+        let mut site = protected(seed, 3600).await;
+        site.admit(SECOND, HostState::Evacuating);
+        let arrived = |site: &Site| {
+            let state = site.world.lock();
+            let found = state.domains().find(|(host, it)| *host == SPARE && it.is_running);
+            found.map(|(_, it)| it.node.uuid.clone())
+        };
+        assert!(site.run_until(MINUTE, &|site| arrived(site).is_some()).await);
+        Fault::Kill.strike(&mut site.world.lock(), SPARE);
+        if let Some(uuid) = arrived(&site).filter(|_| has_died) {
+            qemu::end(&mut site.world.lock(), SPARE, &uuid).expect("it exists");
+        }
+        let is_restarted = is_back(&mut site, 0, 3 * MINUTE).await;
+        assert_eq!(is_restarted, has_died, "seed {seed}");
+        heal(&mut site);
+        advances(&mut site, Some(Call::Checkpoint)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_job_is_back_within_90_s_of_the_death_of_any_host() {
     for (seed, host) in (0..SEEDS).flat_map(|seed| [(seed, FIRST), (seed, SECOND)]) {
         let mut site = protected(seed, 3600).await;

@@ -200,7 +200,9 @@ impl Moves {
             matches!(here, Some(NodeState::Down | NodeState::Away)),
             2 * HOST_TIMEOUT,
         ) {
-            finish(cluster, &it, &it.from);
+            // It may run on a silent target, which a restart must then wait for like any other host.
+            let may_have_arrived = target.is_none() && cluster.intent.protection.is_some();
+            finish(cluster, &it, if may_have_arrived { &it.to } else { &it.from });
             return None;
         }
         let is_target_silent =

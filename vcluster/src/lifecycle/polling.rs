@@ -170,6 +170,8 @@ fn apply_statuses(record: &mut Record, reports: &Reports) {
                 (NodeState::Up | NodeState::Down | NodeState::Paused | NodeState::Saved, NodeState::Away) => {
                     (NodeState::Down, LOST.to_owned())
                 }
+                // It has left its last host, and has not arrived.
+                (NodeState::Up | NodeState::Down, NodeState::Expected) => (NodeState::Down, LOST.to_owned()),
                 _ => (*state, last_line.clone()),
             };
         }

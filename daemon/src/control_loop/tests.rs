@@ -210,6 +210,12 @@ fn a_guest_is_not_tuned_until_its_wishes_are_known() {
     rig.stats();
     assert_eq!(rig.view.borrow().guests[&A].not_tuned.as_deref(), Some(view::UNREAD));
     rig.answer_all();
+    rig.control.publish(UnixMs(1));
+    assert_eq!(
+        rig.view.borrow().guests[&A].not_tuned.as_deref(),
+        Some(view::UNREAD),
+        "the engine has yet to hear of it"
+    );
     rig.ticks();
     assert_eq!(rig.view.borrow().guests[&A].not_tuned, None);
 }

@@ -114,6 +114,8 @@ impl ControlLoop {
         let busy = known.filter(|known| known.finding.speed.is_some());
         let held = known.into_iter().flat_map(|known| known.knobs.all_held());
         let going_back = known.into_iter().flat_map(|known| known.knobs.going_back());
+        // To the engine, a guest looks excluded until the tick after its metadata has been read.
+        let is_read = guest.is_known && known.is_none_or(|it| guest.next.meta.excluded || !it.meta.excluded);
         GuestRecord {
             uuid: id.to_string(),
             name: guest.next.name.clone(),
@@ -148,8 +150,7 @@ impl ControlLoop {
             bottleneck: found.map(|f| f.bottleneck.to_string()).unwrap_or_default(),
             profile: found.map(|f| f.role.to_string()).unwrap_or_default(),
             anomaly: self.engine.anomaly(id),
-            // To the engine, such a guest looks excluded.
-            not_tuned: if guest.is_known { self.engine.not_tuned(id) } else { Some(UNREAD.to_owned()) },
+            not_tuned: if is_read { self.engine.not_tuned(id) } else { Some(UNREAD.to_owned()) },
             knobs: Arc::clone(&guest.knobs),
             why_nothing: None,
             originals: held.map(original_record).collect(),

@@ -293,7 +293,7 @@ impl Trimtab {
             profile: String,
         }
         // A daemon that has just started reports no originals until it has read the guests' metadata and knobs.
-        let unread = ["excluded by its metadata", "not been read yet", "does not answer", "job is active"];
+        let unread = ["not been read yet", "does not answer", "job is active"];
         let known = |guest: &Held| {
             let why = guest.not_tuned.as_deref().unwrap_or_default();
             !guest.profile.is_empty() && !unread.iter().any(|text| why.contains(text))

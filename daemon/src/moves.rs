@@ -112,15 +112,15 @@ impl<H: Hypervisor> Caller<H> {
                 inspector.is_unchanged(&checked.0, &checked.1).await.map(|()| Done::Ok)?
             }
             Call::RecordRequest(id, to) => accounted(id, inspector.record_request(id, to).await)?,
-            Call::RecordDeparture(id, passage) => {
+            Call::RecordDeparture(id, passage, definition) => {
                 let checked = self.checked(id)?;
-                accounted(id, inspector.record_departure(id, &checked.0, &passage).await)?
+                accounted(id, inspector.record_departure(id, &checked.0, &passage, definition).await)?
             }
             Call::RecordEnd(id, ending) => {
                 self.departing().remove(&id);
                 accounted(id, inspector.record_end(id, ending).await.map(|lines| events.notes(lines)))?
             }
-            Call::FailedMoves => Done::FailedMoves(inspector.failed_moves().await),
+            Call::FailedMoves => Done::FailedMoves(inspector.failed_moves().await?),
             Call::RecordAbandoned(id) => inspector.record_abandoned(id).await.map(|()| Done::Ok)?,
             Call::Leftovers => Done::Leftovers(inspector.leftovers().await?),
             Call::Respond(host, number, request) => {

@@ -10,7 +10,7 @@ use trimtab_cluster::domain::{self, Act, Activity, DomainStatus, Ending};
 use trimtab_cluster::migration::{Disks, expand_uri};
 use trimtab_cluster::peer::HostId;
 use trimtab_cluster::safety::{
-    self, DiskCopy, Findings, Inventory, Passage, Request, Response, Source, Twin,
+    self, Definition, DiskCopy, Findings, Inventory, Passage, Request, Response, Source, Twin,
 };
 
 /// How long a target works on a request before it says that it is pending.
@@ -29,19 +29,18 @@ pub(crate) fn work(site: &mut Site, life: Life, ticket: Ticket, call: Call) {
     let (host, mut ms) = (&mut site.hosts[at], 1);
     let done = match call {
         Call::RecordRequest(id, to) => {
-            host.disk.requested.insert(id, (to, false));
+            host.disk.requested.insert(id, (to, false, None));
             Done::Ok
         }
-        Call::RecordDeparture(..) => Done::Ok,
+        Call::RecordDeparture(id, _, definition) => {
+            host.disk.requested.entry(id).and_modify(|it| it.2 = definition);
+            Done::Ok
+        }
         Call::RecordEnd(id, ending) => {
             host.disk.requested.retain(|of, _| *of != id || ending == Ending::Stayed);
-            host.disk.requested.entry(id).and_modify(|(_, has_failed)| *has_failed = true);
+            host.disk.requested.entry(id).and_modify(|(_, has_failed, _)| *has_failed = true);
             host.disk.made.retain(|of, _| *of != id || ending != Ending::Moved);
             Done::Ok
-        }
-        Call::FailedMoves => {
-            let failed = host.disk.requested.iter().filter(|(_, (_, has_failed))| *has_failed);
-            Done::FailedMoves(failed.map(|(id, (to, _))| (*id, *to)).collect())
         }
         Call::RecordAbandoned(id) => {
             host.disk.requested.remove(&id);
@@ -65,6 +64,7 @@ pub(crate) fn work(site: &mut Site, life: Life, ticket: Ticket, call: Call) {
             Err(why) => Done::Migrated(Err(Setback::Other(why))),
         },
         _ if !host.has_libvirt() => Done::Failed(AWAY.to_owned()),
+        Call::FailedMoves => failed_moves(host),
         Call::RestoreKnobs(_) if host.knobs_are_stuck => {
             Done::Failed("1 of 1 knobs are not back yet".to_owned())
         }
@@ -104,6 +104,12 @@ fn status(site: &Site, host: usize, guest: GuestId) -> Option<DomainStatus> {
         autostart: domain.autostart,
         mark: domain.mark,
     })
+}
+
+fn failed_moves(host: &Host) -> Done {
+    let failed = host.disk.requested.iter().filter(|(_, (_, has_failed, _))| *has_failed);
+    let is_here = |it: &Definition| host.defined.contains(&it.guest);
+    Done::FailedMoves(failed.map(|(id, (to, _, it))| (*id, *to, it.clone().filter(is_here))).collect())
 }
 
 fn undefine(site: &mut Site, host: usize, guest: GuestId) -> Done {
@@ -181,12 +187,15 @@ fn serve(site: &mut Site, at: usize, request: Request) -> Result<Passage, String
             site.hosts[at].disk.made.extend(passage.copies.first().map(|_| (id, guest.guest)));
             Ok(passage)
         }
-        Request::Abandon(id) => {
-            let host = &mut site.hosts[at];
-            if host.disk.made.get(&id).is_some_and(|guest| host.domains.contains_key(guest)) {
+        Request::Abandon(id, definition) => {
+            let (host, defined) = (&mut site.hosts[at], definition.map(|it| it.guest));
+            if defined.iter().chain(host.disk.made.get(&id)).any(|guest| host.domains.contains_key(guest)) {
                 return Err("the guest is still active there".to_owned());
             }
             host.disk.made.remove(&id);
+            if let Some(guest) = defined {
+                undefine(site, at, guest);
+            }
             Ok(Passage::default())
         }
     }
@@ -197,8 +206,9 @@ fn judge(site: &Site, at: usize, guest: &Inventory) -> Result<Passage, String> {
     let host = &site.hosts[at];
     host.obstacle.clone().map_or(Ok(()), Err)?;
     let qemu = if host.has_old_qemu { 7_002_000 } else { 10_000_000 };
-    let findings =
-        Findings { qemu, twin: host.domain(guest.guest).map(|_| Twin::Active), ..Findings::default() };
+    let (twin, is_defined) =
+        (host.domain(guest.guest).map(|_| Twin::Active), host.defined.contains(&guest.guest));
+    let findings = Findings { qemu, twin, is_defined, ..Findings::default() };
     let mut passage = safety::judge(guest, &findings)?;
     let source = || site.hosts.iter().find_map(|host| host.domain(guest.guest));
     let copied = (guest.setting == Disks::Copied).then(source).flatten().filter(|it| it.guest.disks_mib > 0);

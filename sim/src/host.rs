@@ -16,6 +16,7 @@ use trimtab_cluster::member::Member;
 use trimtab_cluster::peer::HostId;
 use trimtab_cluster::power::Mac;
 use trimtab_cluster::promise::MoveId;
+use trimtab_cluster::safety::Definition;
 use trimtab_cluster::settle::Mark;
 use trimtab_cluster::state::LibvirtState;
 use trimtab_cluster::view::MoveView;
@@ -231,8 +232,8 @@ pub struct Disk {
     pub notes: Vec<String>,
     /// What is on the host besides running guests, one line each.
     pub leftovers: Vec<String>,
-    /// The moves for which a target may have made files: that target, and whether the move has failed.
-    pub(crate) requested: BTreeMap<MoveId, (HostId, bool)>,
+    /// The moves that may have left something on their target: that target, whether the move has failed, and the definition that is new there.
+    pub(crate) requested: BTreeMap<MoveId, (HostId, bool, Option<Definition>)>,
     /// The moves for which this host has made files that no guest has run on yet.
     pub(crate) made: BTreeMap<MoveId, GuestId>,
 }

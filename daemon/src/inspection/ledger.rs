@@ -9,7 +9,7 @@ use std::time::SystemTime;
 use trimtab_base::units::GuestId;
 use trimtab_cluster::peer::HostId;
 use trimtab_cluster::promise::MoveId;
-use trimtab_cluster::safety::{OldCopy, Stamp};
+use trimtab_cluster::safety::{Definition, OldCopy, Stamp};
 
 const FILE: &str = "copies.json";
 
@@ -20,7 +20,7 @@ pub(super) struct Ledger {
     #[serde(skip)]
     file: PathBuf,
     pub(super) files: Vec<Entry>,
-    /// This host's moves for which their target may have made files.
+    /// This host's moves that may have left something on their target.
     pub(super) prepared: Vec<Prepared>,
     /// Since when every installed qemu has had parallel streams. An update hides that from guests that started before it.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -68,12 +68,15 @@ impl State {
 }
 
 /// An outgoing move that its target was asked to prepare.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Prepared {
     pub(super) id: MoveId,
     pub(super) to: HostId,
     /// The guest has stayed here, and the target has yet to hear that.
     pub(super) has_failed: bool,
+    /// The definition that the move brings, if the target had none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) definition: Option<Definition>,
 }
 
 impl Ledger {

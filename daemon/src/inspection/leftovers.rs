@@ -6,7 +6,7 @@ use crate::libvirt::lookups::{Listed, Lookups};
 use trimtab_cluster::domain::Ending;
 use trimtab_cluster::peer::HostId;
 use trimtab_cluster::promise::MoveId;
-use trimtab_cluster::safety::{Found, Inventory, OldCopy, Passage};
+use trimtab_cluster::safety::{Definition, Found, Inventory, OldCopy, Passage};
 
 impl<L: Lookups> Inspector<L> {
     /// Records that a target is about to create files for a move.
@@ -15,15 +15,21 @@ impl<L: Lookups> Inspector<L> {
     /// The record cannot be written.
     pub async fn record_request(&self, id: MoveId, to: HostId) -> Result<()> {
         let mut ledger = self.ledger.lock().await;
-        ledger.prepared.push(Prepared { id, to, has_failed: false });
+        ledger.prepared.push(Prepared { id, to, has_failed: false, definition: None });
         ledger.save().await
     }
 
-    /// Records the files that a guest will leave behind.
+    /// Records the files that a guest will leave behind, and the definition that is new to its target.
     ///
     /// # Errors
     /// The record cannot be written.
-    pub async fn record_departure(&self, id: MoveId, guest: &Inventory, passage: &Passage) -> Result<()> {
+    pub async fn record_departure(
+        &self,
+        id: MoveId,
+        guest: &Inventory,
+        passage: &Passage,
+        definition: Option<Definition>,
+    ) -> Result<()> {
         let mut files = Vec::new();
         for disk in &guest.disks {
             let Some(new) = passage.copies.iter().find(|copy| copy.disk == disk.name) else { continue };
@@ -41,10 +47,10 @@ impl<L: Lookups> Inspector<L> {
         files.extend(
             nvram.map(|(it, new)| (OldCopy { path: it.source.to_string(), ..OldCopy::default() }, None, new)),
         );
-        if files.is_empty() {
-            return Ok(());
-        }
         let mut ledger = self.ledger.lock().await;
+        if let Some(prepared) = ledger.prepared.iter_mut().find(|it| it.id == id) {
+            prepared.definition = definition;
+        }
         for (copy, backing, new) in files {
             let successor = (*new != copy.path).then(|| new.clone());
             let (name, state) = (guest.name.clone(), State::Leaving(id));
@@ -80,12 +86,22 @@ impl<L: Lookups> Inspector<L> {
         Ok(lines)
     }
 
-    /// The failed moves whose targets have yet to delete their files.
-    pub async fn failed_moves(&self) -> Vec<(MoveId, HostId)> {
-        self.ledger.lock().await.prepared.iter().filter(|it| it.has_failed).map(|it| (it.id, it.to)).collect()
+    /// The failed moves whose targets have yet to clean up. A definition is named only while this host has it too.
+    ///
+    /// # Errors
+    /// libvirt does not answer.
+    pub async fn failed_moves(&self) -> Result<Vec<(MoveId, HostId, Option<Definition>)>> {
+        let failed =
+            Vec::from_iter(self.ledger.lock().await.prepared.iter().filter(|it| it.has_failed).cloned());
+        if failed.is_empty() {
+            return Ok(Vec::new());
+        }
+        let defined = self.libvirt.list(Listed::Persistent).await.map_err(explain)?;
+        let is_here = |it: &Definition| defined.contains(&it.guest);
+        Ok(failed.into_iter().map(|it| (it.id, it.to, it.definition.filter(is_here))).collect())
     }
 
-    /// Records that the target of a failed move has deleted its files.
+    /// Records that the target of a failed move has cleaned up.
     ///
     /// # Errors
     /// The record cannot be written.

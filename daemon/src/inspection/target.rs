@@ -210,12 +210,14 @@ impl<L: Lookups> Inspector<L> {
     /// All findings but the claims of other guests. `left` are the guest's entries in the ledger.
     async fn findings(&self, guest: &Inventory, left: Vec<Entry>) -> Result<Findings> {
         let (libvirt, qemu) = self.libvirt.versions().await.map_err(explain)?;
+        let is_defined = self.libvirt.list(Listed::All).await.map_err(explain)?.contains(&guest.guest);
         let mut found = Findings {
             libvirt,
             qemu,
             cpu: guest.cpu.as_ref().map(|_| host_cpu()).unwrap_or_default(),
             needs: self.presences(&guest.needs).await?,
-            twin: self.twin(guest).await?,
+            twin: self.twin(guest, is_defined).await?,
+            is_defined,
             unavailable: display::unavailable(&guest.listeners),
             ..Findings::default()
         };
@@ -301,7 +303,7 @@ impl<L: Lookups> Inspector<L> {
         Ok(paths)
     }
 
-    async fn twin(&self, guest: &Inventory) -> Result<Option<Twin>> {
+    async fn twin(&self, guest: &Inventory, is_defined: bool) -> Result<Option<Twin>> {
         let named = self.libvirt.named(&guest.name).await.map_err(explain)?;
         if named.is_some_and(|other| other != guest.guest) {
             return Ok(Some(Twin::Name));
@@ -311,7 +313,6 @@ impl<L: Lookups> Inspector<L> {
                 return Ok(Some(twin));
             }
         }
-        let is_defined = self.libvirt.list(Listed::All).await.map_err(explain)?.contains(&guest.guest);
         Ok((is_defined && named.is_none()).then_some(Twin::Renamed))
     }
 }

@@ -9,7 +9,7 @@ use trimtab_cluster::domain::{Conditions, Ending};
 use trimtab_cluster::migration::Disks;
 use trimtab_cluster::peer::HostId;
 use trimtab_cluster::promise::MoveId;
-use trimtab_cluster::safety::{Inventory, Passage, Role, judge_alone};
+use trimtab_cluster::safety::{Definition, Inventory, Passage, Role, judge_alone};
 use trimtab_tuner::knob::Name;
 use trimtab_tuner::rules::Rule;
 
@@ -187,7 +187,7 @@ impl Host {
         let host = Self::new();
         let guest = host.send_away().await;
         let passage = host.daemon().judge(&guest).await.unwrap();
-        host.daemon().record_departure(id(1), &guest, &passage).await.unwrap();
+        host.daemon().record_departure(id(1), &guest, &passage, None).await.unwrap();
         let lines = host.daemon().record_end(id(1), Ending::Moved).await.unwrap();
         let [old, new] = ["a.raw", "a-g.raw"].map(|name| host.path(name));
         assert_eq!(
@@ -284,13 +284,20 @@ async fn no_target_is_offered_a_copy_of_a_file_that_is_not_local() {
 #[tokio::test]
 async fn a_target_is_reminded_only_of_moves_that_have_surely_failed() {
     let host = Host::new();
+    let (guest, passage) = (Inventory::default(), Passage::default());
+    let definition = Some(Definition { guest: G, name: "g".to_owned() });
     for (count, ending) in [(1, Ending::Moved), (2, Ending::Stayed), (3, Ending::Unclear)] {
         host.daemon().record_request(id(count), HostId(2)).await.unwrap();
+        host.daemon().record_departure(id(count), &guest, &passage, definition.clone()).await.unwrap();
         host.daemon().record_end(id(count), ending).await.unwrap();
     }
-    assert_eq!(host.daemon().failed_moves().await, [(id(2), HostId(2))]);
+    let failed = async || host.daemon().failed_moves().await.unwrap();
+    assert_eq!(failed().await, [(id(2), HostId(2), None)], "the target may have the last definition");
+    host.define(G, String::new());
+    host.libvirt.stock(|it| it.listed.insert(Listed::Persistent, vec![G]));
+    assert_eq!(failed().await, [(id(2), HostId(2), definition)]);
     host.daemon().record_abandoned(id(2)).await.unwrap();
-    assert_eq!(host.daemon().failed_moves().await, []);
+    assert_eq!(failed().await, []);
 }
 
 #[tokio::test]

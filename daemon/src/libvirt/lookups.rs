@@ -34,6 +34,8 @@ pub enum Listed {
     Active = 1,
     /// Those that are shut off or saved.
     Inactive = 2,
+    /// Those with a stored definition.
+    Persistent = 4,
     /// Those with a managed save.
     Saved = 1 << 8,
     /// Those with snapshots.

@@ -4,8 +4,8 @@
 
 use super::event::Events;
 use crate::inspection::{self, Inspector};
-use crate::libvirt::Hypervisor;
 use crate::libvirt::lookups::Listed;
+use crate::libvirt::{Hypervisor, LibvirtError};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -13,9 +13,10 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use trimtab_base::units::GuestId;
 use trimtab_cluster::controller::PATIENCE_MS;
+use trimtab_cluster::domain::Act;
 use trimtab_cluster::peer::HostId;
 use trimtab_cluster::promise::{MoveId, Question};
-use trimtab_cluster::safety::{DiskCopy, Passage, Request, Response};
+use trimtab_cluster::safety::{Definition, DiskCopy, Passage, Request, Response};
 use trimtab_cluster::wire::Message;
 
 /// How long a target works on a request before it says that it is pending. A request lives for 3 s.
@@ -67,11 +68,31 @@ impl<H: Hypervisor> Target<H> {
                 tokio::spawn(async move { self.guard_room(id, guest.guest, &copies).await });
                 Ok(passage)
             }
-            Request::Abandon(id) => {
+            Request::Abandon(id, definition) => {
+                // First, because a file that a definition names is not deleted.
+                if let Some(definition) = definition {
+                    self.undefine(id, &definition).await?;
+                }
                 self.events.notes(self.inspector.abandon(id).await?);
                 Ok(Passage::default())
             }
         }
+    }
+
+    /// Removes the definition that a failed move may have left. An error means that it has to be tried again.
+    async fn undefine(&self, id: MoveId, definition: &Definition) -> Result<(), String> {
+        let active = self.hypervisor.list(Listed::Active).await.map_err(|error| error.to_string())?;
+        if active.contains(&definition.guest) {
+            return Err("the guest is still active there".to_owned());
+        }
+        let failure = match self.hypervisor.act(definition.guest, Act::Undefine).await {
+            Ok(()) => None,
+            Err(LibvirtError::Gone(_)) => return Ok(()),
+            Err(LibvirtError::Refused { text, .. }) => Some(text),
+            Err(error) => return Err(error.to_string()),
+        };
+        self.events.notes([definition.note(id, failure.as_deref())]);
+        Ok(())
     }
 
     /// Calls a move off before its copies fill a pool, which would stop the guests that are here. What a compressed image or a

@@ -3,6 +3,7 @@
 use super::*;
 use crate::libvirt::fake::{FakeGuest, FakeHypervisor};
 use std::time::Duration;
+use tempfile::TempDir;
 use tokio::time::timeout;
 use trimtab_cluster::controller::Setback;
 use trimtab_cluster::domain::Ending;
@@ -19,6 +20,7 @@ struct Rig {
     peer: FakeHypervisor,
     mover: Mover<FakeHypervisor>,
     events: mpsc::UnboundedReceiver<MoveEvent>,
+    _state: TempDir,
 }
 
 impl Rig {
@@ -27,9 +29,15 @@ impl Rig {
             (FakeHypervisor::new(), FakeHypervisor::new(), mpsc::unbounded_channel());
         libvirt.connect("b", &peer);
         libvirt.add(G, FakeGuest::new("g", 1, 2));
-        let inspector =
-            Inspector::new(Arc::new(libvirt.clone()), "/nonexistent".as_ref(), "/nonexistent".into());
-        Self { mover: Mover::new(Arc::new(libvirt.clone()), inspector, emit), libvirt, peer, events }
+        let state = TempDir::new().unwrap();
+        let inspector = Inspector::new(Arc::new(libvirt.clone()), state.path(), "/nonexistent".into());
+        Self {
+            mover: Mover::new(Arc::new(libvirt.clone()), inspector, emit),
+            libvirt,
+            peer,
+            events,
+            _state: state,
+        }
     }
 
     async fn call(&mut self, call: Call) -> Done {
@@ -67,7 +75,7 @@ async fn an_inventory_is_kept_until_its_move_has_ended() {
     let taken = rig.call(Call::Inventory(G, Conditions::default(), Some(ID))).await;
     assert!(matches!(&taken, Done::Inventory(it) if it.guest == G), "{taken:?}");
     for call in [
-        Call::RecordDeparture(ID, Passage::default()),
+        Call::RecordDeparture(ID, Passage::default(), None),
         Call::CheckUnchanged(ID),
         Call::RecordEnd(ID, Ending::Stayed),
     ] {

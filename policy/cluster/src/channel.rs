@@ -8,7 +8,7 @@
 //!
 //! Parallel streams are never encrypted. When such a migration is aborted or fails, qemu 10.0 ends each TLS session while its thread may
 //! still be sending (`multifd_send_shutdown`), and the source crashed in about one abort of ten. qemu's commit 82f038d5 is meant to end
-//! that, but no supported distribution has it.
+//! that, but Debian 13 lacks it.
 
 /// The first qemu whose parallel streams are trusted, numbered as libvirt does. Before 9.0 the failure of one could crash the source,
 /// and 9.1.0 could crash the target.

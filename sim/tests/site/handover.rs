@@ -8,6 +8,7 @@ use trimtab_cluster::command::ClusterCommand;
 use trimtab_cluster::controller::{CommandError, Request, Response};
 use trimtab_cluster::domain::Activity;
 use trimtab_cluster::state::{MoveState, Stage};
+use trimtab_cluster::summary::Admission;
 use trimtab_sim::{Break, Site};
 
 /// A move whose target has just completed its copy.
@@ -96,6 +97,20 @@ faults! {
         site.destroy_guest(TARGET, id).unwrap();
         site.run_for(10_000);
         assert_eq!((site.place_of(id), site.hosts[TARGET].defined.len()), (Some(SOURCE), 1));
+    };
+    a_definition_goes_even_if_the_targets_daemon_never_saw_it_come: |seed| {
+        let (mut site, id) = pair(seed);
+        site.warm_up();
+        site.at_finish = Some(Break::Reply);
+        begin_move(&mut site);
+        assert!(site.step_until(60_000, |site| site.hosts[TARGET].domain(id).is_some()));
+        site.kill_daemon(TARGET);
+        assert!(site.step_until(60_000, |site| site.hosts[TARGET].defined.contains(&id)));
+        site.crash(TARGET);
+        site.admit(SOURCE, Admission::Open);
+        site.boot(TARGET);
+        site.settle(SETTLED_MS);
+        assert_eq!((site.place_of(id), site.hosts[TARGET].defined.len()), (Some(SOURCE), 0));
     };
     a_guest_is_shut_down_on_its_way: |seed| {
         let (mut site, id) = pair(seed);

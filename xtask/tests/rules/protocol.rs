@@ -7,7 +7,7 @@ use crate::tree::{files, is_test, root};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The version, and the fingerprint of its messages.
-const RECORDED: (u8, u64) = (3, 12_630_456_560_892_925_368);
+const RECORDED: (u8, u64) = (3, 13_302_910_019_592_914_203);
 
 fn words(text: &str) -> impl Iterator<Item = &str> {
     text.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|word| !word.is_empty())

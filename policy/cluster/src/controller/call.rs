@@ -4,7 +4,7 @@ use super::outcome::Setback;
 use crate::domain::{Act, Conditions, DomainStatus, Ending, Migration};
 use crate::peer::HostId;
 use crate::promise::MoveId;
-use crate::safety::{self, Inventory, Passage};
+use crate::safety::{self, Definition, Inventory, Passage};
 use crate::wire::Message;
 use trimtab_base::units::GuestId;
 
@@ -29,13 +29,13 @@ pub enum Call {
     CheckUnchanged(MoveId),
     /// Record that this target is about to create files for the move.
     RecordRequest(MoveId, HostId),
-    /// Record the files that the move's guest will leave behind.
-    RecordDeparture(MoveId, Passage),
+    /// Record the files that the move's guest will leave behind, and the definition that is new to its target.
+    RecordDeparture(MoveId, Passage, Option<Definition>),
     /// Record what has become of the move's files.
     RecordEnd(MoveId, Ending),
-    /// List the failed moves whose targets have yet to delete their files: [`Done::FailedMoves`].
+    /// List the failed moves whose targets have yet to clean up: [`Done::FailedMoves`].
     FailedMoves,
-    /// Record that the target has deleted them.
+    /// Record that the target has done so.
     RecordAbandoned(MoveId),
     /// List what stays on this host besides running guests: [`Done::Leftovers`].
     Leftovers,
@@ -58,8 +58,8 @@ pub enum Done {
     Migrated(Result<(), Setback>),
     /// What the guest has.
     Inventory(Box<Inventory>),
-    /// Each failed move, with its target.
-    FailedMoves(Vec<(MoveId, HostId)>),
+    /// Each failed move, with its target. The definition that was new there is named only while this host has it too.
+    FailedMoves(Vec<(MoveId, HostId, Option<Definition>)>),
     /// One line for each thing that stays.
     Leftovers(Vec<String>),
     /// The response so far.

@@ -17,8 +17,8 @@ mod state;
 pub use cpu::Cpu;
 pub use disks::{file_names, reserve_bytes};
 pub use report::{
-    Disk, DiskCopy, Export, Findings, Inventory, Layer, Listener, Medium, Need, OldCopy, Passage, Pool,
-    Presence, Request, Response, Role, Source, Tie, Twin, Unwritable,
+    Definition, Disk, DiskCopy, Export, Findings, Inventory, Layer, Listener, Medium, Need, OldCopy, Passage,
+    Pool, Presence, Request, Response, Role, Source, Tie, Twin, Unwritable,
 };
 pub use sight::{Found, Likeness, Mount, Server, Sight, Stamp};
 pub use state::{new_nvram, own_nvram};
@@ -68,8 +68,8 @@ pub fn judge(guest: &Inventory, there: &Findings) -> Result<Passage, String> {
     state::judge_tpm(there, &mut reasons);
     let ejected = guest.disks.iter().filter(|disk| media::is_ejected(disk, guest, there));
     let ejected = ejected.map(|disk| disk.chain[0].source.clone()).collect();
-    let takes_streams = there.qemu >= PARALLEL_QEMU;
-    reasons.end().map(|()| Passage { copies, vouches, nvram, ejected, takes_streams })
+    let (takes_streams, is_defined) = (there.qemu >= PARALLEL_QEMU, there.is_defined);
+    reasons.end().map(|()| Passage { copies, vouches, nvram, ejected, takes_streams, is_defined })
 }
 
 fn judge_twin(there: &Findings, reasons: &mut Reasons<'_>) {

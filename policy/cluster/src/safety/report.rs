@@ -232,6 +232,8 @@ pub struct Findings {
     pub old_copies: Vec<OldCopy>,
     /// A guest of the target that is in the way.
     pub twin: Option<Twin>,
+    /// It has a definition with the guest's UUID.
+    pub is_defined: bool,
     /// The SHA-256 of what it has in the place of each medium.
     pub digests: BTreeMap<Source, [u8; 32]>,
     /// The guest's listeners that it cannot offer.
@@ -320,6 +322,8 @@ pub struct Passage {
     pub ejected: BTreeSet<Source>,
     /// The target's qemu is [`crate::channel::PARALLEL_QEMU`] or later.
     pub takes_streams: bool,
+    /// The target has a definition of the guest already, which a failed move must leave there.
+    pub is_defined: bool,
 }
 
 impl Passage {
@@ -350,6 +354,29 @@ pub struct DiskCopy {
     pub keeps_holes: bool,
 }
 
+/// A guest's persistent definition. If a move's last steps are interrupted, libvirt leaves it on both hosts.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Definition {
+    /// The guest.
+    pub guest: GuestId,
+    /// Its name.
+    pub name: String,
+}
+
+impl Definition {
+    /// The note of the host that has removed the second one, or has failed to for this reason.
+    pub fn note(&self, id: MoveId, failure: Option<&str>) -> String {
+        let Self { guest, name } = self;
+        let what = match failure {
+            None => "which has been removed".to_owned(),
+            Some(why) => format!(
+                "which could start it twice, and cannot be removed ({why}): virsh undefine --keep-nvram --keep-tpm {guest}"
+            ),
+        };
+        format!("move {id} has left a second definition of {name} here, {what}")
+    }
+}
+
 /// What a source asks of a target. It repeats a request, under the same number, for as long as the response is pending.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {
@@ -357,8 +384,9 @@ pub enum Request {
     Judge(Box<Inventory>),
     /// Judge it for this move, which is about to begin, and create the files for its copies.
     Prepare(MoveId, Box<Inventory>),
-    /// The guest has stayed on the source: delete the files that were created for this move.
-    Abandon(MoveId),
+    /// The guest has stayed on the source: delete the files that were created for this move. Remove this definition too, which the
+    /// source has and the target did not have before.
+    Abandon(MoveId, Option<Definition>),
 }
 
 /// The answer to a [`Request`].

@@ -97,7 +97,10 @@ impl Rounds {
         };
         // `virsh migrate` does not carry autostart over.
         let whole = is("Persistent:", "yes") && (is("Autostart:", "enable") || fault == Fault::ByHand);
-        let is_stale = self.site.host(1 - at).virsh(&[&format!("dominfo {}", guest.name())]).is_ok();
+        // The target of a failed move removes its definition when the source tells it to.
+        let undefined = || self.site.host(1 - at).virsh(&[&format!("dominfo {}", guest.name())]).err();
+        let is_stale =
+            wait_for("one definition", Site::SETTLED, || undefined().ok_or_else(String::new)).is_err();
         // The journal must have the right outcome, even if the daemon learned it later.
         let told = self.site.daemons[from].moves()?.into_iter().next().map(|it| it.state);
         let is_told = match fault {

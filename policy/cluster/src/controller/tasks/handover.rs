@@ -5,7 +5,7 @@
 //!                                                  ├─> look again, act on the own instance ─> pause, or close
 //!                                                  └─> close: autostart, remove the mark or a stale definition
 //! ```
-//! Must not: destroy a running instance; remove a guest's last definition, or one that a failed move has not touched.
+//! Must not: destroy a running instance, or remove a guest's last definition. What a failed move leaves on its target is `reminder`'s.
 
 use super::instance;
 use super::open::OpenMove;
@@ -15,6 +15,7 @@ use crate::controller::context::Io;
 use crate::controller::event::{Effect, Level};
 use crate::controller::outcome::Outcome;
 use crate::domain::{Act, Activity, DomainStatus};
+use crate::safety::Definition;
 use crate::settle::{Instance, SettleStep, Side, State};
 use crate::state::{MoveState, Stage};
 use crate::transfer::Watch;
@@ -64,16 +65,12 @@ pub(super) struct Handover {
     own: Instance,
     /// The other host's answer to the last question, if it was about this move.
     other: Option<Instance>,
-    /// A definition on this target is the move's: there was none before, or libvirt has replaced it.
-    has_received_definition: bool,
     /// What was last decided.
     decided: SettleStep,
     has_kept_running: bool,
     orphan: Option<Watch>,
     /// Why the transfer of a previous daemon was aborted.
     aborted: Option<Outcome>,
-    /// The outcome, while a stale definition is removed.
-    closed: Option<Outcome>,
 }
 
 impl Handover {
@@ -85,12 +82,10 @@ impl Handover {
             pause_ms: MIN_PAUSE_MS,
             own: instance_of(None, it, io),
             other: None,
-            has_received_definition: false,
             decided: SettleStep::Wait,
             has_kept_running: false,
             orphan: None,
             aborted: None,
-            closed: None,
         };
         handover.look(it, io);
         handover
@@ -155,21 +150,12 @@ impl Handover {
             Step::Undefining(failures) => return self.on_undefined(done, failures, it, io),
             Step::PausingToUndefine(failures) => return self.undefine(failures, it, io),
         }?;
-        if self.has_stale_definition(it.side, &outcome) {
-            self.closed = Some(outcome);
+        // If the move's last steps were interrupted, a definition is left here that could start a second copy of the guest.
+        let is_defined_there = self.other.is_some_and(|it| it.defined && it.state == State::Running);
+        if it.side == Side::Source && outcome == Outcome::Moved && is_defined_there {
             return self.undefine(0, it, io);
         }
         Some(self.aborted.take().filter(|_| matches!(outcome, Outcome::Stayed(_))).unwrap_or(outcome))
-    }
-
-    /// Whether a definition here could start a second copy of the guest. libvirt leaves one if the move's last steps were interrupted.
-    fn has_stale_definition(&self, side: Side, outcome: &Outcome) -> bool {
-        let keeps_guest = |it: Instance| it.state == State::Running || it.state == State::Held && !it.busy;
-        self.other.is_some_and(|it| it.defined && keeps_guest(it))
-            && match side {
-                Side::Source => *outcome == Outcome::Moved,
-                Side::Target => *outcome == Outcome::Gone && self.has_received_definition,
-            }
     }
 
     fn undefine(&mut self, failures: u32, it: &OpenMove, io: &mut Io<'_>) -> Option<Outcome> {
@@ -177,25 +163,19 @@ impl Handover {
     }
 
     fn on_undefined(&mut self, done: Done, failures: u32, it: &OpenMove, io: &mut Io<'_>) -> Option<Outcome> {
-        let (name, uuid, id) = (&it.view.guest, it.guest, it.mark.id);
-        let what = match done {
-            Done::Gone(_) => return self.closed.take(),
-            Done::Ok => "which has been removed".to_owned(),
+        let failure = match done {
+            Done::Gone(_) => return Some(Outcome::Moved),
+            Done::Ok => None,
             _ if failures + 1 < UNDEFINE_TRIES => {
                 io.after_ms(MAX_PAUSE_MS, Done::Elapsed);
                 self.step = Step::PausingToUndefine(failures + 1);
                 return None;
             }
-            _ => format!(
-                "which could start it twice, and cannot be removed ({}): virsh undefine --keep-nvram --keep-tpm {uuid}",
-                done.error()
-            ),
+            _ => Some(done.error()),
         };
-        io.out.push(Effect::Note(
-            Some(uuid),
-            format!("move {id} has left a second definition of {name} here, {what}"),
-        ));
-        self.closed.take()
+        let definition = Definition { guest: it.guest, name: it.view.guest.clone() };
+        io.out.push(Effect::Note(Some(it.guest), definition.note(it.mark.id, failure.as_deref())));
+        Some(Outcome::Moved)
     }
 
     fn call(&mut self, step: Step, call: Call, io: &mut Io<'_>) -> Option<Outcome> {
@@ -216,8 +196,6 @@ impl Handover {
         io: &mut Io<'_>,
     ) -> Option<Outcome> {
         (self.own, self.other) = (instance_of(found, it, io), None);
-        self.has_received_definition |=
-            self.own.state == State::Held || self.own.state == State::Incoming && !self.own.defined;
         let may_hang = it.side == Side::Target
             && found.is_some_and(|found| found.mark == Some(it.mark))
             && io.now.secs_since(self.began) > STARTING_TIMEOUT_S;
@@ -349,10 +327,8 @@ impl Handover {
     }
 
     fn end_round(&mut self, it: &mut OpenMove, io: &mut Io<'_>) -> Option<Outcome> {
-        // Until its job has ended, the source may still give up its definition.
-        let is_undecided = self.other.is_some_and(|it| it.defined && it.state == State::Held && it.busy);
         match (it.side, self.own.state) {
-            (Side::Target, State::Absent) if !is_undecided => Some(Outcome::Gone),
+            (Side::Target, State::Absent) => Some(Outcome::Gone),
             _ => self.pause(it, io),
         }
     }

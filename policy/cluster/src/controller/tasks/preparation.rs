@@ -8,9 +8,8 @@ use crate::controller::call::{Call, Done};
 use crate::controller::context::Io;
 use crate::controller::outcome::{Outcome, Setback};
 use crate::domain::{Act, Activity};
-use crate::migration::Disks;
 use crate::promise::{Answer, Question};
-use crate::safety::{self, Inventory, Passage, Request};
+use crate::safety::{self, Definition, Inventory, Passage, Request};
 use crate::settle::Mark;
 use crate::state::Stage;
 use crate::wire::Message;
@@ -25,7 +24,7 @@ enum Step {
     Looking,
     Marking,
     TakingInventory,
-    /// The files of an earlier attempt would be in the way.
+    /// What an earlier attempt has left would be in the way.
     Reminding(Reminder),
     RecordingRequest,
     Inquiring(Inquiry),
@@ -73,14 +72,11 @@ impl Preparation {
                 safety::judge_alone(&self.inventory).map_err(Outcome::Unsafe)?;
                 Step::Reminding(Reminder::start(Some(to), 1, io))
             }
-            Step::Reminding(reminder) => match reminder.resume(done, io) {
-                None => return Ok(false),
-                Some(()) if spec.conditions.disks == Disks::Copied || self.inventory.nvram.is_some() => {
-                    io.call(Call::RecordRequest(id, to));
-                    Step::RecordingRequest
-                }
-                Some(()) => self.inquire(it, io)?,
-            },
+            Step::Reminding(reminder) => {
+                let Some(()) = reminder.resume(done, io) else { return Ok(false) };
+                io.call(Call::RecordRequest(id, to));
+                Step::RecordingRequest
+            }
             // A host whose own disk fails must still be emptied. Without a record, files are only kept for longer.
             Step::RecordingRequest => self.inquire(it, io)?,
             Step::Inquiring(inquiry) => match inquiry.resume(done, it.signals.stop.is_some(), io) {
@@ -161,7 +157,9 @@ fn depart(
     if let Some(path) = &mut spec.migration.passage.nvram {
         *path = safety::new_nvram(&spec.guest.to_string(), path, spec.mark.id);
     }
-    io.call(Call::RecordDeparture(spec.mark.id, spec.migration.passage.clone()));
+    let definition = (spec.migration.persistent && !spec.migration.passage.is_defined)
+        .then(|| Definition { guest: spec.guest, name: inventory.name.clone() });
+    io.call(Call::RecordDeparture(id, spec.migration.passage.clone(), definition));
     Ok(Step::RecordingDeparture)
 }
 

@@ -1,4 +1,4 @@
-//! Tells the targets of failed moves to delete the files that they have made. One that does not hear it is told again by the next sweep.
+//! Tells the targets of failed moves to remove their files and definitions. One that does not hear it is told again by the next sweep.
 
 use super::inquiry::Inquiry;
 use crate::controller::call::{Call, Done};
@@ -7,6 +7,7 @@ use crate::controller::event::Level;
 use crate::peer::HostId;
 use crate::promise::MoveId;
 use crate::safety::Request;
+use std::collections::BTreeSet;
 
 /// The pause before targets are told again.
 const PAUSE_MS: u64 = 2_000;
@@ -20,9 +21,10 @@ enum Step {
 
 pub(crate) struct Reminder {
     only: Option<HostId>,
+    /// The rounds that are left, with this one.
     tries: u32,
-    round: u32,
-    untold: std::vec::IntoIter<(MoveId, HostId)>,
+    /// The moves of this round so far.
+    told: BTreeSet<MoveId>,
     step: Step,
 }
 
@@ -30,20 +32,25 @@ impl Reminder {
     /// Tells one target, or all, up to `tries` times.
     pub(crate) fn start(only: Option<HostId>, tries: u32, io: &mut Io<'_>) -> Self {
         io.call(Call::FailedMoves);
-        Self { only, tries, round: 0, untold: Vec::new().into_iter(), step: Step::Listing }
+        Self { only, tries, told: BTreeSet::new(), step: Step::Listing }
     }
 
     pub(crate) fn resume(&mut self, done: Done, io: &mut Io<'_>) -> Option<()> {
         match &mut self.step {
             Step::Listing => {
                 let mut failed = if let Done::FailedMoves(failed) = done { failed } else { Vec::new() };
-                failed.retain(|(_, to)| self.only.is_none_or(|only| only == *to));
-                self.untold = failed.into_iter();
-                if self.round > 0 && !self.untold.as_slice().is_empty() {
-                    io.after_ms(PAUSE_MS, Done::Elapsed);
-                    self.step = Step::Pausing;
+                failed.retain(|(_, to, _)| self.only.is_none_or(|only| only == *to));
+                let is_done = failed.is_empty() || self.tries <= 1;
+                if let Some((id, to, definition)) = failed.into_iter().find(|it| self.told.insert(it.0)) {
+                    self.step = Step::Asking(id, Inquiry::start(to, Request::Abandon(id, definition), io));
                     return None;
                 }
+                if is_done {
+                    return Some(());
+                }
+                io.after_ms(PAUSE_MS, Done::Elapsed);
+                (self.tries, self.told, self.step) = (self.tries - 1, BTreeSet::new(), Step::Pausing);
+                return None;
             }
             Step::Pausing => {}
             Step::Asking(id, inquiry) => match inquiry.resume(done, false, io)?.flatten() {
@@ -56,18 +63,7 @@ impl Reminder {
             },
             Step::Recording(id) => done.ok().unwrap_or_else(|why| log_kept(*id, &why, io)),
         }
-        self.tell_next(io)
-    }
-
-    fn tell_next(&mut self, io: &mut Io<'_>) -> Option<()> {
-        if let Some((id, to)) = self.untold.next() {
-            self.step = Step::Asking(id, Inquiry::start(to, Request::Abandon(id), io));
-            return None;
-        }
-        self.round += 1;
-        if self.round >= self.tries {
-            return Some(());
-        }
+        // Anew for each move, since the list vouches that this host has the definition, and a target can take long to answer.
         io.call(Call::FailedMoves);
         self.step = Step::Listing;
         None

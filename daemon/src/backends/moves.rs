@@ -23,6 +23,7 @@ impl Lookups for Backends {
         versions() -> (u64, u64);
         named(name: &str) -> Option<GuestId>;
         definitions(id: GuestId) -> Option<Definitions>;
+        export(id: GuestId) -> String;
         disk_sizes(id: GuestId) -> BTreeMap<String, DiskSize>;
         networks() -> Vec<Network>;
         has(need: &Need) -> bool;

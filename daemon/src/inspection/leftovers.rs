@@ -2,7 +2,10 @@
 
 use super::ledger::{Entry, Prepared, State};
 use super::{Inspector, Result, explain};
+use crate::cluster::member::replace;
 use crate::libvirt::lookups::{Listed, Lookups};
+use std::path::PathBuf;
+use trimtab_base::units::GuestId;
 use trimtab_cluster::domain::Ending;
 use trimtab_cluster::peer::HostId;
 use trimtab_cluster::promise::MoveId;
@@ -99,6 +102,21 @@ impl<L: Lookups> Inspector<L> {
         let defined = self.libvirt.list(Listed::Persistent).await.map_err(explain)?;
         let is_here = |it: &Definition| defined.contains(&it.guest);
         Ok(failed.into_iter().map(|it| (it.id, it.to, it.definition.filter(is_here))).collect())
+    }
+
+    /// Saves a definition that is about to be removed, and returns the file; `None` if there is no such definition. libvirt does not
+    /// say who has made one, so it may be an admin's rather than the move's.
+    ///
+    /// # Errors
+    /// libvirt does not answer, or the file cannot be written.
+    pub async fn save_definition(&self, id: MoveId, guest: GuestId) -> Result<Option<PathBuf>> {
+        if !self.libvirt.list(Listed::Inactive).await.map_err(explain)?.contains(&guest) {
+            return Ok(None);
+        }
+        let xml = self.libvirt.export(guest).await.map_err(explain)?;
+        let file = self.state_dir.join(format!("removed-{id}.xml"));
+        let save = move || replace(&file, &xml).map(|()| Some(file));
+        tokio::task::spawn_blocking(save).await.map_err(|error| error.to_string())?
     }
 
     /// Records that the target of a failed move has cleaned up.

@@ -47,6 +47,7 @@ pub struct Inspector<L> {
     libvirt: Arc<L>,
     /// Where libvirt keeps qemu's pid files.
     pid_dir: PathBuf,
+    state_dir: PathBuf,
     /// Held while files are chosen, created or deleted.
     ledger: Mutex<Ledger>,
     poison: Mutex<poison::Poison>,
@@ -77,6 +78,7 @@ impl<L: Lookups> Inspector<L> {
         Self {
             libvirt,
             pid_dir,
+            state_dir: state_dir.to_owned(),
             ledger: Mutex::new(Ledger::read(state_dir)),
             poison: Mutex::default(),
             rules: watch::Sender::default(),

@@ -50,6 +50,10 @@ impl Lookups for FakeHypervisor {
         Ok(Some(Definitions { current, stored: None }))
     }
 
+    async fn export(&self, id: GuestId) -> Result<String> {
+        Ok(self.definitions(id).await?.ok_or_else(|| LibvirtError::Gone(id.to_string()))?.current)
+    }
+
     async fn disk_sizes(&self, _: GuestId) -> Result<BTreeMap<String, DiskSize>> {
         let size = DiskSize { capacity_bytes: Some(DISK_BYTES), used_bytes: vec![DISK_BYTES] };
         Ok(["vda", "vdb"].map(|name| (name.to_owned(), size.clone())).into())

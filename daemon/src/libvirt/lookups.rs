@@ -18,6 +18,8 @@ use zbus::{Connection, OwnedObjectPath, OwnedVariant, Variant};
 
 /// `VIR_DOMAIN_XML_INACTIVE`.
 const XML_INACTIVE: u32 = 2;
+/// `VIR_DOMAIN_XML_SECURE`.
+const XML_WITH_PASSWORDS: u32 = 1;
 /// `VIR_CONNECT_LIST_STORAGE_POOLS_ACTIVE` and `VIR_CONNECT_LIST_NETWORKS_ACTIVE`.
 const LIST_STARTED: u32 = 2;
 /// `VIR_CONNECT_GET_ALL_DOMAINS_STATS_BACKING`.
@@ -92,6 +94,8 @@ pub trait Lookups: Send + Sync + 'static {
     fn named(&self, name: &str) -> impl Future<Output = Result<Option<GuestId>>> + Send;
     /// A domain's XML; `None` if there is no such domain.
     fn definitions(&self, id: GuestId) -> impl Future<Output = Result<Option<Definitions>>> + Send;
+    /// All that is needed to define a domain again, with its passwords.
+    fn export(&self, id: GuestId) -> impl Future<Output = Result<String>> + Send;
     /// The sizes of a running guest's disks, by target name. They are missing while the guest is busy.
     fn disk_sizes(&self, id: GuestId) -> impl Future<Output = Result<BTreeMap<String, DiskSize>>> + Send;
     /// The active networks.
@@ -198,6 +202,12 @@ impl Lookups for LibvirtDbus {
             Err(error) if self.list(Listed::All).await?.contains(&id) => Err(error),
             Err(_) => Ok(None),
         }
+    }
+
+    async fn export(&self, id: GuestId) -> Result<String> {
+        let (path, flags) = (self.path_of(id), XML_INACTIVE | XML_WITH_PASSWORDS);
+        let read = move |bus, _| async move { domain_proxy(&bus, path).await?.get_xml_desc(flags).await };
+        self.look_up("GetXMLDesc", read).await
     }
 
     async fn disk_sizes(&self, id: GuestId) -> Result<BTreeMap<String, DiskSize>> {

@@ -85,13 +85,16 @@ impl<H: Hypervisor> Target<H> {
         if active.contains(&definition.guest) {
             return Err("the guest is still active there".to_owned());
         }
-        let failure = match self.hypervisor.act(definition.guest, Act::Undefine).await {
-            Ok(()) => None,
+        let Some(file) = self.inspector.save_definition(id, definition.guest).await? else { return Ok(()) };
+        let note = match self.hypervisor.act(definition.guest, Act::Undefine).await {
+            Ok(()) => {
+                format!("{}; to get it back: virsh define {}", definition.note(id, None), file.display())
+            }
             Err(LibvirtError::Gone(_)) => return Ok(()),
-            Err(LibvirtError::Refused { text, .. }) => Some(text),
+            Err(LibvirtError::Refused { text, .. }) => definition.note(id, Some(&text)),
             Err(error) => return Err(error.to_string()),
         };
-        self.events.notes([definition.note(id, failure.as_deref())]);
+        self.events.notes([note]);
         Ok(())
     }
 

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::libvirt::fake::{FakeGuest, FakeHypervisor};
+use std::fs;
 use std::time::Duration;
 use tempfile::TempDir;
 use tokio::time::timeout;
@@ -9,7 +10,7 @@ use trimtab_cluster::controller::Setback;
 use trimtab_cluster::domain::Ending;
 use trimtab_cluster::domain::{Act, Activity, Migration};
 use trimtab_cluster::peer::HostId;
-use trimtab_cluster::safety::Passage;
+use trimtab_cluster::safety::{Definition, Passage, Request, Response};
 
 const G: GuestId = GuestId([7; 16]);
 const ID: MoveId = MoveId { host: HostId(1), boot: 1, count: 1 };
@@ -20,7 +21,7 @@ struct Rig {
     peer: FakeHypervisor,
     mover: Mover<FakeHypervisor>,
     events: mpsc::UnboundedReceiver<MoveEvent>,
-    _state: TempDir,
+    state: TempDir,
 }
 
 impl Rig {
@@ -31,13 +32,7 @@ impl Rig {
         libvirt.add(G, FakeGuest::new("g", 1, 2));
         let state = TempDir::new().unwrap();
         let inspector = Inspector::new(Arc::new(libvirt.clone()), state.path(), "/nonexistent".into());
-        Self {
-            mover: Mover::new(Arc::new(libvirt.clone()), inspector, emit),
-            libvirt,
-            peer,
-            events,
-            _state: state,
-        }
+        Self { mover: Mover::new(Arc::new(libvirt.clone()), inspector, emit), libvirt, peer, events, state }
     }
 
     async fn call(&mut self, call: Call) -> Done {
@@ -82,6 +77,22 @@ async fn an_inventory_is_kept_until_its_move_has_ended() {
         assert_eq!(rig.call(call).await, Done::Ok);
     }
     assert!(matches!(rig.call(Call::CheckUnchanged(ID)).await, Done::Failed(_)));
+}
+
+#[tokio::test]
+async fn a_definition_is_removed_only_once_it_has_been_saved() {
+    let (mut rig, guest) = (Rig::new(), GuestId([8; 16]));
+    rig.libvirt.stock(|it| it.devices.insert(guest, "<watchdog/>".to_owned()));
+    let definition = Definition { guest, name: "off".to_owned() };
+    let abandon = |number| Call::Respond(ID.host, number, Request::Abandon(ID, Some(definition.clone())));
+    fs::remove_dir(rig.state.path()).unwrap();
+    assert!(matches!(rig.call(abandon(1)).await, Done::Response(Response::Refused(_))));
+
+    fs::create_dir(rig.state.path()).unwrap();
+    rig.mover.start(Ticket(2), abandon(2));
+    let Some(MoveEvent::Note(note)) = rig.events.recv().await else { panic!("no note") };
+    let (_, file) = note.split_once("has been removed; to get it back: virsh define ").unwrap();
+    assert!(fs::read_to_string(file).unwrap().contains("<watchdog/>"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -278,6 +278,7 @@ impl Lookups for Connection {
         list(which: Listed) -> Vec<GuestId>;
         named(name: &str) -> Option<GuestId>;
         definitions(id: GuestId) -> Option<Definitions>;
+        export(id: GuestId) -> String;
         disk_sizes(id: GuestId) -> BTreeMap<String, DiskSize>;
         networks() -> Vec<Network>;
         has(need: &Need) -> bool;

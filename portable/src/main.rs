@@ -54,7 +54,15 @@ fn run() -> Result<u8> {
 /// Loads a library for good: its threads and exit handlers outlive `main`.
 fn load(path: &Path, flags: c_int) -> Result<ManuallyDrop<Library>> {
     // SAFETY: it runs the initialisers that linking with it would run, and no other thread exists.
-    Ok(ManuallyDrop::new(unsafe { Library::open(Some(path), flags) }?))
+    let library = unsafe { Library::open(Some(path), flags) };
+    // The error itself says only "dlopen failed".
+    Ok(ManuallyDrop::new(library.map_err(|error| error.source().unwrap_or(&error).to_string())?))
+}
+
+/// Whether [`load`] has failed because there is no such file. The loader names the file that it misses, and does so in English, since
+/// no locale is set.
+fn is_missing(path: &Path, error: &dyn Error) -> bool {
+    error.to_string().starts_with(&format!("{}: cannot open", path.display()))
 }
 
 /// Loads the site's library, and returns its ABI and a description.
@@ -71,10 +79,7 @@ fn load_mpi() -> Result<(Abi, String)> {
                 let (version, path) = describe(&library)?;
                 return Ok(abi::identify(&version, &path)?);
             }
-            // The loader names the file that it misses, and does so in English, since no locale is set.
-            Err(error)
-                if site.variable(CHOICE).is_none()
-                    && error.to_string().starts_with(&format!("{}: cannot open", path.display())) => {}
+            Err(error) if site.variable(CHOICE).is_none() && is_missing(&path, &*error) => {}
             // Another library in place of a broken one might measure another network.
             Err(error) => {
                 return Err(format!("cannot load the MPI library {}: {error}", path.display()).into());
@@ -117,4 +122,20 @@ fn load_bytes(bytes: &[u8], flags: c_int) -> Result<ManuallyDrop<Library>> {
     file.write_all(bytes)?;
     // It stays open, because the loader knows a library by its path.
     load(Path::new(&format!("/proc/self/fd/{}", file.into_raw_fd())), flags)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_library_is_told_from_a_broken_one() {
+        for (path, expected) in
+            [("libnone.so.40", true), ("/none/libmpi.so.40", true), (env!("CARGO_MANIFEST_PATH"), false)]
+        {
+            let error = load(path.as_ref(), RTLD_LAZY).unwrap_err();
+            assert_eq!(is_missing(path.as_ref(), &*error), expected, "{error}");
+            assert!(error.to_string().contains(path), "{error}");
+        }
+    }
 }

@@ -2,10 +2,10 @@
 
 use super::guest::{APPS_DISK, BENCH};
 use super::host::Host;
-use crate::trimtab::program;
 use anyhow::{Context, Result};
 use serde::Deserialize;
 use serde_json::Value;
+use std::path::Path;
 use trimtab_stats::pairs::{Order, Runner};
 use trimtab_stats::row::Bound;
 
@@ -62,8 +62,8 @@ const CASES: [Case; 3] = [
     },
 ];
 
-pub(super) fn run(host: &Host) -> Result<()> {
-    host.machine.send(&program("trimtab-bench")?)?;
+pub(super) fn run(host: &Host, packages: &Path) -> Result<()> {
+    host.machine.send(&packages.join("trimtab-bench"))?;
     let running =
         host.run(&format!("truncate -s %512 trimtab-bench; mv trimtab-bench {DISK}; virsh list --name"))?;
     BENCH.define_with(&host.machine, &format!("{APPS_DISK} --disk {DISK},format=raw,readonly=on"))?;

@@ -1,8 +1,7 @@
 //! The booted KVM host of `cargo xtask ground kvm`, and the tests that run on it.
 //!
 //! Debian 13 with its own kernel, systemd, AppArmor and polkit boots under emulation. Trimtab's packages are installed with apt, the host
-//! is rebooted, and only then do its guests start. Must not: use anything of Trimtab but its packages and their commands, and
-//! trimtab-bench, which has no package.
+//! is rebooted, and only then do its guests start. Must not: use anything of Trimtab but the files of a release.
 
 mod blame;
 mod cards;
@@ -30,7 +29,7 @@ use clap::ValueEnum;
 use guest::{BURNER, Guest, JOB};
 use host::Host;
 use machine::{Machine, Model};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Instant;
 use trimtab_stats::row::Row;
@@ -114,7 +113,7 @@ impl Test {
         }
     }
 
-    fn run(self, host: &Host) -> Result<()> {
+    fn run(self, host: &Host, packages: &Path) -> Result<()> {
         match self {
             Self::Idle => watching::idle(host),
             Self::Job => tuning::job(host),
@@ -133,7 +132,7 @@ impl Test {
             Self::Overcommit => overcommit::protection(host),
             Self::Offload => overcommit::offload(host),
             Self::Plenty => overcommit::plenty(host),
-            Self::Cures => cures::run(host),
+            Self::Cures => cures::run(host, packages),
             Self::Incus => incus::run(host),
             Self::Purge => packages::purge(host),
         }
@@ -233,7 +232,7 @@ fn test(host: &Host, options: &Options) -> Option<Fault> {
     };
     let (mut passed, mut failed, mut first) = (0, 0, None);
     for test in Test::value_variants().iter().filter(is_chosen) {
-        let fault = steadily(host, *test).err();
+        let fault = steadily(host, *test, &options.packages).err();
         first = first.or(fault);
         match fault {
             None => passed += 1,
@@ -249,10 +248,10 @@ fn test(host: &Host, options: &Options) -> Option<Fault> {
 
 /// Starts the guests that a test needs, and runs it. After a time-out that the crash of the host or of a guest explains, that
 /// is reset, and the test gets a second chance.
-fn steadily(host: &Host, test: Test) -> Result<(), Fault> {
+fn steadily(host: &Host, test: Test, packages: &Path) -> Result<(), Fault> {
     let run = || {
         let missed = host.missed();
-        let result = test.run(host);
+        let result = test.run(host, packages);
         blame::with_misses(result, host.missed() - missed)?;
         packages::no_complaints(host)
     };

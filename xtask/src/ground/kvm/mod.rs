@@ -36,14 +36,12 @@ pub(super) fn run(packages: Option<&Path>, arguments: &[String]) -> Result<ExitC
         setup::ensure(&[Purpose::Ground, Purpose::Mpi], Consent::default())?;
         make_image(&image)?;
         if packages.is_none() {
-            let built = dist::run(&dist::Args::without_bench())?;
+            let wanted = if has("cures") { dist::Args::default() } else { dist::Args::without_bench() };
+            let built = dist::run(&wanted)?;
             if built != ExitCode::SUCCESS {
                 return Ok(built);
             }
         }
-    }
-    if has("cures") {
-        cmd::shown_ok(&mut workspace::build_as_for_tests(&["trimtab-bench"]))?;
     }
     Err(cmd::become_program(&mut tests()))
 }

@@ -8,7 +8,7 @@ use faults::WIRE;
 use trimtab_tests::scenario::moves::moving;
 use trimtab_tests::scenario::{Result, finish};
 use trimtab_tests::testbed::wait_for;
-use trimtab_tests::trimtab::{Move, Start};
+use trimtab_tests::trimtab::{Move, Start, state_dir};
 use trimtab_tests::{Disk, Error, Guest, GuestSpec, Host, Place, Process, Site};
 
 /// The other host's libvirt, reached through the `finish` proxy, which has to read the calls.
@@ -119,7 +119,16 @@ impl Rounds {
         if fault == Fault::ByHand {
             self.site.host(at).virsh(&[&format!("autostart {}", guest.name())])?;
         }
+        self.define_again(guest, 1 - at)?;
         Ok(at)
+    }
+
+    /// Checks that libvirt takes back each definition that this host has removed and saved.
+    fn define_again(&self, guest: &Guest, host: usize) -> Result<()> {
+        let script = r#"for file in $(find "$0" -name 'removed-*.xml'); do virsh define "$file"; virsh -q undefine "$1"; rm "$file"; done"#;
+        let host = self.site.host(host);
+        print!("{}", host.exec(&["sh", "-ec", script, &state_dir(host).to_string_lossy(), guest.name()])?);
+        Ok(())
     }
 
     fn boots(&self, guest: &Guest) -> usize {

@@ -28,6 +28,10 @@ pub mod sample {
 mod helper {
     pub(crate) use crate::opener as perf;
     use std::io;
+    use std::sync::LazyLock;
+
+    /// Probed once: a probe works on the thread that is being counted, which the real helper's does not.
+    static FOUND: LazyLock<perf::Found> = LazyLock::new(perf::probe);
 
     /// Opens the events in this process.
     #[derive(Clone, Debug, Default)]
@@ -35,10 +39,10 @@ mod helper {
 
     impl Helper {
         pub(crate) fn probe(&self) -> io::Result<perf::Found> {
-            Ok(perf::probe())
+            Ok(FOUND.clone())
         }
         pub(crate) fn counters(&self, _pid: i32, tid: i32, guest_only: bool) -> io::Result<perf::Group> {
-            let events = perf::probe().hardware.map_err(io::Error::from_raw_os_error)?;
+            let events = FOUND.hardware.clone().map_err(io::Error::from_raw_os_error)?;
             perf::open_counters(tid, &events, guest_only).map(|files| perf::Group::new(events, files))
         }
     }

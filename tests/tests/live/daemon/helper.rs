@@ -119,9 +119,10 @@ fn reserve(guest: &Guest, holder: &Process, vcpus: usize) {
     wait_for("a reservation", SOON, is_whole).unwrap();
 }
 
-/// On two CPUs, the kernel would not admit the second reservation if the first had kept its bandwidth.
+/// On two CPUs, the kernel would not admit the second reservation if the first had kept its bandwidth. All hosts of all tests share
+/// that bandwidth, so this one runs alone.
 #[test]
-fn live_a_reservation_of_eight_vcpus_stays_behind_in_a_migration() {
+fn loaded_a_reservation_of_eight_vcpus_stays_behind_in_a_migration() {
     let site = live!(can_migrate(), Site::of(2));
     let mut guest = site
         .host(0)

@@ -120,12 +120,19 @@ fn loaded_a_guest_gets_idle_cpus_and_then_cells() {
 #[test]
 fn loaded_root_is_shown_spinning_and_the_tail_of_the_waits() {
     let site = live!(Site::of(1));
-    // Beside two busy vCPUs, the kernel may give each guest a CPU of its own, on which its vCPUs never run together.
     let specs = [one_socket("job").load("ranks:2"), one_socket("batch").load("cpu:1")];
     site.host(0).guests(&specs).unwrap();
-    let text = shell(site.host(0), &format!("{PROGRAMS}/trimtabctl checkup --for 30s"));
-    println!("{text}");
-    let text = Vec::from_iter(text.split_whitespace()).join(" ");
+    let checkup = || {
+        let text = shell(site.host(0), &format!("{PROGRAMS}/trimtabctl checkup --for 30s"));
+        println!("{text}");
+        Vec::from_iter(text.split_whitespace()).join(" ")
+    };
+    // The kernel may give each guest a CPU of its own. The vCPUs then never run together, and the report has to admit what it lacks.
+    let text = checkup();
+    assert!(text.contains("measured to spin for") || text.contains("Spinning in the vCPUs of job"));
+    assert!(text.contains("give way"));
+    site.host(0).virsh(&["vcpupin job 0 0 --live", "vcpupin job 1 1 --live"]).unwrap();
+    let text = checkup();
     for words in ["measured to spin for", "Make its threads give way", "One request in 100", "behind batch"] {
         assert!(text.contains(words), "{words}");
     }

@@ -18,6 +18,7 @@ mod options;
 mod step;
 
 mod files;
+mod input;
 mod locks;
 mod seccomp;
 mod show;
@@ -43,6 +44,7 @@ fn main() -> ExitCode {
         (Some("watch"), [file, dirs @ ..]) => usage::watch(Path::new(file), dirs),
         (Some("finish"), [file, dirs @ ..]) => usage::finish(Path::new(file), dirs),
         (Some("locks"), [proc, init]) => locks::guard(proc, init),
+        (Some("input"), []) => input::pass(io::stdout()),
         (Some("show"), [offset, ended]) => show::follow(offset, Path::new(ended)),
         (Some("srun"), [dir, words @ ..]) => return as_slurm("srun", srun::run(Path::new(dir), words)),
         (Some("task"), [dir]) => return as_slurm("srun", task::run(Path::new(dir))),

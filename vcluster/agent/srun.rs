@@ -2,6 +2,7 @@
 //!
 //! Steps know of each other through the job's directory `steps`. A step that runs keeps a lock on NUMBER.cpus there, which lists its CPUs.
 
+use crate::input;
 use crate::names::{self, Symbols};
 use crate::step::{Node, Share, Step};
 use crate::system::{self, SIGTERM};
@@ -10,7 +11,7 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command};
+use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 use std::{env, thread};
 
@@ -174,7 +175,10 @@ fn launch(dir: &Path, placed: &Placed, arguments: &[OsString], hosts: &Path) -> 
         mpirun.stderr(append_to(&file)?);
     }
     // Outside the script's process group, so that the signal before the time limit leaves it to the tasks to end.
-    system::spawn(mpirun.process_group(0), SIGTERM)
+    let mut mpirun = system::spawn(mpirun.process_group(0).stdin(Stdio::piped()), SIGTERM)?;
+    let to = mpirun.stdin.take().ok_or(io::ErrorKind::BrokenPipe)?;
+    thread::spawn(|| input::pass(to));
+    Ok(mpirun)
 }
 
 /// `scontrol show hostnames`, with which scripts make lists of their nodes.

@@ -118,6 +118,7 @@ impl<'a> Launch<'a> {
         let number = |of: fn(Ranks) -> u32| self.spec.ranks.map(|it| of(it).to_string()).unwrap_or_default();
         let all = [
             ("program", program.to_string_lossy().into_owned()),
+            ("agent", agent::path()),
             ("profile", PROFILE.to_owned()),
             ("mpirun", self.args.mpirun.clone().unwrap_or_default()),
             ("is_script", self.args.script.is_some().to_string()),

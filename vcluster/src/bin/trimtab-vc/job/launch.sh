@@ -1,8 +1,11 @@
 # shellcheck shell=dash disable=SC1090,SC1091,SC2154,SC2030,SC2031 # launch.rs writes the files that this reads, and plan.sh sets job_*
-# launch.sh DIR: runs on the first node, and becomes the job's mpirun or runs its script. Its variables must not collide with the job's.
+# launch.sh DIR: runs on the first node, and runs the job's mpirun or its script. Its variables must not collide with the job's.
 job_files=${0%/*}; . "$job_files/plan.sh"; cd "$1" || exit
 fail() { echo "trimtab-vc: $*" >&2; exit 125; }
 needs_profile() { [ -e "$job_profile" ] || fail "this image is too old for $1; the admin has to build it again"; }
+# The agent fills an unnamed pipe, since opening /dev/stdin would block on a named one whose writer has gone. It must not be a script's
+# child: its SIGCHLD would make the script's exec fail while that waits for the NFS server (nfs4_delay_interruptible).
+with_input() { { (exec "$job_agent" input <&3 2> /dev/null &) | "$@" 3<&-; } 3<&0; }
 
 # The variables of the image. Apptainer's are a script, which may need the image's own shell.
 if [ -e "$job_profile" ]; then
@@ -35,10 +38,7 @@ if "$job_is_script"; then
   # Open MPI 5's daemons stay attached to their agents, which see how they end. It would wait for some to detach after starting 128.
   export PRTE_MCA_plm_ssh_num_concurrent=65536
   export PRTE_MCA_plm_ssh_agent="/usr/bin/busybox sh $job_files/job.sh agent $PRTE_MCA_plm_ssh_agent"
-  # Opening /dev/stdin would block on a named pipe whose writer has gone, so `cat` fills an unnamed one. It must not be the script's
-  # child: its SIGCHLD would make the script's exec fail while that waits for the NFS server (nfs4_delay_interruptible).
-  exec 3<&0
-  (exec cat <&3 2> /dev/null &) | setsid /usr/bin/busybox sh "$job_files/job.sh" script 3<&-
+  with_input setsid /usr/bin/busybox sh "$job_files/job.sh" script
   exit
 fi
 export HYDRA_BINDING="${HYDRA_BINDING:-core}"
@@ -56,4 +56,4 @@ case $job_found in /bin/*|/usr/bin/*) . "$job_files/mpirun.sh";; *) . "$job_file
 [ "$(which "${job_found##*/}")" != "$job_found" ] || job_found=${job_found##*/}
 set --
 if [ "$job_ranks" ] && "$job_found" --version < /dev/null 2>&1 | grep -qE 'Open MPI|OpenRTE'; then set -- --map-by "ppr:$job_ranks:node:pe=$job_cpus"; fi
-exec "$job_found" "$@" /usr/bin/busybox sh "$job_files/job.sh" rank
+with_input "$job_found" "$@" /usr/bin/busybox sh "$job_files/job.sh" rank

@@ -1,5 +1,6 @@
 /* Writes files in the ways that a shell cannot.
  *   touches map FILE OFFSET TEXT    through mmap, without msync, after the file has been closed
+ *   touches write FILE OFFSET TEXT  with pwrite, 5 s after it has read the start of the file
  *   touches count FILE TIMES        adds 1 to the number in FILE so many times, each under an fcntl lock */
 #include <fcntl.h>
 #include <stdio.h>
@@ -20,6 +21,12 @@ static int map(const char *file, off_t at, const char *text) {
   return 0;
 }
 
+static int update(const char *file, off_t at, const char *text) {
+  static char old[1 << 16];
+  int fd = open(file, O_RDWR);
+  return fd < 0 || read(fd, old, sizeof old) < 0 || sleep(5) || pwrite(fd, text, strlen(text), at) < 0 || close(fd);
+}
+
 static int count(const char *file, int times) {
   while (times--) {
     char text[17] = {0};
@@ -34,7 +41,8 @@ static int count(const char *file, int times) {
 }
 
 int main(int argc, char **argv) {
-  int failed = argc == 5 ? map(argv[2], atoll(argv[3]), argv[4]) : argc != 4 || count(argv[2], atoi(argv[3]));
+  int failed = argc == 5 ? (strcmp(argv[1], "map") ? update : map)(argv[2], atoll(argv[3]), argv[4])
+                         : argc != 4 || count(argv[2], atoi(argv[3]));
   if (failed) perror("touches");
   return failed;
 }

@@ -60,6 +60,32 @@ fn live_a_job_sees_the_end_of_its_input_only_where_that_ends() {
     site.down().unwrap();
 }
 
+/// Open MPI 5.0 repeats bytes once the rank's pipe has been full.
+#[test]
+fn live_a_rank_that_reads_slowly_gets_its_input_once() {
+    let site = live!(Site::of(1).vcd(Nodes::Containers, "grace_s = 60"));
+    let script = r#"seq 100000 > lines; slow='sleep 2; busybox dd bs=512 2> /dev/null | head -c 999999 | md5sum'
+        { run -n 1 -- sh -c "$slow" < lines; cat lines | run -n 1 --script -- sh -c "mpirun -n 1 sh -c '$slow'"
+          run -n 1 --in lines --script -- sh -c "srun sh -c '$slow' < lines"
+          run -n 1 --name a --detach -- sh -c "$slow" < lines; vc attach a; } | echo right $(grep -c "$(md5sum < lines)")."#;
+    says(&site, "input", script, &["right 4."]);
+    site.down().unwrap();
+}
+
+/// From Linux 6.12 on, `write` needs no page of its own.
+#[test]
+fn heavy_nodes_that_write_their_own_pages_of_one_file_lose_nothing() {
+    let site = live!(can_run_with("cc"), Site::of(2).vcd(Nodes::Guests, "boot_s = 600"));
+    random::compile(site.work()).unwrap();
+    let script = r#"truncate -s 64K map write
+        run -n 2 --in ../touches --in map --in write -- sh -c 'rank=$OMPI_COMM_WORLD_RANK; touch $rank; until [ -e $((1 - rank)) ]; do sleep .1; done
+          step=4096; ./touches map map $((rank * step)) map$rank
+          [ $(uname -r | awk -F. "{ print 100 * \$1 + \$2 }") -lt 612 ] || step=8; ./touches write write $((rank * step)) write$rank'
+        echo $(cat trimtab-results/*/{map,write} | tr -s '\0' ' ')."#;
+    says(&site, "pages", script, &["status 0\nmap0 map1 write0 write1 ."]);
+    site.down().unwrap();
+}
+
 #[test]
 fn heavy_a_job_ends_by_flushing_its_nodes_and_naming_what_ran_out() {
     let site = live!(can_run_with("cc"), Site::of(2).vcd(Nodes::Guests, "boot_s = 600"));

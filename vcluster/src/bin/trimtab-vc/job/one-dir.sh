@@ -50,5 +50,8 @@ connect)
 mount)
   load nfsv4
   # With noac, which ROMIO's manual asks for, each write reaches the server before it returns.
-  is_mounted "$3" || mount -t nfs4 -o vers=4.2,hard,noac,lookupcache=positive,addr=127.0.0.1 127.0.0.1:/ "$3";;
+  # A client that sends more than has changed undoes other nodes' writes. write(2) sends whole pages, unless the kernel has noalignwrite,
+  # as 6.12 does. Such a kernel sends whole folios after mmap, and makes them of many pages if it reads four ahead (page_cache_ra_order).
+  is_mounted "$3" || mount -t nfs4 -o sloppy,noalignwrite,vers=4.2,hard,noac,lookupcache=positive,addr=127.0.0.1 127.0.0.1:/ "$3"
+  awk -v dir="$3" '$5 == dir && /noalignwrite/ { print 12 > ("/sys/class/bdi/" $3 "/read_ahead_kb") }' /proc/self/mountinfo;;
 esac

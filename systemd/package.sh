@@ -45,6 +45,9 @@ install -Dm644 src/systemd/trimtab-vc.apparmor debian/trimtab-vc/etc/apparmor.d/
 for unit in session-.scope user@.service; do
     install -Dm644 src/systemd/trimtab-vc-sessions.conf "debian/trimtab-vc/usr/lib/systemd/system/$unit.d/trimtab-vc.conf"
 done
+for unit in libvirtd.service virtqemud.service; do
+    install -Dm644 src/systemd/trimtab-vc-libvirt.conf "debian/trimtab-vc/usr/lib/systemd/system/$unit.d/trimtab-vc.conf"
+done
 for package in trimtab trimtab-vc; do
     install -Dm644 "src/systemd/$package.rules" "debian/$package/usr/share/polkit-1/rules.d/60-$package.rules"
 done

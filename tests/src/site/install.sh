@@ -9,6 +9,7 @@ printf '%s\n' "$3" | cat sysusers.conf trimtab-vc.sysusers - | systemd-sysusers 
 cp org.trimtab1.policy org.trimtab1.vcluster.policy /run/polkit/actions
 cp trimtab.rules trimtab-vc.rules /run/polkit/rules.d
 cp org.trimtab1.conf org.trimtab1.vcluster.conf trimtab-moves.conf /etc/dbus-1/system.d
+cp trimtab-vc-libvirt.conf /run/libvirtd-drop-in.conf
 for file in passwd group; do mount --bind "/run/users/etc/$file" "/etc/$file"; done
 for dir in actions rules.d; do [ ! -d "/usr/share/polkit-1/$dir" ] || mount --bind "/run/polkit/$dir" "/usr/share/polkit-1/$dir"; done
 install -d -m 750 -o trimtab -g trimtab /run/trimtab/held

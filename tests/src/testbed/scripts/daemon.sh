@@ -13,6 +13,7 @@ case $1:$2 in
     until_ok test -S /run/dbus/system_bus_socket;;
   start:libvirtd)
     rm -f /run/libvirt/libvirt-sock
+    eval "$(sed -n 's/^ExecStartPre=-//p' /run/libvirtd-drop-in.conf 2>/dev/null)"
     setsid libvirtd --listen </dev/null >>/var/log/libvirt/libvirtd.out 2>&1 &
     until_ok test -S /run/libvirt/libvirt-sock;;
   start:libvirt-dbus)

@@ -54,6 +54,13 @@ fn live_a_member_of_its_group_has_a_cluster_that_outlives_a_restart_but_not_the_
     assert_eq!(said(&vc("alice", "ssh mine -- hostname")), "mine-1\n");
     assert_eq!((qemu.len(), &qemu), (1, &host.processes("qemu-system-x86")));
 
+    // Only a node that never got a qemu is forgotten.
+    let left = sh(
+        r#"systemctl stop libvirtd; cd /run/libvirt/qemu; sed "s/ pid='[0-9]*'/ pid='0'/" mine-1.xml > dead.xml
+        grep -v urn:trimtab dead.xml > other.xml; systemctl start libvirtd; echo *.xml; rm other.xml"#,
+    );
+    assert_eq!((left.as_str(), site.guests()), ("mine-1.xml other.xml\n", vec![1]));
+
     sh("dpkg --force-unsafe-io --no-triggers --purge trimtab-vc");
     assert_eq!(site.guests(), [0]);
     assert_eq!(

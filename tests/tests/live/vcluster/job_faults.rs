@@ -4,6 +4,7 @@
 
 use super::until;
 use rustix::process::Signal;
+use std::fs;
 use std::ops::Range;
 use std::process::Stdio;
 use std::thread::sleep;
@@ -31,6 +32,11 @@ fn long_a_job_survives_each_fault_of_parking_at_three_moments() {
 #[test]
 fn long_a_job_survives_libvirtd_dying_at_any_moment_of_a_restore() {
     play(&[("libvirtd is killed", kill_during_restore)], &(0..30));
+}
+
+#[test]
+fn long_a_job_survives_libvirtd_dying_before_it_has_started_qemu() {
+    play(&[("libvirtd is killed", kill_before_qemu)], &(0..8));
 }
 
 #[test]
@@ -163,35 +169,61 @@ fn while_parking(site: &mut Site, round: usize, fault: impl Fn(&mut Site) -> Res
     Ok(())
 }
 
-/// Parks and unparks the job. libvirtd is killed once a qemu has appeared on the first host and `first` has been done with it.
-fn break_restore(site: &Site, first: impl FnOnce(i32) -> Result<()>) -> Result<()> {
+/// Parks and unparks the job. libvirtd is killed on the first host once `find` has found a process there, and `first` has been done with it.
+fn break_restore(
+    site: &Site,
+    find: impl Fn() -> Option<i32>,
+    first: impl FnOnce(i32) -> Result<()>,
+) -> Result<()> {
     insist(site, "park")?;
     std::thread::scope(|scope| {
         let unparking = scope.spawn(|| insist(site, "unpark"));
         // `wait_for` would look too seldom.
-        let qemu = loop {
-            match site.host(0).processes("qemu-system-x86").first() {
-                Some(pid) => break *pid,
-                None if unparking.is_finished() => return failed(format!("no qemu\n{}", site.logs())),
+        let found = loop {
+            match find() {
+                Some(pid) => break pid,
+                None if unparking.is_finished() => return failed(format!("no moment\n{}", site.logs())),
                 None => sleep(Duration::from_millis(2)),
             }
         };
-        first(qemu)?;
+        first(found)?;
         kill(site, 0, Daemon::Libvirtd).and(unparking.join().unwrap())
     })
 }
 
+fn qemu(site: &Site) -> Option<i32> {
+    site.host(0).processes("qemu-system-x86").first().copied()
+}
+
 /// Each round strikes a little later.
 fn kill_during_restore(site: &mut Site, round: usize) -> Result<()> {
-    break_restore(site, |_| {
+    let wait = |_| {
         sleep(Duration::from_millis(10 * round as u64));
         Ok(())
-    })
+    };
+    break_restore(site, || qemu(site), wait)
+}
+
+/// Strikes when libvirtd has noted a node that has no pid yet, and in each round a little later.
+fn kill_before_qemu(site: &mut Site, round: usize) -> Result<()> {
+    let libvirtd = site.host(0).processes("libvirtd")[0];
+    let is_starting = || {
+        let mut files = fs::read_dir(format!("/proc/{libvirtd}/root/run/libvirt/qemu")).unwrap().flatten();
+        files.any(|file| {
+            file.path().extension().is_some_and(|it| it == "xml")
+                && fs::read_to_string(file.path()).is_ok_and(|status| status.contains("up' pid='0'"))
+        })
+    };
+    let hold = |pid| {
+        sleep(Duration::from_millis(15 * round as u64));
+        Ok(proc::signal(pid, Signal::STOP)?)
+    };
+    break_restore(site, || is_starting().then_some(libvirtd), hold)
 }
 
 /// The next libvirtd waits for that qemu's monitor for ever.
 fn hang_during_restore(site: &mut Site, _: usize) -> Result<()> {
-    break_restore(site, |qemu| Ok(proc::signal(qemu, Signal::STOP)?))
+    break_restore(site, || qemu(site), |qemu| Ok(proc::signal(qemu, Signal::STOP)?))
 }
 
 /// In round 0 the disk is too small from the start. Otherwise it shrinks once its room has been checked.

@@ -25,7 +25,7 @@ fn swap(case: Case) -> Option<Advice> {
     let cure = "Move guests away, or add memory. In the mode enforce, trimtabd has the kernel swap cold memory first. If zswap is off, `echo 1 > /sys/module/zswap/parameters/enabled` keeps swapped pages compressed in memory.";
     case.advise(
         "swap",
-        Size::seen(Basis::AtLeast, lost).of_load(guest.readings.get(&SWAP_WAIT)? / lost),
+        Size::seen(Basis::Measured, lost).of_load(guest.readings.get(&SWAP_WAIT)? / lost),
         format!("It {}.", cause(host, guest, Bottleneck::Swap)),
         Cure::by_hand(cure),
     )

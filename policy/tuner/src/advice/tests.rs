@@ -226,7 +226,7 @@ fn a_guest_that_waits_for_the_hosts_swap_is_told_so_even_if_it_seems_idle() {
         all(&host([guest])).into_iter().find(|it| it.kind == "swap")
     };
     let advice = swapping(0.7).unwrap();
-    assert_eq!((advice.size.percent, advice.size.millicpus), (70, 700));
+    assert_eq!((advice.size.percent, advice.size.millicpus, advice.size.basis), (70, 700, Basis::Measured));
     assert!(advice.reason.contains("3072 MiB") && advice.reason.contains("7000 major faults"), "{advice:?}");
     assert_eq!(swapping(0.02), None, "two thirds of what an idle guest wants are no loss");
 }

@@ -56,8 +56,8 @@ fn live_a_member_of_its_group_has_a_cluster_that_outlives_a_restart_but_not_the_
 
     // Only a node that never got a qemu is forgotten.
     let left = sh(
-        r#"systemctl stop libvirtd; cd /run/libvirt/qemu; sed "s/ pid='[0-9]*'/ pid='0'/" mine-1.xml > dead.xml
-        grep -v urn:trimtab dead.xml > other.xml; systemctl start libvirtd; echo *.xml; rm other.xml"#,
+        r#"cd /run/libvirt/qemu; echo "<domstatus state='paused' pid='0'>" | tee other.xml > dead.xml
+        grep urn:trimtab:vcluster mine-1.xml >> dead.xml; systemctl restart libvirtd; echo *.xml; rm other.xml"#,
     );
     assert_eq!((left.as_str(), site.guests()), ("mine-1.xml other.xml\n", vec![1]));
 

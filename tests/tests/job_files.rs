@@ -138,3 +138,22 @@ fn a_directory_that_is_too_deep_costs_no_other_file() {
     assert_eq!(bench.copy(true, u64::MAX).unwrap().1.unwrap().lost.0, 2);
     assert!(bench.path("results/z").exists());
 }
+
+#[test]
+fn input_comes_whole_and_in_small_pieces_also_from_a_source_that_does_not_block() {
+    let (bench, (from, mut to)) = (Bench::new().unwrap(), io::pipe().unwrap());
+    rustix::io::ioctl_fionbio(&from, true).unwrap();
+    let mut agent =
+        Command::new(bench.path("agent")).arg("input").stdin(from).stdout(Stdio::piped()).spawn().unwrap();
+    let (mut passed, mut piece) = (agent.stdout.take().unwrap(), [0; 8192]);
+    for byte in 0..3 {
+        std::thread::sleep(std::time::Duration::from_millis(50));
+        io::Write::write_all(&mut to, &[byte; 8192]).unwrap();
+        for _ in 0..2 {
+            let length = passed.read(&mut piece).unwrap();
+            assert_eq!(piece[..length], [byte; 4096]);
+        }
+    }
+    drop(to);
+    assert!(agent.wait().unwrap().success());
+}

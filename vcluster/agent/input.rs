@@ -6,9 +6,13 @@
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd as _};
+use std::thread::sleep;
+use std::time::Duration;
 
 const F_SETPIPE_SZ: i32 = 1031;
 const PIPE_BUF: i32 = 4096;
+/// The wait for more input, if another of its readers has made it non-blocking.
+const PAUSE: Duration = Duration::from_millis(50);
 
 unsafe extern "C" {
     fn fcntl(fd: i32, command: i32, ...) -> i32;
@@ -23,5 +27,10 @@ pub(crate) fn pass(to: impl AsFd) -> io::Result<()> {
         return Err(io::Error::last_os_error());
     }
     // A spliced page may be a large one, so the bytes go through a buffer.
-    io::copy(&mut from, &mut to as &mut dyn io::Write).map(drop)
+    loop {
+        match io::copy(&mut from, &mut to as &mut dyn io::Write) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => sleep(PAUSE),
+            done => return done.map(drop),
+        }
+    }
 }
